@@ -77,6 +77,7 @@ class Registration(msgspec.Struct, frozen=True, kw_only=True):
         greeting: what it adds if it can use any manager.
         host_id: the manager that hosts the session; "" if the node is connected to the leader.
         is_kept: whether that host has had the session since an earlier uplink.
+        stretch: the factor on the node's heartbeat period so far; 0 if no host has named it.
     """
 
     node_id: NodeID
@@ -90,6 +91,7 @@ class Registration(msgspec.Struct, frozen=True, kw_only=True):
     greeting: Greeting = Greeting()
     host_id: NodeID = NodeID("")
     is_kept: bool = False
+    stretch: int = 0
 
 
 class DescriptionReport(msgspec.Struct, frozen=True):
@@ -269,6 +271,13 @@ class HostHeard(msgspec.Struct, frozen=True):
     is_behind: bool = False
 
 
+class HostDelayed(msgspec.Struct, frozen=True):
+    """The event loop of a manager that hosts sessions was late."""
+
+    host_id: NodeID
+    seconds: float
+
+
 class HostLost(msgspec.Struct, frozen=True):
     """The uplink of a manager has ended, and with it these sessions."""
 
@@ -327,6 +336,7 @@ Event = (
     | NetworksApplied
     | SessionEnded
     | HostHeard
+    | HostDelayed
     | HostLost
     | StoreChanged
     | LogSubscribed
@@ -412,6 +422,13 @@ class ReportIgnored(msgspec.Struct, frozen=True):
     burst: IgnoredBurst
 
 
+class ReportPeriod(msgspec.Struct, frozen=True):
+    """Log that the leader has changed the heartbeat period by itself."""
+
+    seconds: float
+    is_longer: bool
+
+
 Instruction = (
     StoreWrite
     | Open
@@ -423,4 +440,5 @@ Instruction = (
     | PassAnswer
     | WakeAt
     | ReportIgnored
+    | ReportPeriod
 )

@@ -76,6 +76,7 @@ class Timeouts:
         self._timeout_seconds = timeout_seconds
         self._until: dict[NodeID, float] = {}
         self.heard_at: dict[NodeID, float] = {}
+        self._stretches: dict[NodeID, int] = {}
         self._places: dict[NodeID, int] = {}
         self._wheel: dict[int, list[NodeID]] = {}
 
@@ -89,9 +90,14 @@ class Timeouts:
         """Change the timeout of each node, from its next heartbeat on."""
         self._timeout_seconds = seconds
 
-    def restart(self, node_id: NodeID, now: float) -> None:
-        """Begin a node's timeout anew, because it has sent a heartbeat."""
-        until = now + self._timeout_seconds
+    def find_timeout(self, node_id: NodeID) -> float:
+        """Return the length of the timeout that a node's last heartbeat has started."""
+        return self._timeout_seconds * self._stretches.get(node_id, 1)
+
+    def restart(self, node_id: NodeID, now: float, stretch: int = 1) -> None:
+        """Restart a node's timeout after a heartbeat; `stretch` is the factor on its period."""
+        until = now + self._timeout_seconds * stretch
+        self._stretches[node_id] = stretch
         self._until[node_id] = until
         self.heard_at[node_id] = now
         # Mostly the node is in an earlier bucket already, and is moved on when that is due.
@@ -117,6 +123,7 @@ class Timeouts:
         """Delete a node's timeout."""
         self._until.pop(node_id, None)
         self._places.pop(node_id, None)
+        self._stretches.pop(node_id, None)
 
     def next_at(self) -> float | None:
         """Return when to call `expired` next; None if no node has a timeout."""

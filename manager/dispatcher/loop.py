@@ -47,6 +47,7 @@ from manager.dispatcher.events import (
     Refuse,
     Registration,
     ReportIgnored,
+    ReportPeriod,
     Request,
     RequestReceived,
     Send,
@@ -319,6 +320,11 @@ class Dispatcher:
         return self.machine is not None and self.machine.has_session(node_id)
 
     @property
+    def heartbeat_seconds(self) -> float:
+        """The heartbeat period that this manager asks for; 0 if it does not lead."""
+        return 0.0 if self.machine is None else self.machine.heartbeat_seconds
+
+    @property
     def machine(self) -> DispatcherMachine | None:
         """The machine of this leadership, for reading; None if this manager does not lead."""
         return None if self._leadership is None else self._leadership.machine
@@ -552,7 +558,7 @@ class Leadership:
                 case WakeAt(at=at):
                     self._wake_at = at
                     self._is_sooner.set()
-                case ReportIgnored():
+                case ReportIgnored() | ReportPeriod():
                     pass
                 case _:
                     assert_never(instruction)
@@ -813,7 +819,7 @@ class Subscribers:
         self.ended.set()
 
 
-def _log(instruction: Instruction) -> None:  # noqa: C901 -- one case for each
+def _log(instruction: Instruction) -> None:  # noqa: C901, PLR0912 -- one case for each
     """Log the instructions that matter to an operator."""
     match instruction:
         case Open(info=info, host_id=host_id):
@@ -834,6 +840,10 @@ def _log(instruction: Instruction) -> None:  # noqa: C901 -- one case for each
         case StoreWrite(write=UnconfirmedStops(late=late)):
             for one in late:
                 log.warning("drain_unconfirmed", task_id=one.task_id, nodes=one.node_ids)
+        case ReportPeriod(seconds=seconds, is_longer=True):
+            log.warning("heartbeat_lengthened", seconds=seconds, reason="a manager is overloaded")
+        case ReportPeriod(seconds=seconds):
+            log.info("heartbeat_shortened", seconds=seconds)
         case ReportIgnored(node_id=node_id, burst=burst):
             log.warning(
                 "statuses_ignored",

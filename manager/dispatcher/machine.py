@@ -8,7 +8,8 @@ instruction, whose outcome is another event. Whatever has to happen later waits 
 The parts of the machine decide on one thing each, and none calls another: `detector` which nodes
 have failed, `slowness` how much extra time they get, `session` what one node has yet to be sent,
 `subscriptions` which managers read which output, `draining` and `proxy_drains` when a task may be
-stopped, `allowance` how much a node may have stored, `hosting.hosts` at which manager it should be.
+stopped, `allowance` how much a node may have stored, `hosting.hosts` at which manager it should be,
+`overload` what changes while managers are behind.
 
 The shell carries out the instructions in their order.
 """
@@ -47,6 +48,7 @@ from manager.dispatcher.events import (
     ExaminationAsked,
     HeartbeatReceived,
     HeldNodes,
+    HostDelayed,
     HostHeard,
     HostLost,
     Instruction,
@@ -64,6 +66,7 @@ from manager.dispatcher.events import (
     Refuse,
     Registration,
     ReportIgnored,
+    ReportPeriod,
     Request,
     RequestReceived,
     Send,
@@ -78,6 +81,7 @@ from manager.dispatcher.events import (
     TimerExpired,
     UnconfirmedStops,
     WakeAt,
+    Write,
     WriteFailed,
     WriteStored,
 )
@@ -86,6 +90,8 @@ from manager.dispatcher.hosting.tickets import TicketSession
 from manager.dispatcher.liveness import GRACE_FACTOR, HeartbeatSettings
 from manager.dispatcher.networks import NetworkDirectory, is_unheard
 from manager.dispatcher.outages import Outages
+from manager.dispatcher.overload.lateness import LATE_SECONDS_MIN, LEADER, Lateness
+from manager.dispatcher.overload.stretch import Stretch
 from manager.dispatcher.proxy_drains import Confirmation, ProxyDrains
 from manager.dispatcher.session import Session
 from manager.dispatcher.slowness import DELAY_SECONDS_MIN, Slowness, extra_for
@@ -139,11 +145,6 @@ DESCRIPTIONS_RATE = Rate(burst=5, per_second=0.5)
 ATTACHMENTS_RATE = Rate(burst=50, per_second=5)
 """How often a node may report that other stand-alone containers want to join the networks of the
 cluster. `docker run` does so twice for each container."""
-
-LATE_SECONDS_MIN = 0.25
-PATIENCE_FACTOR = 4
-"""If the machine's timer comes late by so much, heartbeats may wait unread as well; a few turns of
-the event loop, each as long as that one, pass until all of them are."""
 
 TURN_SECONDS_MIN = 0.001
 """The shortest time for which a request is deferred; rounding might lead to a busy loop else."""
@@ -230,8 +231,9 @@ class DispatcherMachine:
         self._next_review = now + REVIEW_SECONDS
         self._has_begun = False
         self._wake_at: float | None = None
-        # Until when no silence counts, and since when the machine has been that patient.
-        self._patient_until = self._patient_since = float("-inf")
+        self._lateness = Lateness()
+        self._stretch = Stretch(now)
+        self._reported_stretch = 1
         self._out: list[Instruction] = []
 
     # --- state for the shell and for tests ---
@@ -245,6 +247,11 @@ class DispatcherMachine:
     def subscription_count(self) -> int:
         """The number of subscriptions to the output of tasks."""
         return len(self._subscriptions)
+
+    @property
+    def heartbeat_seconds(self) -> float:
+        """The heartbeat period; longer than the configured one while managers are overloaded."""
+        return self._heartbeats.period_seconds * self._stretch.factor
 
     def has_session(self, node_id: NodeID) -> bool:
         """Tell whether a node has a session, so that its stored description is its present one."""
@@ -295,8 +302,10 @@ class DispatcherMachine:
                 self._ask(call, request, now)
             case WriteStored():
                 self._see(event.facts, now)
+                self._finish_report(event.write, now)
                 self._stored(event, now)
             case WriteFailed():
+                self._finish_report(event.write, now)
                 self._not_stored(event, now)
             case ReadyToSend(session_id=session_id):
                 session = self._sessions.get(session_id)
@@ -316,6 +325,8 @@ class DispatcherMachine:
                     host_id, now, self._heartbeats.timeout_seconds, is_behind=is_behind
                 )
                 return []
+            case HostDelayed(host_id=host_id, seconds=seconds):
+                self._note_manager_delay(host_id, seconds, now)
             case HostLost():
                 self._host_lost(event, now)
             case StoreChanged(events=events, facts=facts):
@@ -384,7 +395,20 @@ class DispatcherMachine:
             seconds = min(max(wait_seconds, TURN_SECONDS_MIN), REVIEW_SECONDS)
             heapq.heappush(self._deferred, (now + seconds, call, RequestReceived(call, request)))
         else:
-            self._out.append(StoreWrite(call, request))
+            self._store_request(call, request)
+
+    def _store_request(self, call: CallID, request: Request) -> None:
+        if not isinstance(request, Registration):
+            self._lateness.start_report(request.node_id)
+        self._out.append(StoreWrite(call, request))
+
+    def _finish_report(self, write: Write, now: float) -> None:
+        """Restart the timeout of a node that ran out while the node waited for this write."""
+        if isinstance(write, DescriptionReport | AttachmentReport | StatusReport):
+            session = self._sessions.get(write.session_id)
+            if self._lateness.finish_report(write.node_id) and session and not session.is_local:
+                session.heard_at = now  # The gap is not the node's delay.
+                self._restart_timeout(session, now)
 
     def _admitted(self, request: Registration, now: float) -> Registration:
         """Return a registration as it is stored, after checking it.
@@ -438,19 +462,23 @@ class DispatcherMachine:
     # --- signs of life ---
 
     def _hear(self, session: Session, now: float) -> bool:
-        """Record a sign of life in a session; return whether it was late."""
+        """Record a sign of life in a session; return whether instructions may have resulted."""
         before, session.heard_at = session.heard_at, now
-        node_id, detector = session.node_id, self._detector
-        if node_id in detector.suspects:
-            detector.heard(node_id, now)
+        node_id, timeout = session.node_id, self._heartbeats.timeout_seconds
+        is_late = now - before >= session.heartbeat_seconds + DELAY_SECONDS_MIN
+        if node_id in self._detector.suspects:
+            self._detector.heard(node_id, now)
             self._out.append(StoreWrite(NOBODY, NodeHeard(node_id)))
-        else:
-            detector.heartbeat(node_id, now)
-            if now - before < session.heartbeat_seconds + DELAY_SECONDS_MIN:
-                return False
-        if not self._is_excused(session, now):
+        if is_late and not (_was_stretched(session, before) or self._is_excused(session, now)):
             self._note_gap(node_id, before, now)
-        return True
+        if self._stretch.update_session(session.stretch, now, timeout):
+            self._update_info(session, self._view.nodes.get(node_id) or session.info.node)
+        self._restart_timeout(session, now)
+        return is_late or bool(self._out)
+
+    def _restart_timeout(self, session: Session, now: float) -> None:
+        self._detector.heartbeat(session.node_id, now, session.stretch.find_longest(now))
+        self._lateness.forget_silence(session.node_id)
 
     def _is_excused(self, session: Session | None, now: float) -> bool:
         """Tell whether a session's host may be the cause of its missing heartbeats."""
@@ -571,11 +599,18 @@ class DispatcherMachine:
         self._first_expiry = min(self._first_expiry, registration.certificate_until)
         if registration.greeting.attempt:
             self._hosts.add(registration.host_id, node.id)
+        if not registration.is_local:
+            timeout = self._heartbeats.timeout_seconds
+            self._stretch.start_session(session.stretch, registration.stretch, now, timeout)
         session.info = self._info_for(session, node)
         self._sessions[session.id] = self._of_node[node.id] = session
         session.heard_at = now
         departure = None if node.absence is None else node.absence.departure
         self._detector.registered(node.id, now, is_local=registration.is_local, departure=departure)
+        if not registration.is_local:
+            self._restart_timeout(session, now)
+        if older is None and not registration.is_kept:
+            self._lateness.note_arrival(node.id, now)
         if node.role is NodeRole.MANAGER:
             self._note_delay(node.id, registration.state.pause_seconds, now)
         instance, before = self._last_heard.pop(node.id, ("", now))
@@ -591,7 +626,10 @@ class DispatcherMachine:
         self._unaware.discard(session.node_id)
         self._hosts.remove(session.registration.host_id, session.node_id)
         if session.node_id in self._view.nodes:
-            self._last_heard[session.node_id] = (session.registration.instance, session.heard_at)
+            instance = (
+                "" if _was_stretched(session, session.heard_at) else session.registration.instance
+            )
+            self._last_heard[session.node_id] = (instance, session.heard_at)
         self._out.append(Close(session.id, session.node_id, reason))
         for call in session.unanswered:
             error = UnavailableError(f"node {session.node_id} has lost its connection")
@@ -686,7 +724,7 @@ class DispatcherMachine:
             session_id=session.id,
             node=node,
             managers=common.managers,
-            heartbeat_seconds=session.heartbeat_seconds,
+            heartbeat_seconds=session.heartbeat_seconds * session.stretch.factor,
             roots_pem=common.roots_pem,
             spread_seconds=common.spread_seconds,
             measures_usage=common.measures_usage,
@@ -909,6 +947,7 @@ class DispatcherMachine:
             return
         self._detector.removed(node_id)
         self._hosts.forget(node_id)
+        self._lateness.forget_silence(node_id)
         self._last_heard.pop(node_id, None)
         if session is not None:
             self._close(session, RemovedError(node_id, is_known=True))
@@ -988,11 +1027,13 @@ class DispatcherMachine:
         if not self._has_begun:
             self._has_begun = True
             self._miss_managers()
-        if now >= self._patient_until:
+        if now >= self._lateness.patient_until:
             self._end_failed(now)
         if now >= self._next_review:
             self._review_if_changed(now)
-            self._balance(now)
+            self._review_stretch(now)
+            if not self._lateness.is_behind(now):
+                self._balance(now)
             self._next_review = now + REVIEW_SECONDS
         self._give_up_tasks(now + self._wall_offset)
         while self._deferred and self._deferred[0][0] <= now:
@@ -1019,32 +1060,44 @@ class DispatcherMachine:
             self._out.append(StoreWrite(NOBODY, LostSessions(tuple(missed))))
 
     def _excuse(self, late_seconds: float, now: float) -> None:
-        """Be patient with silent nodes for a moment if this manager itself was held up.
-
-        Its timer came late then, and heartbeats that have arrived meanwhile are still to be read. A
-        manager that is always late finds failures all the same: it is patient only once in the time
-        that a node has.
-        """
+        """Record that this manager's timer was late, so that heartbeats may be waiting unread."""
         if late_seconds < LATE_SECONDS_MIN:
             return
         if late_seconds >= DELAY_SECONDS_MIN / 2:
             self._held_at = now
         self._note_delay(self._facts.own_id, late_seconds, now)
-        timeout_seconds = self._heartbeats.timeout_seconds
-        if now >= self._patient_since + 2 * timeout_seconds:
-            self._patient_since = now
-            self._patient_until = now + min(PATIENCE_FACTOR * late_seconds, timeout_seconds)
+        self._note_manager_delay(LEADER, late_seconds, now)
+
+    def _note_manager_delay(self, host_id: NodeID, seconds: float, now: float) -> None:
+        timeout, nodes = self._heartbeats.timeout_seconds, len(self._view.nodes)
+        self._lateness.note_delay(host_id, seconds, now, timeout=timeout, nodes=nodes)
+        self._stretch.note_delay(now)
+
+    def _review_stretch(self, now: float) -> None:
+        stretch, before = self._stretch, self._reported_stretch
+        stretch.review(now, period=self._heartbeats.period_seconds, nodes=len(self._view.nodes))
+        if stretch.factor != before:
+            self._reported_stretch = stretch.factor
+            self._out.append(ReportPeriod(self.heartbeat_seconds, stretch.factor > before))
+
+    def _excuse_silence(self, node_id: NodeID, now: float) -> bool:
+        """Return whether a node whose timeout is over gets more time, for the managers' fault."""
+        session, nodes = self._of_node.get(node_id), len(self._view.nodes)
+        if node_id in self._registering or self._is_excused(session, now):
+            return True
+        if session is not None:
+            host_id = session.registration.host_id
+            return self._lateness.excuse_connected(node_id, host_id, now, nodes=nodes)
+        _, heard_at = self._last_heard.get(node_id, ("", float("-inf")))
+        return node_id not in self._facts.unreachable and self._lateness.excuse_disconnected(
+            node_id, heard_at, now, timeout=self._heartbeats.timeout_seconds, nodes=nodes
+        )
 
     def _end_failed(self, now: float) -> None:
         expired = self._detector.expired(
             now,
             unreachable=self._facts.unreachable,
-            registering=_Where(
-                lambda node_id: (
-                    node_id in self._registering
-                    or self._is_excused(self._of_node.get(node_id), now)
-                )
-            ),
+            registering=_Where(lambda node_id: self._excuse_silence(node_id, now)),
             extra=self._extra_time(now),
         )
         silent = expired.silent
@@ -1104,7 +1157,7 @@ class DispatcherMachine:
         """Ask for `TimerExpired` if it is needed earlier than at the time asked for last."""
         expiry = self._detector.next_expiry()
         times = [
-            None if expiry is None else max(expiry, self._patient_until),
+            None if expiry is None else max(expiry, self._lateness.patient_until),
             self._pending.due_at(now),
             self._draining.next_expiry(),
             self._proxy_drains.next_expiry(),
@@ -1115,7 +1168,7 @@ class DispatcherMachine:
             times.append(abandonment - self._wall_offset)
         if self._deferred:
             times.append(self._deferred[0][0])
-        if self._needs_review():
+        if self._stretch.factor > 1 or self._needs_review():
             times.append(self._next_review)
         at = min((time for time in times if time is not None), default=None)
         if at is None:
@@ -1135,6 +1188,11 @@ class DispatcherMachine:
             return True
         cluster = self._view.cluster
         return bool(self._sessions) and cluster is not None and cluster.root_rotation is not None
+
+
+def _was_stretched(session: Session, at: float) -> bool:
+    """Tell whether a node may have used a longer period, so that a gap is no delay of its own."""
+    return session.stretch.find_longest(at) > 1
 
 
 def _is_stopped(old: Task, new: object) -> bool:

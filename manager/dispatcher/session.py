@@ -16,6 +16,7 @@ from manager.dispatcher.assignments import CHANGES_MAX, assignment_changes, comp
 from manager.dispatcher.events import Registration, SessionID
 from manager.dispatcher.files import KnownFiles, file_update
 from manager.dispatcher.networks import KnownNetworks, NetworkDirectory
+from manager.dispatcher.overload.stretch import SessionStretch
 from manager.dispatcher.proxy_drains import Confirmation
 from manager.store.tables import View
 from pki.identity import MANAGER_ROLE
@@ -37,7 +38,8 @@ class Session:
         registration: the request that opened the session.
         is_local: whether the node's agent runs in this process.
         info: the information about the node and the managers that was sent last or is sent next.
-        heartbeat_seconds: the period of the node's heartbeats.
+        heartbeat_seconds: the configured period of the node's heartbeats.
+        stretch: the factor on that period.
         is_ready: whether the connection can take a message now.
         heard_at: when the node was heard last; seconds, monotonic.
         move_to: the manager to which the node is advised to move; "" if none.
@@ -52,6 +54,8 @@ class Session:
         self.is_local = registration.is_local
         self.info = info
         self.heartbeat_seconds = info.heartbeat_seconds
+        has_old_host = bool(registration.host_id) and not registration.stretch
+        self.stretch = SessionStretch(has_old_host=has_old_host)
         self.is_ready = False
         self.heard_at = 0.0
         self.move_to = ""

@@ -14,6 +14,7 @@ That load goes on during and after each trigger:
 `normal_s` is the time from the end of the trigger until every node is Ready and has a session,
 every task runs, and a write takes less than a second, all of which must then last for 5 s. It is
 null if that did not happen. `down` counts nodes that were marked down, `replaced` new tasks, and
+`unready` the most nodes that were not Ready, which includes those held in a suspected outage.
 `heartbeat_s` is the longest period that the leader asked for. `late_s` and `cores` show who gives
 way: the longest delay of an event loop, and the CPU use, with that of `other` programs.
 """
@@ -50,7 +51,7 @@ class Run:
     def __init__(self, cluster, nodes, options):
         self.cluster, self.nodes, self.options = cluster, nodes, options
         self.figures = {"nodes": nodes}
-        self._tasks = self._heartbeat = 0
+        self._tasks = self._heartbeat = self._unready = 0
         self._polls = itertools.count()
 
     @property
@@ -83,7 +84,8 @@ class Run:
         cpu = {child: child.cpu_seconds() for group in groups.values() for child in group}
         for child in cpu:
             child.ask("lateness")
-        began, busy, self._heartbeat = time.monotonic(), read_busy_seconds(), 0
+        began, busy = time.monotonic(), read_busy_seconds()
+        self._heartbeat = self._unready = 0
         yield figures
         wall, busy = time.monotonic() - began, read_busy_seconds() - busy
         used = {key: sum(c.cpu_seconds() - cpu[c] for c in group) for key, group in groups.items()}
@@ -91,6 +93,7 @@ class Run:
         after = [manager.ask("look") for manager in cluster.managers]
         figures |= {
             "down": max(seen["failures"] for seen in after),
+            "unready": self._unready,
             "replaced": max(seen["created"] for seen in after),
             "leader_changed": [s["term"] for s in before] != [s["term"] for s in after],
             "heartbeat_s": self._heartbeat,
@@ -104,6 +107,7 @@ class Run:
         while not (seen := self.cluster.leader.ask("look"))["is_leader"]:
             self.cluster.find_leader()
         self._heartbeat = max(self._heartbeat, seen["heartbeat_s"] or 0)
+        self._unready = max(self._unready, seen["unready"])
         if not next(self._polls) % 10:
             shown = {key: seen[key] for key in ("sessions", "unready", "down", "heartbeat_s")}
             print(" ", time.strftime("%T"), json.dumps(shown), file=sys.stderr, flush=True)

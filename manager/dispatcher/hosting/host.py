@@ -28,6 +28,7 @@ from manager.dispatcher.loop import (
     tune_collector,
 )
 from manager.dispatcher.networks import NetworkDirectory
+from manager.dispatcher.overload.timer import TimerDelays
 from manager.store import Store, View
 from manager.store.watch import Change, Event, Watch
 from nodeport.claims import checked_instance
@@ -118,6 +119,7 @@ class SessionHost:
         self._keys = itertools.count(1)
         self._has_sessions = asyncio.Event()
         self._standing = Standing()
+        self._delays = TimerDelays()
         self._building = asyncio.Semaphore(BUILT_MAX)
         self._is_adrift = False
         # What is to be sent, in its order; None without an uplink.
@@ -175,7 +177,7 @@ class SessionHost:
         )
         if self._store.term or not greeting.attempt:
             return await self._dispatcher.open_session(registration)
-        if self._outbox is None or not self._is_current():
+        if self._outbox is None or not self._takes_sessions():
             raise NotLeaderError
         accepted(node_id, description)  # An oversized one must not get onto the uplink.
         checked_instance(instance)
@@ -231,7 +233,8 @@ class SessionHost:
 
     def _rejoin_some(self) -> None:
         for key in self._rejoins.take():
-            self.post(self._sessions[key].joined())
+            session = self._sessions[key]
+            self.post(session.joined(session.find_stretch(self._heartbeats())))
 
     async def take_turn(self) -> None:
         """Wait until a session may build a message, so that the log is served in between."""
@@ -286,11 +289,19 @@ class SessionHost:
         except SwarmError as error:
             log.debug("uplink_ended", leader=leader, reason=error.message)
 
-    async def _use(self, uplink: Uplink, *, is_own: bool) -> None:
-        now, timeout = self.clock.monotonic(), self._heartbeats().timeout_seconds
+    def _close_silent(self) -> None:
+        """End the sessions of silent nodes, unless their heartbeats may be waiting here unread."""
+        now, heartbeats = self.clock.monotonic(), self._heartbeats()
+        timeout = heartbeats.timeout_seconds
+        if self._delays.was_late(now - timeout, now):
+            return
         for session in list(self._sessions.values()):
-            if now - session.heard_at > timeout:
+            is_silent = now - session.heard_at > timeout * session.find_stretch(heartbeats)
+            if is_silent and not session.has_reports:
                 session.close(UnavailableError(f"node {session.node_id} sent no heartbeat in time"))
+
+    async def _use(self, uplink: Uplink, *, is_own: bool) -> None:
+        self._close_silent()
         self._outbox = {}
         self._beats.clear()
         self._rejoins = Rejoins(self._sessions)
@@ -316,7 +327,8 @@ class SessionHost:
             batch = [outbox.pop(slot) for slot in list(itertools.islice(outbox, BATCH_MAX))]
             if now >= ping_at:
                 ping_at = now + ping_seconds(self._heartbeats().timeout_seconds)
-                batch.insert(0, Beats(tuple(self._beats), True, not self._is_current()))
+                late = self._delays.take_longest(now)
+                batch.insert(0, Beats(tuple(self._beats), True, not self._is_current(), late))
             elif self._beats:
                 batch.insert(0, Beats(tuple(self._beats)))
             self._beats.clear()
@@ -359,10 +371,21 @@ class SessionHost:
     def _is_current(self) -> bool:
         return self._standing.is_current(self._store.view().version, self.clock.monotonic())
 
+    def _takes_sessions(self) -> bool:
+        """Tell whether nodes may register. A short lag must not send a crowd to other managers."""
+        view, now = self._store.view(), self.clock.monotonic()
+        return not self._standing.is_adrift(view.version, len(view.nodes), now)
+
     async def _keep_standing(self) -> None:
         while True:
             await self._has_sessions.wait()
-            await asyncio.sleep(ping_seconds(self._heartbeats().timeout_seconds) / 2)
+            seconds = ping_seconds(self._heartbeats().timeout_seconds) / 2
+            self._delays.start(self.clock.monotonic() + seconds)
+            await asyncio.sleep(seconds)
+            now = self.clock.monotonic()
+            self._delays.finish(now)
+            if self._delays.has_just_paused(now):
+                continue
             self._advise()
             if self._standing.is_hopeless(len(self._store.view().nodes), self.clock.monotonic()):
                 self._close_all("this manager has no connection to a leader, or is behind it")

@@ -7,7 +7,7 @@ from collections.abc import Coroutine, Sequence
 from functools import partial
 from typing import assert_never
 
-from manager.dispatcher.events import HostHeard, HostLost, Registration
+from manager.dispatcher.events import HostDelayed, HostHeard, HostLost, Registration
 from manager.dispatcher.loop import Leadership, OpenSession
 from proto.assignments import Outgoing, SessionInfo
 from proto.connections import ConnectionRequest
@@ -94,6 +94,8 @@ class HostLink:
         self._leadership.handle(HostLost(self._host_id, session_ids))
 
     def _take_beats(self, beats: Beats) -> None:
+        if beats.late_seconds:
+            self._leadership.handle(HostDelayed(self._host_id, beats.late_seconds))
         for session in filter(None, map(self._sessions.get, beats.keys)):
             session.heartbeat()
         if beats.is_ping:
@@ -140,6 +142,7 @@ class HostLink:
             greeting=Greeting(attempt=joined.attempt),
             host_id=self._host_id,
             is_kept=joined.is_kept,
+            stretch=joined.stretch,
         )
         try:
             session = await self._leadership.open_session(registration)

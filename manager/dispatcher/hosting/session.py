@@ -11,6 +11,7 @@ import msgspec
 
 from manager.dispatcher.events import Registration
 from manager.dispatcher.hosting.feed import Feed
+from manager.dispatcher.liveness import HeartbeatSettings
 from proto.assignments import AgentState, Outgoing, StatusUpdate
 from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError
@@ -162,15 +163,26 @@ class HostedSession:
     # --- for the host ---
 
     @property
+    def has_reports(self) -> bool:
+        """Whether reports wait to be stored, behind which the node's heartbeats may be unread."""
+        return bool(self._reports)
+
+    @property
     def has_work(self) -> bool:
         """Whether a report or a change of a task waits for the leader to accept the session."""
-        return bool(self._reports) or (self.feed is not None and self.feed.has_unsent_tasks)
+        return self.has_reports or (self.feed is not None and self.feed.has_unsent_tasks)
 
     def wake(self) -> None:
         """Look for a message again."""
         self._changed.set()
 
-    def joined(self) -> Joined:
+    def find_stretch(self, heartbeats: HeartbeatSettings) -> int:
+        """Return by which factor a leader has lengthened the node's configured period."""
+        if self.feed is None:
+            return 1
+        return max(round(self.feed.heartbeat_seconds / heartbeats.of_node(self.node_id)), 1)
+
+    def joined(self, stretch: int = 1) -> Joined:
         """Return the registration for the present uplink."""
         asked, is_kept = self._registration, self.feed is not None
         return Joined(
@@ -185,6 +197,7 @@ class HostedSession:
             # The rest of the state was true only when the node connected.
             state=AgentState(departure=asked.state.departure) if is_kept else asked.state,
             is_kept=is_kept,
+            stretch=stretch,
         )
 
     def uplink_lost(self) -> None:

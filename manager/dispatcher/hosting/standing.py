@@ -8,9 +8,9 @@ from proto.spread import return_seconds, spread_seconds
 
 PING_SECONDS_MAX = 0.5
 ADRIFT_SECONDS = 2.0
-"""A host that has not had the leader's state of this long ago takes no further nodes."""
+"""A host that has not had the leader's state of this long ago is sent no further nodes."""
 ADVICE_SPREAD_SHARE = 0.25
-"""It advises its nodes to move after that time and this share of the time over which they spread.
+"""It rejects nodes, and advises its own to move, after that time and this share of their spread.
 Advising thousands of nodes, and withdrawing it, would put a busy host further behind."""
 GIVE_UP_SECONDS = 10.0
 """After this time, and the time that the nodes need to move, it closes its sessions."""

@@ -149,7 +149,7 @@ def miss_removals_in_snapshots(patch):
 
 def serve_only_at_the_leader(patch):
     """Followers take no sessions, as in earlier versions."""
-    patch(SessionHost, "_is_current", lambda _host: False)
+    patch(SessionHost, "_takes_sessions", lambda _host: False)
 
 
 def ignore_the_advice_to_move(patch):

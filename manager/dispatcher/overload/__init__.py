@@ -1,0 +1,1 @@
+"""What the dispatcher does while managers are behind with their work."""
