@@ -315,6 +315,16 @@ def latencies(tasks: TaskLatencies, sending: Histogram) -> list[Family]:
     ]
 
 
+def describe_heartbeat(seconds: float) -> Family:
+    """Describe the heartbeat period that this manager asks for."""
+    return single(
+        "swarm_dispatcher_heartbeat_period_seconds",
+        "gauge",
+        "Heartbeat period of the nodes, which grows while a manager is overloaded; 0 on followers.",
+        seconds,
+    )
+
+
 def cluster(view: View) -> list[Family]:
     """Describe the cluster's objects. For 100,000 tasks this takes a few tenths of a second."""
     nodes = Counter(one.status.state for one in view.nodes)

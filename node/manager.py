@@ -539,6 +539,7 @@ class Manager:
             quorum=(len(reachable), len(voters)),
             reachable_voters=reachable,
             unreachable_voters={NodeID(row.node_id) for row in voters} - reachable,
+            heartbeat_seconds=self.dispatcher.heartbeat_seconds,
             clock=self._clock,
         )
 

@@ -65,6 +65,7 @@ async def figures_of(
             manager.raft, reachable=reachable, voters=voters, has_leader=has_leader
         )
         found += families.latencies(manager.latencies, manager.dispatcher.sending)
+        found.append(families.describe_heartbeat(manager.dispatcher.heartbeat_seconds))
         found += await asyncio.to_thread(families.cluster, manager.store.view())
         found += await _certificate_figures(manager.store.view())
         found.append(_build_alert_family(manager))

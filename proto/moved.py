@@ -73,6 +73,9 @@ NAMES = {
         "manager.controllers.webhook.CALL_SECONDS_MAX"
     ),
     "manager.controllers.scanning.loop.run": "node.released.managerloops.run_scanning",
+    "manager.dispatcher.machine.PATIENCE_FACTOR": (
+        "manager.dispatcher.overload.lateness.PATIENCE_FACTOR"
+    ),
     "manager.controllers.storage.loop.run": "node.released.managerloops.run_storage",
     "node.memory.clean_areas": "node.released.memory.clean_areas",
     "worker.runtime.directory.START_FIFO": "node.released.runtime.START_FIFO",

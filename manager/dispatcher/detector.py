@@ -163,7 +163,7 @@ class FailureDetector:
 
     def is_overdue(self, node_id: NodeID, now: float) -> bool:
         """Tell whether a node has been silent for half of its timeout."""
-        return self.is_unheard_since(node_id, now - self._timeout_seconds / 2)
+        return self.is_unheard_since(node_id, now - self._timeouts.find_timeout(node_id) / 2)
 
     def is_moving(self, node_id: NodeID) -> bool:
         """Tell whether a node is still within its time to find another manager."""

@@ -9,6 +9,7 @@ import pytest
 
 from manager.dispatcher.loop import OpenSession
 from nodeport.sessions import client as clients
+from nodeport.streams import admit
 from proto.assignments import AssignmentChanges, CompleteAssignments, StatusUpdate
 from proto.autoscaling import AUTOSCALE
 from proto.errors import DeniedError, ResourceExhaustedError, UnavailableError
@@ -372,11 +373,20 @@ async def test_a_node_of_a_large_cluster_returns_to_its_leader_without_waiting_f
 
 
 @pytest.mark.parametrize(
-    "case", [(0.0, 60, [1.0]), (3.0, 60, [1.0]), (10.0, 60, [1.0, 5.0]), (10.0, 0, [1.0])]
+    "case",
+    [
+        (0.0, 0.0, 60, [10.0, 1.0]),
+        (3.0, 3.0, 60, [10.0, 1.5]),
+        (10.0, 10.0, 60, [10.0]),
+        (None, 3.0, 60, [10.0, 1.0]),
+        (None, 10.0, 60, [10.0, 1.0, 5.0]),
+        (None, 10.0, 0, [10.0, 1.0]),
+    ],
 )
 async def test_a_node_of_a_large_cluster_pings_rarely(manager, client, monkeypatch, case):
-    """It connects once more for that when it has learned the size, unless its manager is busy."""
-    spread, busy_seconds, pings = case
+    """It keeps its first connection. A manager of 0.2 names the size only in the session."""
+    named, spread, busy_seconds, pings = case
+    monkeypatch.setattr("nodeport.sessions.service.admit", lambda call, _: admit(call, named))
     monkeypatch.setattr(clients, "REGISTER_SECONDS", 60.0)
     monkeypatch.setattr(clients, "BUSY_SECONDS_MIN", busy_seconds)
     monkeypatch.setattr("manager.dispatcher.machine.spread_seconds", lambda _nodes: spread)
