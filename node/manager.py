@@ -190,6 +190,7 @@ class Manager:
             usage=self._usage,
             own_id=identity.node_id,
             managers_delay=lambda: self.raft.delay_seconds,
+            cut_off=lambda: self.raft.cut_off_seconds,
         )
         self.doctor = NetworkDoctor(self.store.view, self.dispatcher.examine, clock, rng)
         self.control = Control(

@@ -154,6 +154,7 @@ class Applying(PeerConnections):
         """
         core = self._core
         self._note_leaderless()
+        self._note_cut_off()
         if self._leading and (core.role is not Role.LEADER or core.term != self._leading):
             self._lose()
         if core.role is Role.LEADER:
@@ -170,6 +171,19 @@ class Applying(PeerConnections):
                 leader=leader.node_id if leader else "",
                 is_self=core.leader == self._me.id and core.leader != NOBODY,
             )
+
+    def _note_cut_off(self) -> None:
+        """Note that this member has lacked a majority for longer than an election explains."""
+        core, since = self._core, self._leaderless_since
+        if core.leader not in {NOBODY, self._me.id}:
+            self._cut_off = (0.0, 0.0)
+        elif since is not None and self._cut_off is not None:
+            now = self._clock.monotonic()
+            horizon = now - 2 * self.election_seconds
+            if since <= horizon and not self._has_heard_majority(horizon):
+                self._cut_off = (now, now - since)
+        elif since is None and self._cut_off is None and core.role is Role.LEADER:
+            self._cut_off = (self._clock.monotonic(), float("inf"))
 
     def _note_leaderless(self) -> None:
         """Note since when this member looks for a leader.

@@ -148,9 +148,7 @@ class Members(Shipping):
         else:
             # A candidate asks for votes again after two election time-outs at the latest.
             since = max(self._leaderless_since, now - 2 * election_seconds)
-        voters = [member.id for member in core.membership.members if member.is_voter]
-        heard = sum(one == self._me.id or self._heard.get(one, since) > since for one in voters)
-        return heard <= len(voters) // 2
+        return not self._has_heard_majority(since)
 
     async def add_learner(
         self, node_id: NodeName, address: str, *, check: Callable[[], None] = lambda: None

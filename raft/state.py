@@ -70,6 +70,8 @@ class MemberState(ABC):
 
     # Since when no leader is known although this member asks for votes, or had to step down.
     _leaderless_since: float | None = None
+    # When this member was last found cut off from the majority, and for how long it was by then.
+    _cut_off: tuple[float, float] | None = None
     has_forgotten = False
     # The election time-out that an operator has set.
     _election_ticks = 0
@@ -179,6 +181,22 @@ class MemberState(ABC):
     def election_seconds(self) -> float:
         """The present election time-out, with what observed delays add to it."""
         return self._core.timeout.ticks * self._settings.tick_seconds
+
+    def _has_heard_majority(self, since: float) -> bool:
+        voters = [member.id for member in self._core.membership.members if member.is_voter]
+        heard = sum(one == self._me.id or self._heard.get(one, since) > since for one in voters)
+        return heard > len(voters) // 2
+
+    @property
+    def cut_off_seconds(self) -> float:
+        """How long this member had no majority before its election; infinite after its start.
+
+        It is 0 if the member has followed another leader since, or has led for a while.
+        """
+        if self._cut_off is None:
+            return float("inf")
+        at, seconds = self._cut_off
+        return seconds if self._clock.monotonic() - at < 10 * self.election_seconds else 0.0
 
     @property
     def pause_seconds(self) -> float:

@@ -48,6 +48,7 @@ class ClusterFacts(msgspec.Struct, frozen=True, kw_only=True):
         unreachable: the managers with which the replicated log has no connection.
         own_id: the leader's own node; "" if it has none.
         managers_delay_seconds: the largest recent delay that the replicated log has observed.
+        cut_off_seconds: how long the leader had no majority before its election; 0 if it had one.
     """
 
     view: View
@@ -57,6 +58,7 @@ class ClusterFacts(msgspec.Struct, frozen=True, kw_only=True):
     unreachable: frozenset[NodeID] = frozenset()
     own_id: NodeID = NodeID("")
     managers_delay_seconds: float = 0.0
+    cut_off_seconds: float = 0.0
 
 
 # --- what is stored ---

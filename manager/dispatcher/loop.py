@@ -154,6 +154,7 @@ class Dispatcher:
         usage: LatestUsage | None = None,
         own_id: NodeID = NodeID(""),  # noqa: B008 -- a string
         managers_delay: Callable[[], float] = float,
+        cut_off: Callable[[], float] = float,
     ) -> None:
         """Prepare a dispatcher, which begins to work with `run`.
 
@@ -169,8 +170,10 @@ class Dispatcher:
             usage: is told what nodes report about the use of their tasks.
             own_id: this manager's node.
             managers_delay: returns the largest recent delay among the managers, in seconds.
+            cut_off: returns for how many seconds this manager had no majority before its election.
         """
         self._own_id = own_id
+        self._cut_off = cut_off
         self._managers_delay = managers_delay
         self._usage = usage or LatestUsage()
         self._store = store
@@ -358,6 +361,7 @@ class Dispatcher:
             unreachable=self._unreachable(),
             own_id=self._own_id,
             managers_delay_seconds=self._managers_delay(),
+            cut_off_seconds=self._cut_off(),
         )
 
 

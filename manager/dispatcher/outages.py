@@ -5,6 +5,9 @@ half of theirs. So the leader can tell at once, and a single dead node waits for
 
 The nodes that are missing then become members of the outage. Each is *held*: it keeps its tasks
 until it is heard or its wait is over, however many of the others have returned.
+
+An outage that took the managers' majority had no leader to see it. The next leader therefore holds
+even a single node that it has not heard yet, for the rest of the wait.
 """
 
 from __future__ import annotations
@@ -29,6 +32,7 @@ RECONNECT_SECONDS = 5.0
 """Added to the wait, so that a node whose link returns at the last moment has its next attempt."""
 
 _UNDECIDED_SECONDS = 0.25
+_UNSEEN_SECONDS_MIN = 10.0
 _NOT_BACK = "it went silent together with other nodes, and did not return in time"
 
 
@@ -50,6 +54,10 @@ class Outages:
             for node in facts.view.nodes
             if node.absence is not None and node.is_held
         }
+        self._unseen_until = float("-inf")
+        if facts.cut_off_seconds and len(_list_others(facts)) >= NODES_MIN:
+            rest = _compute_wait(facts.view) - facts.cut_off_seconds
+            self._unseen_until = now + max(rest, _UNSEEN_SECONDS_MIN)
 
     def judge(
         self,
@@ -80,6 +88,9 @@ class Outages:
         undecided: set[NodeID] = set()
         if wait and others and not self._enrol_missing(facts, now, is_excused):
             undecided = set(others).intersection(failed)
+        elif wait and now < self._unseen_until:
+            for node_id in (n for n in others if detector.is_unheard_since(n, float("-inf"))):
+                self._members.setdefault(node_id, _Member(now, self._unseen_until - wait))
         for node_id in sorted(undecided):
             detector.defer(node_id, now + _UNDECIDED_SECONDS)
 
@@ -105,12 +116,7 @@ class Outages:
         It is open while it depends on nodes that still have time to find another manager.
         """
         detector = self._detector
-        nodes = [
-            node
-            for node in facts.view.nodes
-            if node.id != facts.own_id
-            and node.status.state in {NodeState.READY, NodeState.DISCONNECTED}
-        ]
+        nodes = _list_others(facts)
         needed = max(NODES_MIN, len(nodes) / 2)
         missing = [n.id for n in nodes if _is_unannounced(n) and detector.is_overdue(n.id, now)]
         if len(missing) < needed:
@@ -146,6 +152,12 @@ class Outages:
             for (until, is_lost), node_ids in held.items()
         ]
         return [*writes, NodeFailures(tuple(late), _NOT_BACK, is_outage=True)] if late else writes
+
+
+def _list_others(facts: ClusterFacts) -> list[Node]:
+    """Return the nodes besides the leader that are not known to be gone."""
+    states = {NodeState.READY, NodeState.DISCONNECTED}
+    return [n for n in facts.view.nodes if n.id != facts.own_id and n.status.state in states]
 
 
 def _compute_wait(view: View) -> float:

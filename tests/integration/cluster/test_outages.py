@@ -2,11 +2,9 @@
 
 import time
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from lab.lab import Lab
 from tests import needs
 from tests.integration.backups.conftest import list_running, run_cluster, wait_for
 from tests.integration.replication.conftest import OPTIONS, run_in_task, wait_for_copies
@@ -124,8 +122,8 @@ def test_tasks_spread_after_a_power_failure(cluster):
     for host in WORKERS:
         cluster.lab.kill(host)
     wait_for(lambda: not cluster.pids("m1"), "all tasks wait")
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(lambda host: Lab(cluster.lab.name).start(host), WORKERS))
+    for host in WORKERS:
+        cluster.lab.start(host)
     wait_for(lambda: len(cluster.pids("m1")) == 6, "all tasks run")
     assert count_tasks(cluster) == dict.fromkeys(WORKERS, 2)
 
@@ -135,7 +133,9 @@ def test_wait_delays_neither_a_promotion_nor_a_removal(cluster):
     needs.program("btrfs")
     cluster.swarm("m1", "update", "--outage-wait", "10m")
     cluster.swarm("m1", "node", "update", "--availability", "pause", "m1")
-    cluster.swarm("m1", "volume", "create", "-d", "replicated", *OPTIONS, "data")
+    cluster.swarm(
+        "m1", "volume", "create", "-d", "replicated", *OPTIONS, "--opt=max-loss=1m", "data"
+    )
     create(cluster, "db", "--mount", "source=data,target=/data", "-p", "8081:80")
     create(cluster, "web", "--replicas", "3")
     run_in_task(cluster, "db", "echo kept > /data/note")
@@ -149,7 +149,7 @@ def test_wait_delays_neither_a_promotion_nor_a_removal(cluster):
     cluster.lab.heal()
     wait_for_state(cluster, "Ready")
     time.sleep(10)  # Longer than a lease.
-    assert wait_for_copies(cluster, "data") == (owner, standby)
+    assert wait_for_copies(cluster, "data") == [owner, standby]
     assert cluster.pids("m1") == before
     page = cluster.host("m1").exec("curl", "-sm5", f"{cluster.host('m1').address}:8081")
     assert page.stdout.strip() == owner
@@ -164,3 +164,18 @@ def test_wait_delays_neither_a_promotion_nor_a_removal(cluster):
         lambda: sum(n == cluster.nodes("m1")[standby]["ID"] for n, _ in cluster.pids("m1")) == 3,
         "its task is replaced",
     )
+
+
+def test_manager_whose_link_returns_last_keeps_its_tasks():
+    """No leader has seen the outage, and the new one misses only this node."""
+    with run_cluster("last", 3, 0) as cluster:
+        create(cluster, "site", "--replicas", "3")
+        before = cluster.pids("m1")
+        for host in ("m1", "m3"):
+            cluster.lab.cut(host)
+        time.sleep(12)
+        cluster.lab.heal("m1", ["m2"])
+        time.sleep(16)
+        cluster.lab.heal()
+        wait_for_state(cluster, "Ready")
+        assert cluster.pids("m1") == before

@@ -183,3 +183,16 @@ def test_leader_takes_held_tasks_out_for_a_node_that_cannot_ping():
     hear(driver, "cd", 4)
     assert list_nodes(driver) == ("ab", "")
     assert not is_serving(driver.view, driver.view.tasks.get("t"))
+
+
+@pytest.mark.parametrize(("cut_off", "seconds"), [(0, 6), (10, 25), (float("inf"), 10)])
+def test_last_node_is_held_after_an_outage_without_a_leader(cut_off, seconds, monkeypatch):
+    """It has the rest of the wait, and at least 10 s."""
+    driver = make()
+    facts, fields = driver.facts, {"cut_off_seconds": cut_off}
+    monkeypatch.setattr(driver, "facts", lambda: msgspec.structs.replace(facts(), **fields))
+    next_leader(driver)
+    hear(driver, "bcd", seconds - 0.5)
+    assert not list_nodes(driver)[1]
+    hear(driver, "bcd", 1)
+    assert list_nodes(driver) == ("", "a")
