@@ -158,7 +158,7 @@ class NodeControl:
         if self._observe_managers is None:
             return is_manager
         is_member = node.id in self._observe_managers()
-        return is_member or (is_manager and node.status.state is not NodeState.DOWN)
+        return is_member or (is_manager and not node.is_lost)
 
 
 def _with_manager_status(node: Node, managers: Mapping[NodeID, ManagerStatus]) -> Node:

@@ -156,9 +156,10 @@ def mark_down(
         reason = DOWN_REASONS[node.absence.departure]  # Also if it was announced to another leader.
     if node.status.state is not NodeState.DOWN:
         status = msgspec.structs.replace(node.status, state=NodeState.DOWN, message=reason)
+        since = node.away_since if node.is_held else tx.now  # The wait delays no alert.
         tx.update(
             msgspec.structs.replace(
-                node, status=status, down_since=tx.now, absence=None, is_down_by_outage=is_outage
+                node, status=status, down_since=since, absence=None, is_down_by_outage=is_outage
             )
         )
     return True

@@ -252,6 +252,11 @@ class Node(Stored, frozen=True):
     is_down_by_outage: bool = False
 
     @property
+    def away_since(self) -> float:
+        """When the node became absent or DOWN, in seconds since the epoch; 0 if it is neither."""
+        return self.down_since if self.absence is None else self.absence.since
+
+    @property
     def is_held(self) -> bool:
         """Whether the node keeps its tasks, because it went silent together with many others."""
         return self.absence is not None and bool(self.absence.held_until)

@@ -13,7 +13,7 @@ from manager.alerts.rules.related import list_related
 from manager.alerts.situation import Facts, Situation
 from manager.doctor.cluster import describe_node_removal, names_of, quorum_checks
 from proto.checks import Check, some_of
-from proto.objects import DiskState, DiskStatus, Node, NodeState, ReplicatedVolume
+from proto.objects import DiskState, DiskStatus, Node, ReplicatedVolume
 from proto.objects.alerts import CRITICAL, WARNING
 
 
@@ -55,10 +55,10 @@ def find_absent_nodes(situation: Situation) -> Iterator[Condition]:
     """Yield the nodes that are down, and the managers among them that are locked."""
     reported, now = situation.open_alerts, situation.now
     for node in situation.view.nodes:
-        if node.status.state is not NodeState.DOWN:
+        if not node.is_lost:
             continue
         name, is_locked = node.name or node.id, node.id in situation.facts.locked
-        due_at = node.down_since + choose_hold(is_planned=is_in_maintenance(node))
+        due_at = node.away_since + choose_hold(is_planned=is_in_maintenance(node))
         hit = [row for row in situation.unhealthy if any(n.id == node.id for n in row.absent_nodes)]
         affects = _describe_effects(situation, node, hit)
         if dependents := _list_dependents(situation, hit):
@@ -75,7 +75,7 @@ def find_absent_nodes(situation: Situation) -> Iterator[Condition]:
             + (f": {node.status.message}" * bool(node.status.message)),
             affects=affects,
             advice=f"Check the machine and its swarmd. {remedy}",
-            since=node.down_since,
+            since=node.away_since,
             due_at=due_at,
             # An unlocked manager has yet to register, and a new leader to find that it is locked.
             hold_seconds=HOLD_SECONDS if f"manager-locked/{node.id}" in reported else 0.0,
@@ -86,7 +86,7 @@ def find_absent_nodes(situation: Situation) -> Iterator[Condition]:
         if is_locked:
             # Unlike a reboot, this does not end by itself.
             if volumes or any(row.service.id in situation.down for row in hit):
-                due_at = node.down_since + HOLD_SECONDS
+                due_at = node.away_since + HOLD_SECONDS
             yield Condition(
                 rule="manager-locked",
                 identity=node.id,
@@ -95,7 +95,7 @@ def find_absent_nodes(situation: Situation) -> Iterator[Condition]:
                 summary=f"Manager {name} is locked",
                 affects=affects,
                 advice=f"Run swarm unlock on {name}.",
-                since=node.down_since,
+                since=node.away_since,
                 due_at=due_at,
                 items=list_effects(reported.get(f"manager-locked/{node.id}"), dependents, now),
                 has_quiet_items=True,

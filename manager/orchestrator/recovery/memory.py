@@ -57,10 +57,11 @@ def place_by_memory(
 
     for task in tasks:
         alone = msgspec.structs.replace(group, task_ids=(task.id,), rejections=ranks)
+        (decision,) = place(alone, draft.nodes.fleet, usage)
         for _ in range(TRIES_MAX):
-            (decision,) = place(alone, draft.nodes.fleet, usage)
             if not isinstance(decision, NodeChoice) or not rate(decision.node_id):
                 break
+            (decision,) = place(alone, draft.nodes.fleet, usage)
         yield decision
 
 

@@ -54,11 +54,7 @@ class ReturnWatch:
             return self._window
         before, is_first = self._away, self._nodes is None
         self._nodes = nodes
-        self._away = {
-            node.id: node.absence.since if node.absence else node.down_since
-            for node in nodes.all
-            if is_away(node)
-        }
+        self._away = {node.id: node.away_since for node in nodes.all if is_away(node)}
         returned = {node_id: at for node_id, at in before.items() if node_id in nodes.taking}
         window = self._window
         if window is None and (returned or is_first):
