@@ -15,7 +15,7 @@ import msgspec
 
 from engine.backend import RestoreRequest
 from manager.authority.authority import CertificateAuthority
-from manager.control.nodes import demote_others
+from manager.control.nodes import demote_others, forget_states
 from manager.orchestrator.runs import without_overdue
 from manager.store import Store
 from manager.store.backup import load_state
@@ -123,6 +123,7 @@ async def restore(
     services = store.view().services
     await store.batch(services, lambda tx, one: tx.update(without_overdue(one, tx.now)))
     await store.update(lambda tx: demote_others(tx, manager.id))
+    await store.update(forget_states)
     key_pem, csr_pem = new_key_and_csr()
     shown = request.credentials
     authority = CertificateAuthority(

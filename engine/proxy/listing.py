@@ -14,7 +14,7 @@ from engine.proxy.certificates import certificate_to_json
 from engine.requests import CLOCK, backend_of, json_response
 from manager.certificates.hosts import certificate_statuses
 from manager.control.service_changes import status_of
-from manager.dispatcher.mesh import is_serving
+from manager.dispatcher.mesh import is_known_serving
 from manager.proxy.reach import obstacle, proxy_state, service_obstacle
 from manager.proxy.table import Claim, RouteTable, format_url, proxy_settings, route_table
 from manager.store import View
@@ -44,7 +44,7 @@ def _may_run(view: View, settings: ProxySettings) -> bool:
 
 def _serving_tasks(view: View, service_id: ServiceID) -> list[Task]:
     tasks = view.tasks.find("service_id", service_id)
-    return [task for task in tasks if is_serving(view, task) and not obstacle(view, task)]
+    return [task for task in tasks if is_known_serving(view, task) and not obstacle(view, task)]
 
 
 def _is_closed(view: View, task: Task, port: int, recent: Traffic) -> bool:

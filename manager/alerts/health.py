@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from manager.control.service_changes import is_up_to_date
-from manager.dispatcher.mesh import is_serving
+from manager.dispatcher.mesh import is_known_serving
 from manager.orchestrator.plan import Slot, is_wanted, number_of, slot_of
 from manager.proxy.reach import obstacle
 from manager.proxy.table import claims_of, proxy_settings
@@ -196,7 +196,7 @@ def _is_needed(view: View, service: Service, newest: Task, absent: Mapping[NodeI
 
 
 def _is_well(view: View, task: Task) -> bool:
-    return is_serving(view, task) and not closed_ports(task.status.message)
+    return is_known_serving(view, task) and not closed_ports(task.status.message)
 
 
 def _find_dark_routes(view: View, service: Service) -> tuple[str, ...]:
@@ -214,7 +214,7 @@ def _find_dark_routes(view: View, service: Service) -> tuple[str, ...]:
 
 def _is_served(view: View, route: Route, service_ids: Iterable[str]) -> bool:
     return any(
-        is_serving(view, task)
+        is_known_serving(view, task)
         and not obstacle(view, task)
         and route.port not in closed_ports(task.status.message)
         for service_id in service_ids

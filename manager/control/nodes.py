@@ -220,3 +220,11 @@ def with_removed(cluster: Cluster, node: Node, *, now: float) -> tuple[RemovedNo
         one for one in cluster.removed_nodes if one.certificate_until > now and one.id != node.id
     )
     return (*kept, RemovedNode(id=node.id, certificate_until=node.certificate_until or longest))
+
+
+def forget_states(tx: Transaction) -> None:
+    """Mark the nodes of a restored cluster as UNKNOWN, so that their silence is no outage."""
+    for node in tx.nodes:
+        if node.status.state is not NodeState.DOWN:
+            status = msgspec.structs.replace(node.status, state=NodeState.UNKNOWN, message="")
+            tx.update(msgspec.structs.replace(node, status=status, absence=None, delay=None))

@@ -201,3 +201,9 @@ def is_serving(view: View, task: Task) -> bool:
     if node is None or node.status.state is NodeState.DOWN:
         return False
     return node.absence is None or not (node.absence.is_silent or task.id in node.absence.ended)
+
+
+def is_known_serving(view: View, task: Task) -> bool:
+    """Tell the same for reports, which do not count on a held node that has timed out."""
+    node = view.nodes.get(task.node_id)
+    return node is not None and not node.is_lost and is_serving(view, task)

@@ -169,7 +169,9 @@ def _compute_wait(view: View) -> float:
 
 
 def _is_unannounced(node: Node | None) -> bool:
-    return node is not None and (node.absence is None or node.absence.departure is None)
+    if node is None or node.status.state is NodeState.UNKNOWN:
+        return False
+    return node.absence is None or node.absence.departure is None
 
 
 def _is_outdated(node: Node) -> bool:

@@ -2,9 +2,11 @@
 
 import pytest
 
+from manager.dispatcher.absences import with_absence
 from manager.doctor.lapses import DAY_SECONDS, check_lapses
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
+    Absence,
     AlertChannel,
     ApiToken,
     BackupStatus,
@@ -52,6 +54,19 @@ def crash(story, service, times, err="task: non-zero exit (1)"):
         got += story.wait(5)
         story.report(service, state=TaskState.RUNNING, running_at=story.now)
     return got
+
+
+def test_long_wait_for_silent_nodes_delays_no_alert(story):
+    """Their tasks are not replaced, and may be dead."""
+    story.deploy("db")
+    assert story.wait(3600, 60) == []
+    absence = Absence(since=story.now, held_until=story.now + 3600, is_lost=True)
+    story.put(with_absence(story.view.nodes.get("w1"), absence))
+    assert story.wait(25) == []
+    assert story.wait(60) == ["firing node-down node/w1"]
+    assert story.alerts[0].affects == (
+        "Routes without a healthy task: db.test. Services that lack tasks: db."
+    )
 
 
 def test_dead_node_gives_one_message_that_names_its_effects(story):

@@ -3,6 +3,7 @@
 import msgspec
 import pytest
 
+from manager.control.nodes import forget_states
 from manager.dispatcher.mesh import is_serving
 from manager.store.replicated import is_up
 from proto.assignments import AgentState
@@ -196,3 +197,12 @@ def test_last_node_is_held_after_an_outage_without_a_leader(cut_off, seconds, mo
     assert not list_nodes(driver)[1]
     hear(driver, "bcd", 1)
     assert list_nodes(driver) == ("", "a")
+
+
+def test_restored_cluster_waits_for_no_former_node():
+    """They are lost, or have to rejoin."""
+    driver = make()
+    driver.change(forget_states)
+    next_leader(driver)
+    hear(driver, "", 6.5)
+    assert list_nodes(driver) == ("", "abcd")
