@@ -90,8 +90,9 @@ class Lateness:
         self._excuses.pop(node_id, None)
 
     def is_behind(self, now: float) -> bool:
-        """Tell whether any manager was late a moment ago."""
-        return any(now < until for until in self._behind_until.values())
+        """Tell whether any manager was late, or a crowd registered, a moment ago."""
+        is_congested = now - self._congested_at < _BACKLOG_SECONDS
+        return is_congested or any(now < until for until in self._behind_until.values())
 
     def excuse_connected(self, node_id: NodeID, host_id: NodeID, now: float, *, nodes: int) -> bool:
         """Return whether a silent node with a session at that host gets another second."""
