@@ -13,10 +13,12 @@ That load goes on during and after each trigger:
 
 `normal_s` is the time from the end of the trigger until every node is Ready and has a session,
 every task runs, and a write takes less than a second, all of which must then last for 5 s. It is
-null if that did not happen. `down` counts nodes that were marked down, `replaced` new tasks, and
+null if that did not happen. `lists_normal_s` is the time until no list is rejected, and half of
+them take less than 2 s. `down` counts nodes that were marked down, `replaced` new tasks, and
 `unready` the most nodes that were not Ready, which includes those held in a suspected outage.
 `heartbeat_s` is the longest period that the leader asked for. `late_s` and `cores` show who gives
-way: the longest delay of an event loop, and the CPU use, with that of `other` programs.
+way: the longest delay of an event loop, and the CPU use, with that of `other` programs, among
+which is the API's client.
 """
 
 import argparse
@@ -27,7 +29,9 @@ import os
 import shutil
 import signal
 import sys
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import apiload
@@ -36,13 +40,27 @@ from simcluster import Api, RefusedError, sim_cluster
 TRIGGERS = ("pause", "start", "api", "readers", "double")
 SHARE, SERVICES = 0.8, 500
 TRIGGER_SECONDS, STEADY_SECONDS, WATCH_SECONDS = 10.0, 5.0, 60.0
-WRITE_SECONDS_MAX, POLL_SECONDS = 1.0, 0.5
+WRITE_SECONDS_MAX, LIST_SECONDS_MAX, POLL_SECONDS = 1.0, 2.0, 0.5
 
 
 def read_busy_seconds():
     """Return the CPU time of the whole machine."""
     user, nice, system, _, _, irq, softirq = map(int, Path("/proc/stat").read_text().split()[1:8])
     return (user + nice + system + irq + softirq) / os.sysconf("SC_CLK_TCK")
+
+
+def watch_lists(load, is_done, seconds_max):
+    """Return the seconds after which lists were quick again, and stayed so; None if never."""
+    began = since = time.monotonic()
+    while not is_done.is_set() or time.monotonic() - since < STEADY_SECONDS:
+        time.sleep(LIST_SECONDS_MAX)
+        report = load.take_report()
+        is_slow = report["p50_ms"] > 1000 * LIST_SECONDS_MAX if report["ok"] else report["open"]
+        if is_slow or report["rejected"] or report["failed"] or report["unsent"]:
+            since = time.monotonic()
+            if since - began > seconds_max:
+                return None
+    return round(since - began, 1)
 
 
 class Run:
@@ -161,8 +179,14 @@ class Run:
                 load.set_rate(10 * capacity)
                 time.sleep(TRIGGER_SECONDS)
             figures["lists_during"] = load.set_rate(rate)
-            figures["normal_s"] = self.wait_until_normal()
-            figures["lists_after"] = load.take_report()
+            with ThreadPoolExecutor(1) as pool:
+                is_done = threading.Event()
+                lists = pool.submit(watch_lists, load, is_done, self.options.wait)
+                try:
+                    figures["normal_s"] = self.wait_until_normal()
+                finally:
+                    is_done.set()
+                figures["lists_normal_s"] = lists.result()
 
     def apply_triggers(self):
         self.start()

@@ -362,7 +362,8 @@ class ManagerHost:
         await self.manager.open_node_port()
         self.tally = Tally()
         self._counting = asyncio.create_task(self.tally.follow(self.manager.store))
-        runner = web.AppRunner(make_app(ManagerBackend(self.manager)), access_log=None)
+        app = make_app(ManagerBackend(self.manager))
+        runner = web.AppRunner(app, access_log=None, handler_cancellation=True)
         await runner.setup()
         await web.UnixSite(runner, str(self.directory / "api.sock")).start()
 
