@@ -34,6 +34,7 @@ class VmState(msgspec.Struct, frozen=True):
     accelerator: str
     memory_mib: int
     architecture: str = NATIVE_ARCHITECTURE
+    disk_mib_per_second: int = 0
 
     @property
     def system(self) -> str:

@@ -30,6 +30,7 @@ class VmOptions(msgspec.Struct, frozen=True, kw_only=True):
         downloads: names of Debian packages that the lab's mirror serves as well.
         memory_mib: the memory of each VM.
         architectures: Debian's names of architectures, which are assigned to the hosts in turn.
+        disk_mib_per_second: the bandwidth of each VM's disk; 0 for no limit.
     """
 
     suites: tuple[str, ...] = SUITES[:1]
@@ -39,6 +40,7 @@ class VmOptions(msgspec.Struct, frozen=True, kw_only=True):
     downloads: tuple[str, ...] = ()
     memory_mib: int = MEMORY_MIB
     architectures: tuple[str, ...] = ARCHITECTURES[:1]
+    disk_mib_per_second: int = 0
 
     def check(self) -> None:
         """Validate the options.

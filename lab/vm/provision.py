@@ -47,7 +47,11 @@ def plan_vms(state: LabState, options: VmOptions, find: Callable[[str], str | No
     accelerator = choose_accelerator(options.accelerator, problem)
     vms = [
         VmState(
-            suite, accelerator if name == NATIVE_ARCHITECTURE else "tcg", options.memory_mib, name
+            suite,
+            accelerator if name == NATIVE_ARCHITECTURE else "tcg",
+            options.memory_mib,
+            name,
+            options.disk_mib_per_second,
         )
         for suite, name in systems
     ]

@@ -90,6 +90,7 @@ def command_line(name: str, address: str, vm: VmState) -> list[str]:
             # interrupt right after it can end in a double fault. Only the kernel is told that it
             # is missing, because HAProxy does not run on a CPU without it.
             kernel_options += " clearcpuid=cx16"
+    rate = f",throttling.bps-total={vm.disk_mib_per_second << 20}" if vm.disk_mib_per_second else ""
     return [
         *(*machine, "-name", name, "-accel", vm.accelerator),
         *("-smp", "2" if is_kvm else "1", "-m", str(vm.memory_mib)),
@@ -98,7 +99,7 @@ def command_line(name: str, address: str, vm: VmState) -> list[str]:
         *("-kernel", f"../{vm.system}/kernel", "-initrd", f"../{vm.system}/initramfs"),
         *("-append", kernel_options),
         # What the guest has flushed survives the end of qemu, though not a crash of this machine.
-        *("-drive", "file=disk.qcow2,format=qcow2,if=virtio,cache=unsafe"),
+        *("-drive", f"file=disk.qcow2,format=qcow2,if=virtio,cache=unsafe{rate}"),
         *("-drive", "file=seed.tar,format=raw,if=virtio,readonly=on"),
         *("-netdev", f"tap,id=lab,ifname={name},script=no,downscript=no"),
         *("-device", f"virtio-net-pci,netdev=lab,romfile=,mac={hardware_address(address)}"),
