@@ -12,6 +12,7 @@ from pathlib import Path
 import structlog
 
 from proto.errors import reason_of
+from worker.runtime.cgroups import MOUNT_POINT
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -65,6 +66,13 @@ def low_limits(sysctl: Path = SYSCTL) -> dict[str, tuple[int, int]]:
         for name, value in values.items()
         if value < KERNEL_LIMITS[name]
     }
+
+
+def can_reserve_resources(sysctl: Path = SYSCTL, root: Path = MOUNT_POINT) -> bool:
+    """Tell whether the daemon runs on the machine itself, and sees the root of cgroup v2."""
+    # Only the real root has no type; that of a container's cgroup namespace has one.
+    is_root = (root / "cgroup.controllers").exists() and not (root / "cgroup.type").exists()
+    return is_root and (sysctl / _ONLY_ON_THE_HOST).exists()
 
 
 def _raise_open_files() -> None:

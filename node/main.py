@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import grp
 import os
 import random
@@ -37,7 +38,7 @@ from node.formernames import claim_former_names
 from node.history import make_recorder, record_history
 from node.install.report import fail
 from node.install.requirements import find_problems, link_problems
-from node.limits import raise_limits
+from node.limits import can_reserve_resources, raise_limits
 from node.logging import configure_logging
 from node.machine import RuntimeFacts, read_machine
 from node.memory import give_back_for_ever, outlive_containers
@@ -149,13 +150,25 @@ async def run(
             dockersocket.claim(config.socket)
             dockersocket.claim_namespaces(config.run_dir / "netns")
             await asyncio.to_thread(remount_socket, config.containers_dir, config.socket)
-            await serve(config, read_again, api, ended, shutdown)
+            with _protect_node(config):
+                await serve(config, read_again, api, ended, shutdown)
         finally:
             api.close()
     state_lock.close()
     run_lock.close()
     log.info("daemon_stopped")
     end_within(END_SECONDS_MAX)
+
+
+def _protect_node(config: DaemonConfig) -> contextlib.AbstractContextManager[None]:
+    """Protect the daemon from containers, before it starts the proxy and the DNS server."""
+    if not outlive_containers():
+        log.info("daemon_not_spared", reason="it may not lower its oom_score_adj")
+    if not can_reserve_resources():
+        return contextlib.nullcontext()
+    from node.reserves.keeper import keep_reserves  # noqa: PLC0415 -- only where it works
+
+    return keep_reserves(config)
 
 
 async def serve(
@@ -203,8 +216,6 @@ async def _serve_node(
         app = make_manager_app()
         app.cleanup_ctx.append(keep_journal)
         listener = await serve_unix(app, config.socket, opened=api)
-        if not outlive_containers():
-            log.info("daemon_not_spared", reason="it may not lower its oom_score_adj")
         log.info("daemon_started", socket=str(config.socket), version=node.version)
         notify("READY=1")
         trimming = asyncio.create_task(give_back_for_ever())

@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from proto.late import split_name
 from proto.linux import memfd_create
-from worker.runtime import spawn
+from worker.runtime import helpers, spawn
 
 OOM_SCORE = 500
 """Above that of containers, and below that of a build's steps."""
@@ -132,6 +132,7 @@ async def start_child(
         OSError: it cannot be started.
     """
     process = await asyncio.create_subprocess_exec(
+        *helpers.build_tool_prefix(),
         *build_command(program, arguments),
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
@@ -162,7 +163,11 @@ async def start_tool(
     """
     program = Program("", variables={"PATH": os.environ.get("PATH", ""), **variables})
     process = await asyncio.create_subprocess_exec(
-        *(() if outlives_daemon else ("setpriv", "--pdeathsig", "KILL")),
+        *(
+            ()
+            if outlives_daemon
+            else ("setpriv", "--pdeathsig", "KILL", *helpers.build_tool_prefix())
+        ),
         *("prlimit", "--core=0", *command),
         stdin=stdin,
         stdout=stdout,

@@ -223,7 +223,7 @@ class Proxy:
             await old.retire()
         while len(self._retired) > RETIRED_MAX:
             await self._retired.pop(0).end()
-        if helpers.is_run_by_systemd():
+        if helpers.has_own_cgroup():
             await asyncio.to_thread(helpers.move_out)
 
     async def _start(self, target: Target, old: Process | None) -> Process:

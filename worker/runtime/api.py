@@ -321,8 +321,9 @@ class ContainerConfig(Value, frozen=True):
 class ExitStatus(Value, frozen=True):
     """How a container ended.
 
-    The exit code is 0 to 255; after signal n it is 128 + n. `oom_killed` says that the memory limit
-    was reached. `is_lost` says that nobody saw the end, for example as the machine was restarted:
+    The exit code is 0 to 255; after signal n it is 128 + n. `oom_killed` says that memory ran out,
+    and `is_node_oom` that this was not due to the container's own limit.
+    `is_lost` says that nobody saw the end, for example as the machine was restarted:
     then code and time are assumed. `cause` says why the code is not the program's own; otherwise it
     is "".
     """
@@ -332,6 +333,7 @@ class ExitStatus(Value, frozen=True):
     oom_killed: bool = False
     is_lost: bool = False
     cause: str = ""
+    is_node_oom: bool = False
 
 
 class ContainerState(Value, frozen=True):

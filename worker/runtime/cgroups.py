@@ -134,7 +134,7 @@ def expect_moves(layout: Layout) -> None:
 
 
 def oom_kills(layout: Layout, path: str) -> int:
-    """Return how many processes the kernel killed because of the cgroup's memory limit.
+    """Return how many processes the kernel killed in a cgroup for lack of memory.
 
     The result is 0 if the cgroup does not exist.
     """
@@ -153,6 +153,15 @@ def oom_kills(layout: Layout, path: str) -> int:
         if name == "oom_kill":
             return int(value)
     return 0
+
+
+def stayed_below_limit(path: str) -> bool:
+    """Tell whether a cgroup's own memory limit is known not to have caused an OOM kill."""
+    try:
+        events = (MOUNT_POINT / path.lstrip("/") / "memory.events").read_text()
+    except OSError:  # The cgroup was removed meanwhile, or has version 1.
+        return False
+    return "oom 0" in events.splitlines()
 
 
 def freeze(layout: Layout, path: str, *, is_frozen: bool) -> None:

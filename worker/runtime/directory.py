@@ -35,6 +35,8 @@ from proto.ids import ContainerID
 from worker.runtime import procfs
 from worker.runtime.api import ContainerConfig, ContainerState, ExitStatus
 
+NODE_OOM = b"node"
+"""The content of the file `oom` if it was not the container's own limit that was reached."""
 MAKING, DELETING = ".new-", ".gone-"
 JSON_LOG_SUFFIX = "-json.log"
 UNKNOWN_EXIT_CODE = 255
@@ -176,7 +178,16 @@ class ContainerDirectory:
         code = int(text) if text.lstrip("-").isdecimal() else UNKNOWN_EXIT_CODE
         if not 0 <= code <= _EXIT_CODE_MAX:
             code = UNKNOWN_EXIT_CODE  # conmon writes -1 if it does not know the code.
-        return ExitStatus(code, finished_at, (self.path / "oom").exists())
+        try:
+            is_node_oom = (self.path / "oom").read_bytes() == NODE_OOM or self.lacks_memory_limit()
+        except FileNotFoundError:
+            return ExitStatus(code, finished_at)
+        return ExitStatus(code, finished_at, oom_killed=True, is_node_oom=is_node_oom)
+
+    def lacks_memory_limit(self) -> bool:
+        """Tell whether the container was created without a memory limit."""
+        config = self.config()
+        return config is not None and not config.limits.memory_bytes
 
     def _unseen_end(self) -> ExitStatus:
         """Return an assumed end for a container without a monitor: the time of its last output."""

@@ -77,6 +77,7 @@ from worker.runtime.api import (
 from worker.runtime.conmon import Binaries
 from worker.runtime.directory import (
     LOST_EXIT_CODE,
+    NODE_OOM,
     ContainerDirectory,
     ProcessRecord,
     stored_configs,
@@ -268,7 +269,7 @@ class OciRuntime:
 
     def _move_helpers_soon(self) -> None:
         """Move the new monitor out of the daemon's systemd unit, without delaying the start."""
-        if helpers.is_run_by_systemd():
+        if helpers.has_own_cgroup():
             self._moving = jobthread.begin(_move_helpers)
 
     def _directory(self, container_id: ContainerID) -> ContainerDirectory:
@@ -554,14 +555,16 @@ class OciRuntime:
     def _with_memory(
         self, directory: ContainerDirectory, container_id: ContainerID, ended: ExitStatus
     ) -> ExitStatus:
-        """Add to an exit status that the memory limit was reached, which conmon may have missed."""
-        if ended.oom_killed or not cgroups.oom_kills(self._layout, self._cgroup(container_id)):
+        """Add to an exit status which memory ran out; conmon may even have missed the kill."""
+        cgroup = self._cgroup(container_id)
+        if ended.is_node_oom or not cgroups.oom_kills(self._layout, cgroup):
             return ended
+        is_node_oom = directory.lacks_memory_limit() or cgroups.stayed_below_limit(cgroup)
         if container_id not in self._removing and directory.path.exists():
             # The disk may be full; the cgroup has the same fact.
             with contextlib.suppress(OSError):
-                directory.write("oom", b"")
-        return msgspec.structs.replace(ended, oom_killed=True)
+                directory.write("oom", NODE_OOM if is_node_oom else b"")
+        return msgspec.structs.replace(ended, oom_killed=True, is_node_oom=is_node_oom)
 
     async def kill(self, container_id: ContainerID, signal_name: str) -> None:
         """Send a signal, such as "SIGTERM", "TERM" or "15", to the main process, if it runs."""

@@ -1,0 +1,1 @@
+"""Keeps containers from taking the resources that their node needs; see README.md."""

@@ -1,0 +1,151 @@
+"""Directs the kernel's OOM killer to the container at fault, and ends thrashing.
+
+The kernel compares single processes, so it overlooks a container with many small ones or with a
+full tmpfs. While memory is low, that container is *marked*: its main process has a higher OOM
+score, and `memory.oom.group` makes the kernel kill all of it. A mark alone kills nothing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import signal
+from collections.abc import Iterator
+from pathlib import Path
+
+import structlog
+
+from node.reserves import policy, readings
+from node.reserves.policy import ContainerMemory, NodeMemory, Pressure
+from proto.errors import reason_of
+from worker.runtime import cgroups, procfs
+from worker.runtime.api import ContainerConfig
+from worker.runtime.directory import NODE_OOM, ContainerDirectory, stored_configs
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+_GROUP_FILE = "memory.oom.group"
+
+
+class OomGuard:
+    """Watches the containers while memory is low. Methods block, and may raise `OSError`."""
+
+    def __init__(self, containers_dir: Path, cgroup_parent: str, root: Path, proc: Path) -> None:
+        """Begin without a mark; `root` and `proc` are the mount points of cgroups and /proc."""
+        self._containers_dir = containers_dir
+        self._cgroup_parent = cgroup_parent
+        self._root = root
+        self._proc = proc
+        self._configs: dict[str, ContainerConfig] = {}
+        self._marked: ContainerConfig | None = None
+        self._exhausted_since: Pressure | None = None
+
+    def clear_marks(self) -> None:
+        """Remove all marks, including those of a daemon that was killed."""
+        self._marked = None
+        for config in stored_configs(self._containers_dir):
+            self._unmark(config)
+
+    def poll(self, node: NodeMemory, now: float) -> None:
+        """Move the mark to the container at fault, and kill one if the node thrashes."""
+        containers = self._measure_containers() if node.is_low else []
+        culprit = policy.find_culprit(node, containers, prefers_expendable=False)
+        # A mark would also change what happens when a container reaches its own limit.
+        wanted = None if culprit is None or culprit.has_limit else self._configs[culprit.id]
+        if self._marked is not None and self._marked is not wanted:
+            self._unmark(self._marked)
+        self._marked = wanted
+        if culprit is not None and wanted is not None:
+            self._mark(node, containers, culprit)
+        if self._has_thrashed(node, now):
+            victim = policy.find_culprit(node, containers, prefers_expendable=True)
+            if victim is not None:
+                self._kill(victim)
+
+    def _find_directory(self, name: str) -> ContainerDirectory:
+        return ContainerDirectory(self._containers_dir / name, self._containers_dir / name)
+
+    def _find_cgroup(self, config: ContainerConfig) -> Path:
+        return self._root / (config.cgroup_parent or self._cgroup_parent).lstrip("/") / config.id
+
+    def _measure_containers(self) -> list[ContainerMemory]:
+        self._configs = {
+            path.name: config
+            for path in self._containers_dir.glob("[!.]*")
+            if (config := self._configs.get(path.name) or self._find_directory(path.name).config())
+        }
+        containers = []
+        for config in self._configs.values():
+            cgroup = self._find_cgroup(config)
+            with _ignore_exit():
+                if not readings.read_counters(cgroup / "cgroup.events")["populated"]:
+                    continue
+                held = readings.read_held_bytes(cgroup)
+                low = (cgroup / "memory.low").read_text().strip()
+                containers.append(
+                    ContainerMemory(
+                        id=config.id,
+                        held_bytes=held,
+                        reserved_bytes=held if low == "max" else int(low),
+                        has_limit=(cgroup / "memory.max").read_text().strip() != "max",
+                        oom_score=config.oom_score_adj,
+                    )
+                )
+        return containers
+
+    def _mark(
+        self, node: NodeMemory, containers: list[ContainerMemory], culprit: ContainerMemory
+    ) -> None:
+        record = self._find_directory(culprit.id).record()
+        if record is None or procfs.start_time(record.pid) != record.pid_started:
+            return
+        with _ignore_exit():
+            process = self._proc / str(record.pid)
+            kib = readings.read_counters(process / "status")
+            process_bytes = (kib.get("VmRSS", 0) + kib.get("VmSwap", 0)) << 10
+            score = policy.compute_oom_score(node, containers, culprit, process_bytes)
+            (self._find_cgroup(self._configs[culprit.id]) / _GROUP_FILE).write_text("1")
+            (process / "oom_score_adj").write_text(str(score))
+
+    def _unmark(self, config: ContainerConfig) -> None:
+        cgroup = self._find_cgroup(config)
+        with _ignore_exit():
+            if not int((cgroup / _GROUP_FILE).read_text()):
+                return
+            # New processes have inherited the score.
+            for pid in cgroups.processes(cgroup):
+                file = self._proc / str(pid) / "oom_score_adj"
+                with _ignore_exit():
+                    if int(file.read_text()) > config.oom_score_adj:
+                        file.write_text(str(config.oom_score_adj))
+            (cgroup / _GROUP_FILE).write_text("0")
+
+    def _has_thrashed(self, node: NodeMemory, now: float) -> bool:
+        first = self._exhausted_since
+        if node.is_exhausted and first is not None and now - first.at < policy.THRASHING_SECONDS:
+            return False
+        last = readings.read_pressure(self._proc, now) if node.is_exhausted else None
+        self._exhausted_since = last
+        return first is not None and last is not None and policy.is_thrashing(first, last)
+
+    def _kill(self, victim: ContainerMemory) -> None:
+        directory = self._find_directory(victim.id)
+        record = directory.record()
+        if record is None:
+            return
+        log.warning("container_killed_for_memory", container_id=victim.id, bytes=victim.held_bytes)
+        try:
+            directory.write("oom", NODE_OOM)
+        except OSError as error:
+            log.warning("oom_not_recorded", container_id=victim.id, error=reason_of(error))
+        procfs.send_signal(record.pid, record.pid_started, signal.SIGKILL)
+
+
+@contextlib.contextmanager
+def _ignore_exit() -> Iterator[None]:
+    """Skip the rest of the block if its process or cgroup no longer exists."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in {errno.ENOENT, errno.ENODEV, errno.ESRCH}:
+            raise

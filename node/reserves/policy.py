@@ -1,0 +1,124 @@
+"""Decides the size of a node's reserves, and which container is at fault when memory runs out."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from proto.ids import ContainerID
+
+WEIGHT = 400
+"""The CPU and I/O weight of a protected cgroup. All containers together have 100."""
+DAEMON_CACHE_BYTES = 64 << 20
+SERVERS_CACHE_BYTES = 24 << 20
+RESERVED_PIDS = 512
+THRASHING_SECONDS = 10.0
+_STALLED_SHARE = 0.4
+_SCORE_MAX = 1000
+_SCORE_MARGIN = 100
+_RESERVE_STEP_BYTES = 1 << 20
+_GROWTH_BYTES_PER_SECOND = 2 << 30
+
+
+class NodeMemory(msgspec.Struct, frozen=True, kw_only=True):
+    """The machine's memory, including swap.
+
+    Attributes:
+        available_bytes: what containers can still get.
+        held_bytes: what processes and tmpfs hold, which the kernel cannot drop.
+    """
+
+    total_bytes: int
+    available_bytes: int
+    held_bytes: int
+
+    @property
+    def is_low(self) -> bool:
+        """Whether the OOM killer could act soon."""
+        return self.available_bytes < min(self.total_bytes // 4, 2 << 30)
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether hardly any page cache is left."""
+        return self.available_bytes < min(self.total_bytes // 20, 256 << 20)
+
+    @property
+    def poll_seconds(self) -> float:
+        """How long the available memory lasts if a container fills it quickly."""
+        return min(max(self.available_bytes / _GROWTH_BYTES_PER_SECOND, 0.2), 2.0)
+
+
+class ContainerMemory(msgspec.Struct, frozen=True, kw_only=True):
+    """The memory that a running container holds, and its settings."""
+
+    id: ContainerID
+    held_bytes: int
+    reserved_bytes: int = 0
+    has_limit: bool = False
+    oom_score: int = 0
+
+
+class Pressure(msgspec.Struct, frozen=True):
+    """The kernel's counters at one time.
+
+    Attributes:
+        stalled_seconds: how long some process has waited for memory.
+        reclaimed_pages: what kswapd has reclaimed. A container's own limit does not wake it.
+    """
+
+    at: float
+    stalled_seconds: float
+    reclaimed_pages: int
+
+
+def compute_memory_reserve(held_bytes: int, cache_bytes: int, machine_bytes: int) -> int:
+    """Return a cgroup's `memory.min`: what it holds, and page cache for its code and files."""
+    reserve = min(held_bytes + cache_bytes, machine_bytes // 4)
+    return reserve - reserve % _RESERVE_STEP_BYTES
+
+
+def compute_pids_limit(kernel_limit: int, host_pids: int) -> int:
+    """Return the PIDs that are left for all containers; the host's take at most half."""
+    return max(kernel_limit - host_pids - RESERVED_PIDS, kernel_limit // 2)
+
+
+def find_culprit(
+    node: NodeMemory, containers: Sequence[ContainerMemory], *, prefers_expendable: bool
+) -> ContainerMemory | None:
+    """Return the container that is furthest above its reservation; None if the host holds more.
+
+    With `prefers_expendable`, positive OOM scores count as they do in the kernel. Negative ones
+    always count.
+    """
+
+    def weigh(container: ContainerMemory) -> int:
+        score = container.oom_score if prefers_expendable else min(container.oom_score, 0)
+        excess = container.held_bytes - container.reserved_bytes
+        return excess + score * node.total_bytes // _SCORE_MAX
+
+    host_bytes = max(node.held_bytes - sum(container.held_bytes for container in containers), 0)
+    return max((c for c in containers if weigh(c) > host_bytes), key=weigh, default=None)
+
+
+def compute_oom_score(
+    node: NodeMemory,
+    containers: Sequence[ContainerMemory],
+    culprit: ContainerMemory,
+    process_bytes: int,
+) -> int:
+    """Return the score with which a process of the culprit outweighs each other container.
+
+    It is no higher than that, so builds and previews are still killed first.
+    """
+    largest = max((other.held_bytes for other in containers if other is not culprit), default=0)
+    wanted = max(culprit.held_bytes, largest + _SCORE_MARGIN * node.total_bytes // _SCORE_MAX)
+    score = max(wanted - process_bytes, 0) * _SCORE_MAX // node.total_bytes
+    return min(score + max(culprit.oom_score, 0), _SCORE_MAX)
+
+
+def is_thrashing(first: Pressure, last: Pressure) -> bool:
+    """Tell whether processes spent much of a period waiting for the machine's memory."""
+    stalled = last.stalled_seconds - first.stalled_seconds
+    is_machine_wide = last.reclaimed_pages > first.reclaimed_pages
+    return is_machine_wide and stalled >= _STALLED_SHARE * (last.at - first.at)
