@@ -236,6 +236,12 @@ vm-replication: setup
 	@tools/need $(VM_PACKAGES)
 	$(if $(COUNT),SWARM_POWER_CUTS=$(COUNT)) $(PY) -m pytest -v -rsfE tests/vm/test_replication.py
 
+# Tasks and a build use all CPU, memory, disk bandwidth and PIDs of VMs with one core and 1 GiB.
+.PHONY: vm-reserves
+vm-reserves: setup
+	@tools/need $(VM_PACKAGES)
+	$(PY) -m pytest -v -rsfEP tests/vm/test_reserves.py -k '$(K)'
+
 # Installations by pipx on conda-forge's Python 3.11 to 3.14, and with the lowest dependency versions. Needs micromamba.
 pythons: setup
 	$(PY) -m pytest -rs tests/machines/test_pythons.py
