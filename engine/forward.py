@@ -55,7 +55,7 @@ JOIN_PAUSE_SECONDS_MAX = 4.0
 ANSWER_SECONDS_MAX = 30.0
 WAITING_MAX = 4096
 # How many connections of a pool to the leader one caller may use for one endpoint.
-_READ_CONNECTIONS, _WRITE_CONNECTIONS = 8, 40
+_READ_CONNECTIONS, _WRITE_CONNECTIONS = 4, 40
 
 FORWARDED_BY = "Swarm-Forwarded-By"
 OBJECT_ID = "Swarm-Object-Id"
