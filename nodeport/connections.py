@@ -19,6 +19,7 @@ from proto.connections import TaskRequest
 from proto.examination import ExaminationRequest
 from proto.ids import ClusterID, NodeID
 from proto.objects import NodeDescription
+from raft.limits import MANAGER_PAUSE_SECONDS, Limits
 
 if TYPE_CHECKING:
     from contextlib import AbstractAsyncContextManager
@@ -131,6 +132,7 @@ class Connections:
             clock=clock,
             rng=self._rng,
             address=address,
+            limits=Limits(pause_seconds=MANAGER_PAUSE_SECONDS),
         )
         return transport, await serve(transport, listen_address, self._cluster_id, served, clock)
 

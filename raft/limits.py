@@ -26,6 +26,11 @@ class Lane(enum.Enum):
     """Appends: large, and useless after a gap. A full queue drops the newest."""
 
 
+MANAGER_PAUSE_SECONDS = 15.0
+"""`Limits.pause_seconds` between managers. A connection that breaks because a manager is busy with
+the handshakes of nodes would have to wait behind them, and the cluster would have no leader."""
+
+
 class Limits(msgspec.Struct, frozen=True, kw_only=True):
     """The limits and time-outs of the transport.
 
@@ -56,8 +61,8 @@ class Limits(msgspec.Struct, frozen=True, kw_only=True):
         server_keepalive_answer_seconds: the server closes the connection without an answer by then.
         handshake_seconds_max: how long the TLS handshake may take.
         idle_seconds_max: a connection without streams is closed after this time.
-        pause_seconds: how much longer a client waits for the answer to a ping that the server's
-            kernel has acknowledged.
+        pause_seconds: how much longer a peer whose kernel acknowledges data may take to answer a
+            ping, or to accept a stream.
     """
 
     message_bytes_max: int = 4 * MIB

@@ -263,7 +263,7 @@ async def wait_accepted(call: AnyCall, target: Target, limits: Limits) -> bool:
     Raises:
         TimeoutError: the peer did neither in time.
     """
-    async with asyncio.timeout(limits.connect_seconds_max):
+    async with asyncio.timeout(limits.connect_seconds_max + limits.pause_seconds):
         for key, value in await call.initial_metadata():
             if key == ACCEPTED_BY_KEY:
                 return bool(value == target.node_id)

@@ -28,7 +28,7 @@ from nodeport.reachability import PROBE_SECONDS, is_cut_off, is_reachable_again
 from nodeport.remotes import Remotes
 from nodeport.sessions import pings, wire
 from nodeport.sessions.describing import keep_described
-from nodeport.sessions.turn import BUSY_SECONDS_MIN, Turn
+from nodeport.sessions.turn import BUSY_SECONDS_MIN, BusyBackoff, Turn
 from nodeport.streams import is_admitted, read_spread
 from pki.identity import CredentialsSource
 from proto.assignments import (
@@ -157,6 +157,7 @@ class DispatcherClient:
         # The address of that manager if it has not opened another session; it may be dead.
         self._doubtful = ""
         self._turn = Turn(rng)
+        self._backoff = BusyBackoff(rng)
         self._register_seconds = REGISTER_SECONDS
         self._attempts = itertools.count(1)
         self._known = KnownAssignments()
@@ -221,7 +222,8 @@ class DispatcherClient:
             raise
         except UnavailableError:
             addresses = [peer.address for peer in self._remotes.peers()]
-            if not await is_cut_off(addresses):
+            is_busy = self._backoff.seconds_left(self._clock.monotonic()) > 0
+            if is_busy or not await is_cut_off(addresses):
                 raise
             self._turn.reset()  # The search was slow for want of a network, not of a manager.
             if not await is_reachable_again(addresses, seconds_max=CUT_SECONDS_MAX):
@@ -291,6 +293,9 @@ class DispatcherClient:
             if insists:
                 redirecting.clear()
             seconds = self._timeout(self._register_seconds)
+            if pause := self._backoff.seconds_left(self._clock.monotonic()):
+                await asyncio.sleep(pause)
+            began = self._clock.monotonic()
             try:
                 return await self._open(peer, description, timeout=seconds, insists=insists)
             except TimeoutError:
@@ -304,11 +309,16 @@ class DispatcherClient:
                 if isinstance(error, RedirectedError) and not insists:
                     redirecting.append(peer)
                 reason = f"{peer.address}: {error.message}"
+            spread = self._spread_seconds if self._knows_spread else None
+            self._backoff.note_failure(began, self._clock.monotonic(), spread)
         raise UnavailableError(f"no manager accepts this node ({reason})")
 
     def _timeout(self, seconds: float) -> float:
         """Lengthen the time for opening a session in a large cluster: the next turn is far away."""
-        return min(max(seconds, self._spread_seconds), REGISTER_SECONDS_MAX)
+        return min(max(seconds, self._assume_spread()), REGISTER_SECONDS_MAX)
+
+    def _assume_spread(self) -> float:
+        return self._spread_seconds if self._knows_spread else pings.ASSUMED_SPREAD_SECONDS
 
     async def _open(
         self,
@@ -346,7 +356,7 @@ class DispatcherClient:
                 is_early=is_early,
             )
             # The manager may have a queue. Waiting there is no slower than waiting for a new turn.
-            seconds = max(timeout - waited, self._spread_seconds, BUSY_SECONDS_MIN)
+            seconds = max(timeout - waited, 2 * self._spread_seconds, BUSY_SECONDS_MIN)
             info = await session.open(
                 description, self._address, timeout=seconds, state=self._state(), greeting=greeting
             )
@@ -359,6 +369,7 @@ class DispatcherClient:
         self._remotes.observe(peer.address, is_good=True)
         self._leader, self._doubtful = peer, ""
         self._turn.reset()
+        self._backoff.reset()
         self._register_seconds = REGISTER_SECONDS
         self._take(info)
         session.start(description)
@@ -368,7 +379,7 @@ class DispatcherClient:
     async def _connect(self, peer: ManagerPeer, timeout: float) -> tuple[_ClientSession, float]:
         """Return a stream that the manager has accepted, and the spread for which it was made."""
         while True:
-            assumed = self._spread_seconds if self._knows_spread else pings.ASSUMED_SPREAD_SECONDS
+            assumed = self._assume_spread()
             session = self._new_session(peer, assumed)
             spread = await session.connect(timeout, min(assumed, REGISTER_SECONDS_MAX))
             if not self._knows_spread:

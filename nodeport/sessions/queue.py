@@ -2,8 +2,10 @@
 
 A few registrations are in progress at a time, so their rate follows the speed of the event loop,
 the leader and the disks. Other nodes wait on their connections: a rejected node would come back
-with another TLS handshake, which costs more than its registration. The newest goes first, because
-an agent of version 0.2 gives up after seconds, and work for the oldest would often be wasted.
+with another TLS handshake, which costs more than its registration.
+
+The oldest and the newest take turns. Serving only the newest would starve some. Serving only the
+oldest would often be wasted on agents of version 0.2, which give up after seconds.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 
-_OPENING_MAX = 16
+_OPENING_MAX = 48
 
 
 class RegistrationQueue:
@@ -22,6 +24,7 @@ class RegistrationQueue:
         """Start with all slots free."""
         self._free = _OPENING_MAX
         self._waiting: dict[asyncio.Event, None] = {}
+        self._is_oldest_next = True
 
     @contextlib.asynccontextmanager
     async def take_slot(self) -> AsyncIterator[None]:
@@ -41,4 +44,9 @@ class RegistrationQueue:
     def _grant_slots(self) -> None:
         while self._free and self._waiting:
             self._free -= 1
-            self._waiting.popitem()[0].set()
+            has_slot = next(
+                iter(self._waiting) if self._is_oldest_next else reversed(self._waiting)
+            )
+            self._is_oldest_next = not self._is_oldest_next
+            del self._waiting[has_slot]
+            has_slot.set()

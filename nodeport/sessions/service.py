@@ -22,6 +22,7 @@ from nodeport.errors import abort
 from nodeport.peer import address_of, identity_of
 from nodeport.served import Dispatcher, OpenSession
 from nodeport.sessions import wire
+from nodeport.sessions.pings import choose_pause_seconds
 from nodeport.sessions.queue import RegistrationQueue
 from nodeport.sessions.uplink import serve_uplink
 from nodeport.streams import admit, write
@@ -97,11 +98,15 @@ class DispatcherService(dispatcher_pb2_grpc.DispatcherServicer):
             link = await self._dispatcher.open_uplink(identity_of(context).node_id)
             try:
                 await admit(context)
-                await serve_uplink(link, context)
+                await serve_uplink(link, context, self._choose_uplink_pause)
             finally:
                 link.close()
         except SwarmError as error:
             await abort(context, error)
+
+    def _choose_uplink_pause(self) -> float:
+        """Wait longer for a host of many sessions, all of which it would have to register again."""
+        return choose_pause_seconds(spread_seconds(self._count_nodes())) / 2
 
     async def _open(self, context: Context) -> OpenSession:
         identity = identity_of(context)

@@ -12,6 +12,10 @@ import random
 BUSY_SECONDS_MIN = 1.0
 """Managers that take so long to answer are busy."""
 
+_STALLED_SECONDS_MIN = 8.0
+"""An attempt at a dead or unreachable manager fails much sooner."""
+_BACKOFF_SECONDS_MAX = 120.0
+
 
 class Turn:
     """The time of a node's next search; all times are monotonic seconds."""
@@ -38,3 +42,32 @@ class Turn:
     def reset(self) -> None:
         """Forget earlier searches: the node has a session, or has found another cause."""
         self._at, self._was_busy = None, False
+
+
+class BusyBackoff:
+    """The pause after attempts that a manager has accepted, but was too busy to answer.
+
+    Turns assume a fixed rate. If the managers bear less, or the nodes do not know their number,
+    these pauses double until the attempts of all nodes are few enough.
+    """
+
+    def __init__(self, rng: random.Random) -> None:
+        """Start without a pause."""
+        self._rng = rng
+        self._seconds = 0.0
+        self._until = float("-inf")
+
+    def note_failure(self, began: float, now: float, spread_seconds: float | None) -> None:
+        """Record a failed attempt; the spread is None if no manager has named it yet."""
+        if now - began >= _STALLED_SECONDS_MIN:
+            limit = _BACKOFF_SECONDS_MAX if spread_seconds is None else 2 * spread_seconds
+            self._seconds = min(2 * max(self._seconds, now - began), limit)
+            self._until = now + self._seconds * self._rng.uniform(0.25, 1)
+
+    def seconds_left(self, now: float) -> float:
+        """Return how long to wait before the next attempt."""
+        return max(self._until - now, 0.0)
+
+    def reset(self) -> None:
+        """Record that the node has a session."""
+        self._seconds, self._until = 0.0, float("-inf")

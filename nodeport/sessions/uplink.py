@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 import msgspec
 from grpc import aio
 
-from nodeport.channel import open_channel
+from nodeport.channel import ChannelLimits, open_channel
 from nodeport.claims import decoded
 from nodeport.errors import error_of, error_of_call
 from nodeport.served import HostLink
@@ -23,6 +23,7 @@ from proto.managers import ManagerPeer
 from proto.v1 import dispatcher_pb2 as pb
 from proto.v1 import dispatcher_pb2_grpc
 from proto.waiting import timeout_without_pauses, until_first
+from raft.limits import MANAGER_PAUSE_SECONDS
 
 CONNECT_SECONDS_MAX = 2.0
 SILENCE_SECONDS_MAX = 3.0
@@ -42,8 +43,12 @@ def _pieces(messages: Iterable[FromHost | FromLeader]) -> Iterator[pb.UplinkPiec
         yield pb.UplinkPiece(data=data[start:end], is_last=end >= len(data))
 
 
-async def serve_uplink(link: HostLink, context: aio.ServicerContext[Any, Any]) -> None:
-    """Carry the batches of one uplink on the leader.
+async def serve_uplink(
+    link: HostLink,
+    context: aio.ServicerContext[Any, Any],
+    extra_seconds: Callable[[], float] = float,
+) -> None:
+    """Carry the batches of one uplink on the leader; it may be silent `extra_seconds` longer.
 
     Raises:
         SwarmError: why the uplink has ended.
@@ -53,7 +58,7 @@ async def serve_uplink(link: HostLink, context: aio.ServicerContext[Any, Any]) -
         parts: list[bytes] = []
         while True:
             try:
-                async with timeout_without_pauses(SILENCE_SECONDS_MAX):
+                async with timeout_without_pauses(SILENCE_SECONDS_MAX + extra_seconds()):
                     piece = await context.read()
             except TimeoutError:
                 raise UnavailableError("the host has been silent for too long") from None
@@ -124,13 +129,14 @@ async def open_uplink(
         NotImplementedYetError: the leader has an earlier version.
         SwarmError: it cannot be reached, or does not lead.
     """
-    channel = open_channel(leader, cluster_id, credentials)
+    limits = ChannelLimits(pause_seconds=MANAGER_PAUSE_SECONDS)
+    channel = open_channel(leader, cluster_id, credentials, limits)
     try:
         stub: dispatcher_pb2_grpc.DispatcherAsyncStub = dispatcher_pb2_grpc.DispatcherStub(channel)
         call = stub.Uplink(None)
         client = UplinkClient(call)
         try:
-            async with asyncio.timeout(CONNECT_SECONDS_MAX):
+            async with asyncio.timeout(CONNECT_SECONDS_MAX + limits.pause_seconds):
                 if not is_admitted(await call.initial_metadata()):
                     raise await client.reason()
         except TimeoutError:

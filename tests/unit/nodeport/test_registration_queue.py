@@ -6,7 +6,7 @@ from nodeport.sessions.queue import _OPENING_MAX, RegistrationQueue
 from proto.waiting import cancel_tasks
 
 
-async def test_the_newest_goes_first_and_cancelled_calls_keep_no_slot():
+async def test_oldest_and_newest_take_turns_and_cancelled_calls_keep_no_slot():
     """A call may end while it waits, while it has a slot, or just when it gets one."""
     queue, opened = RegistrationQueue(), []
 
@@ -20,7 +20,7 @@ async def test_the_newest_goes_first_and_cancelled_calls_keep_no_slot():
         calls = [asyncio.create_task(register(number)) for number in range(3 * _OPENING_MAX)]
         await asyncio.sleep(0)
         assert opened == list(range(_OPENING_MAX))
-        await cancel_tasks([calls[0], calls[-1]])
+        await cancel_tasks([calls[-1], calls[0], calls[1]])
         await asyncio.sleep(0)
-        assert opened[_OPENING_MAX:] == [len(calls) - 2]
+        assert sorted(opened[_OPENING_MAX:]) == [_OPENING_MAX, len(calls) - 2]
         await cancel_tasks(calls)
