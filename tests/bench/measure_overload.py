@@ -15,7 +15,7 @@ That load goes on during and after each trigger:
 every task runs, and a write takes less than a second, all of which must then last for 5 s. It is
 null if that did not happen. `lists_normal_s` is the time until no list is rejected, and half of
 them take less than 2 s. `down` counts nodes that were marked down, `replaced` new tasks, and
-`unready` the most nodes that were not Ready, which includes those held in a suspected outage.
+`unready` the most nodes that were not Ready at one time.
 `heartbeat_s` is the longest period that the leader asked for. `late_s` and `cores` show who gives
 way: the longest delay of an event loop, and the CPU use, with that of `other` programs, among
 which is the API's client.
@@ -38,6 +38,8 @@ import apiload
 from simcluster import Api, RefusedError, sim_cluster
 
 TRIGGERS = ("pause", "start", "api", "readers", "double")
+# The wait in a suspected outage would hide nodes that the leader has given up on.
+LABELS = {"swarm.outage.wait": "0s"}
 SHARE, SERVICES = 0.8, 500
 TRIGGER_SECONDS, STEADY_SECONDS, WATCH_SECONDS = 10.0, 5.0, 60.0
 WRITE_SECONDS_MAX, LIST_SECONDS_MAX, POLL_SECONDS = 1.0, 2.0, 0.5
@@ -80,7 +82,9 @@ class Run:
         """Connect the nodes, and give them their tasks."""
         cluster, options = self.cluster, self.options
         cluster.api.create("model", 0)
-        cluster.expect_nodes(self.nodes, is_light=True, heartbeat_seconds=options.heartbeat)
+        cluster.expect_nodes(
+            self.nodes, is_light=True, heartbeat_seconds=options.heartbeat, labels=LABELS
+        )
         cluster.workers = cluster.prepare_nodes(self.nodes, apart)
         with self.measure("join") as figures:
             cluster.release_nodes(options.arrivals)
@@ -216,6 +220,7 @@ class Run:
 
 def run_cluster(nodes, options, script):
     with sim_cluster(3, has_own_shares=True) as cluster:
+        cluster.wait_seconds_max = options.wait
         run = Run(cluster, nodes, options)
         try:
             script(run)

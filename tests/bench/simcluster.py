@@ -133,11 +133,12 @@ class SimCluster:
             **settings,
         )
 
-    def expect_nodes(self, nodes, *, is_light, heartbeat_seconds):
-        """Create the rows of the nodes, and set their heartbeat period."""
+    def expect_nodes(self, nodes, *, is_light, heartbeat_seconds, labels=None):
+        """Create the rows of the nodes, and set their heartbeat period and the cluster's labels."""
         self._joining = self.leader.ask("expect", nodes=nodes) | {"is_light": is_light}
         swarm = self.api.call("GET", "/swarm")
         swarm["Spec"]["Dispatcher"]["HeartbeatPeriod"] = heartbeat_seconds * 10**9
+        swarm["Spec"]["Labels"] = labels or {}
         self.api.call("POST", f"/swarm/update?version={swarm['Version']['Index']}", swarm["Spec"])
 
     def prepare_nodes(self, nodes, apart=0):

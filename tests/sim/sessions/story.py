@@ -73,7 +73,9 @@ class Story:
         await self.world.form()
 
         def create(tx):
-            tx.update(replace(tx.cluster, feature_level=FEATURE_LEVEL))
+            # The wait in an outage would hide it if all nodes were blamed for a manager's fault.
+            settings = replace(tx.cluster.spec, labels={"swarm.outage.wait": "0s"})
+            tx.update(replace(tx.cluster, feature_level=FEATURE_LEVEL, spec=settings))
             tx.create(Network(id="net", spec=NetworkSpec(is_ingress=True)))  # Every node has it.
             spec = ServiceSpec(name="web")
             tx.create(ServiceSpecVersion(id="web.1", service_id="web", spec_version=1, spec=spec))
