@@ -40,8 +40,8 @@ class NodeMemory(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_exhausted(self) -> bool:
-        """Whether hardly any page cache is left."""
-        return self.available_bytes < min(self.total_bytes // 20, 256 << 20)
+        """Whether hardly any page cache is left. The kubelet evicts pods below 100 MiB too."""
+        return self.available_bytes < min(self.total_bytes // 20, 100 << 20)
 
     @property
     def poll_seconds(self) -> float:

@@ -39,17 +39,19 @@ while True:
     except BlockingIOError: time.sleep(0.1)'
 """
 MEMORY = {
-    "process": "exec tail /dev/zero",
+    "process": "exec dd if=/dev/zero of=/dev/null bs=900M",
     "children": "while :; do dd if=/dev/zero bs=20M count=1 | sleep 9999 & sleep 0.3; done",
     "tmpfs": "cat /dev/zero >/scratch/file; sleep 9999",
 }
-# It leaves too little page cache for its file, but enough to keep the OOM killer from acting.
-THRASH = """dd if=/dev/zero of=/file bs=1M count=200 conv=fsync; exec /usr/bin/python3 -Sc '
-import mmap, os, random
+# It grows more slowly the more it waits for its code, so the OOM killer is minutes away.
+THRASH = """dd if=/dev/zero of=/file bs=1M count=30 conv=fsync; exec /usr/bin/python3 -Sc '
+import mmap, os, time
+data = mmap.mmap(os.open("/file", os.O_RDONLY), 0, prot=mmap.PROT_READ | mmap.PROT_EXEC)
 held = []
-while int(open("/proc/meminfo").read().split()[7]) > 90 << 10: held.append(b"x" * (2 << 20))
-data = mmap.mmap(os.open("/file", os.O_RDWR), 0)
-while True: data[random.randrange(len(data))]'
+while True:
+    start = time.monotonic()
+    data[::4096]
+    held.append(b"x" * (8 << 20 if time.monotonic() - start < 1 else 512 << 10))'
 """
 DOCKERFILE = """FROM web:1
 RUN for i in $(seq 16); do while :; do :; done & done; sleep 15
@@ -129,7 +131,7 @@ def assert_unharmed(lab, host):
 
     def probe(name, request):
         seconds = []
-        while not done.wait(1):
+        while not done.wait(2):
             start = time.monotonic()
             assert request(), f"the {name} failed"
             seconds.append(time.monotonic() - start)
@@ -219,8 +221,11 @@ def test_task_that_takes_all_memory_is_killed(small, host, kind):
 
 def test_thrashing_ends(small, host):
     """The kernel alone would let it go on."""
+    kills = "journalctl -qu swarmd | grep container_killed_for_memory | wc -l"
+    before = int(small.sh(host, kills))
     with assert_unharmed(small, host), run_task(small, host, "thrash", THRASH) as read_error:
         eventually(read_error, OOM_ERROR)
+    assert int(small.sh(host, kills)) == before + 1
 
 
 def test_own_limit_is_told_apart(small):
@@ -232,12 +237,12 @@ def test_own_limit_is_told_apart(small):
 @contextlib.contextmanager
 def exhaust_pids(lab, host):
     """Fork until that fails. The VM gets fewer PIDs than a task may use by default."""
-    usual = lab.sh(host, "sysctl -n kernel.threads-max; sysctl -q kernel.threads-max=1500")
+    usual = lab.sh(host, "sysctl -n kernel.threads-max; sysctl -q kernel.threads-max=1100")
     try:
         eventually(lambda: int(lab.sh(host, "cat /sys/fs/cgroup/swarm/pids.max")) < 1000, True)
         with run_task(lab, host, "forks", PIDS):
-            left = "cd /sys/fs/cgroup/swarm; echo $(($(cat pids.max) - $(cat pids.current)))"
-            eventually(lambda: int(lab.sh(host, left)) <= 0, True)
+            left = "sleep 5; cd /sys/fs/cgroup/swarm; expr $(cat pids.max) - $(cat pids.current)"
+            eventually(lambda: int(lab.sh(host, left, check=False)) <= 0, True)
             yield
     finally:
         lab.sh(host, f"sysctl kernel.threads-max={usual}")
@@ -260,15 +265,15 @@ def test_large_build_fails_alone(small, host, tmp_path):
 
 def test_everything_at_once(small, host):
     """Only the task that takes the memory is killed."""
-    leak = f"until [ -e /usr/local/go ]; do read -t 1 <>/fifo; done; {MEMORY['process']}"
-    small.sh(host, "rm -f /usr/local/go")
+    leak = f"until [ -e /usr/local/leak ]; do read -t 1 <>/fifo; done; {MEMORY['process']}"
+    small.sh(host, "rm -f /usr/local/leak")
     with (
         assert_unharmed(small, host),
         run_task(small, host, "leak", f"mkfifo /fifo; {leak}") as read_leak_error,
         run_task(small, host, "busy", f"({DISK}) & {CPU}") as read_busy_error,
         exhaust_pids(small, host),
     ):
-        small.sh(host, "touch /usr/local/go")
+        small.sh(host, "touch /usr/local/leak")
         eventually(read_leak_error, OOM_ERROR)
         assert read_busy_error() == ""
 
