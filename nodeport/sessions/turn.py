@@ -14,6 +14,8 @@ BUSY_SECONDS_MIN = 1.0
 
 _STALLED_SECONDS_MIN = 8.0
 """An attempt at a dead or unreachable manager fails much sooner."""
+_FIRST_BACKOFF_SECONDS = 4.0
+"""It is short, because often only the leader is busy, and the next attempt goes to a follower."""
 _BACKOFF_SECONDS_MAX = 120.0
 
 
@@ -61,7 +63,8 @@ class BusyBackoff:
         """Record a failed attempt; the spread is None if no manager has named it yet."""
         if now - began >= _STALLED_SECONDS_MIN:
             limit = _BACKOFF_SECONDS_MAX if spread_seconds is None else 2 * spread_seconds
-            self._seconds = min(2 * max(self._seconds, now - began), limit)
+            doubled = 2 * max(self._seconds, now - began)
+            self._seconds = min(doubled if self._seconds else _FIRST_BACKOFF_SECONDS, limit)
             self._until = now + self._seconds * self._rng.uniform(0.25, 1)
 
     def seconds_left(self, now: float) -> float:

@@ -9,7 +9,7 @@ from nodeport.sessions.turn import BusyBackoff
 
 @pytest.mark.parametrize(
     ("seconds", "spread", "expected"),
-    [(16, None, [32, 64, 120]), (16, 20, [32, 40, 40]), (16, 0, [0, 0, 0]), (1.5, None, [0, 0, 0])],
+    [(16, None, [4, 32, 64]), (16, 20, [4, 32, 40]), (16, 0, [0, 0, 0]), (1.5, None, [0, 0, 0])],
 )
 def test_longest_pauses_after_failed_attempts(seconds, spread, expected):
     """There are none in a small cluster, or after an attempt at a dead manager."""
