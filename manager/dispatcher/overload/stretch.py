@@ -41,9 +41,9 @@ class SessionStretch:
         self._former_until = float("-inf")
 
     def set_factor(self, factor: int, now: float, timeout: float) -> None:
-        """Change it. The former one counts for one more timeout, as the message may be late."""
+        """Change it. The former one counts for half its timeout, as the message may be late."""
         self._former = self.find_longest(now)
-        self._former_until = now + self._former * timeout
+        self._former_until = max(self._former_until, now + self.factor * timeout / 2)
         self.factor = min(factor, self.limit)
 
     def find_longest(self, now: float) -> int:

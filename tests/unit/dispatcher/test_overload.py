@@ -165,6 +165,14 @@ def test_a_session_at_an_old_host_stays_within_the_configured_timeout():
     assert not stretch.update_session(old, 1.0, 3.0)
 
 
+def test_further_changes_do_not_prolong_the_longest_timeout():
+    """A dead node would be found late long after the overload."""
+    session = SessionStretch()
+    for now, factor in ((0.0, 4), (100.0, 2), (110.0, 1)):
+        session.set_factor(factor, now, 15.0)
+    assert [session.find_longest(now) for now in (129.0, 130.0)] == [4, 1]
+
+
 def test_a_host_sees_its_pause_before_the_timer_has_fired():
     """It reports the delay once."""
     delays = TimerDelays()
