@@ -81,6 +81,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
         images_omitted: why this manager's last scheduled backup has no images.
         state_disk: what is wrong with the disk of `state_dir`.
         log_fault: why this manager cannot write its Raft log.
+        reserve_gaps: what containers can take from the node.
     """
 
     is_locked: bool = False
@@ -120,6 +121,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
     state_dir: str = ""
     state_disk: DiskStatus | None = None
     log_fault: str = ""
+    reserve_gaps: tuple[Check, ...] = ()
 
 
 def checks_of(node: NodeReadings) -> list[Check]:
@@ -130,6 +132,7 @@ def checks_of(node: NodeReadings) -> list[Check]:
         *or_else_ok("clock", _clock(node), "A time service synchronizes the clock."),
         *or_else_ok("disk", _disks(node), "There is enough disk space for state, images and logs."),
         *or_else_ok("cgroups", _cgroups(node), "CPU, memory and PID limits are supported."),
+        *node.reserve_gaps,
         *or_else_ok(
             "kernel", (*_kernel(node), *_limits(node)), "Kernel features and limits are sufficient."
         ),

@@ -24,6 +24,7 @@ from node.install.requirements import mesh_problem
 from node.limits import low_limits
 from node.machine import machine_addresses
 from node.moving import has_moved
+from node.reserves.gaps import find_gaps
 from overlay import rules
 from overlay.bridges.devices import bridge_names
 from overlay.hostfirewall.host import Obstacles, obstacles
@@ -146,6 +147,7 @@ def _read(
         web_port=web_port,
         web_firewalls=web_firewalls,
         low_limits=low_limits(),
+        reserve_gaps=tuple(find_gaps(config)),
         open_files_max=resource.getrlimit(resource.RLIMIT_NOFILE)[0],
         stopped=sum(one.state == "exited" and not one.task_id for one in containers),
         modes={

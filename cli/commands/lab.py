@@ -46,6 +46,7 @@ _VM_FLAGS = (
     ),
     Flag("accel", "string", 'Accelerator of the VMs: auto, kvm or tcg (default "auto")'),
     Flag("memory", "uint", f"Memory of each VM in MiB (default {MEMORY_MIB})", parse=unsigned),
+    Flag("disk-rate", "uint", "Disk bandwidth of each VM in MiB/s", parse=unsigned),
     Flag("no-install", "", "Do not install Swarm in the VMs; its package is in /root"),
     Flag("download", "name", "Debian package that the VMs can install with apt", many=True),
 )
@@ -80,6 +81,7 @@ def _vm_options(flags: Flags) -> VmOptions | None:
         downloads=_comma_separated(flags, "download"),
         memory_mib=flags.get("memory", MEMORY_MIB),
         architectures=_comma_separated(flags, "arch") or ARCHITECTURES[:1],
+        disk_mib_per_second=flags.get("disk-rate", 0),
     )
 
 

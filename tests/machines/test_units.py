@@ -50,7 +50,7 @@ def test_containers_outlive_whatever_happens_to_the_daemon(lab):
     process, shutdown_unit = lab.on("m1", SLEEPER), lab.on("m1", SHUTDOWN_UNIT)
     assert "ActiveState=active" in shutdown_unit
     # An older version leaves its monitors in the unit.
-    unit = "/sys/fs/cgroup/systemd/system.slice/swarmd.service"
+    unit = "/sys/fs/cgroup/systemd/swarmd.service"
     lab.on("m1", f"cd {unit} || cd {unit.replace('/systemd', '')}; pgrep conmon >cgroup.procs")
     lab.on("m1", "systemctl reload swarmd; systemctl kill --kill-who=main -s KILL swarmd")
     assert "web" in lab.on("m1", "swarm service ls")

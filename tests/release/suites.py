@@ -59,7 +59,15 @@ SUITES = (
     Suite("soak", "MINUTES=15 PLANNED_MINUTES=15"),
     Suite("year", "COUNT=100"),
     Suite("specs", "COUNT=300"),
-    Suite("vm-test", ignored=("tests/vm/test_arm64.py", "tests/vm/test_replication.py")),
+    Suite(
+        "vm-test",
+        ignored=(
+            "tests/vm/test_arm64.py",
+            "tests/vm/test_replication.py",
+            "tests/vm/test_reserves.py",
+        ),
+    ),
+    Suite("vm-reserves"),
     Suite("target-cuts"),
     Suite("vm-arm64"),
     # Four cuts cover each pair of a host and a database.

@@ -27,7 +27,13 @@ from proto.errors import InvariantViolationError
 from proto.ids import ImageID, container_id_of
 from proto.objects import PortConfig, TaskStatus
 from proto.routes import closed_ports, with_closed_ports
-from proto.states import MEMORY_LIMIT_REACHED, Actor, TaskState, check_transition
+from proto.states import (
+    MEMORY_LIMIT_REACHED,
+    NODE_OUT_OF_MEMORY,
+    Actor,
+    TaskState,
+    check_transition,
+)
 from proto.text import QUOTED_CHARACTERS_MAX, printable
 from worker.api import Assignment
 from worker.container import node_network_of, prepared_of
@@ -433,7 +439,8 @@ class TaskMachine:
         elif exit_status.exit_code == 0:
             out = self._end(TaskState.COMPLETE, exit_status=exit_status)
         else:
-            cause = MEMORY_LIMIT_REACHED if exit_status.oom_killed else exit_status.cause
+            memory = NODE_OUT_OF_MEMORY if exit_status.is_node_oom else MEMORY_LIMIT_REACHED
+            cause = memory if exit_status.oom_killed else exit_status.cause
             err = f"task: non-zero exit ({exit_status.exit_code}){cause and f': {cause}'}"
             out = self._end(TaskState.FAILED, err=err, exit_status=exit_status)
         out += self._enter(phase)
