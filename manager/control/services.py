@@ -24,6 +24,7 @@ from manager.control.oneoffs import skip_needless_run
 from manager.control.placement import explain_service
 from manager.control.references import find_service
 from manager.control.support import refuse_unsupported
+from manager.control.task_counts import TaskCounts
 from manager.control.update_orders import UpdateOrder, ordered
 from manager.control.validation import check_service_spec, check_version
 from manager.store import Store, Transaction, View
@@ -155,6 +156,7 @@ class ServiceControl:
         """Change services in `store`; `rng` draws IDs."""
         self._store = store
         self._rng = rng
+        self._counts = TaskCounts()
 
     def all(self) -> list[Service]:
         """Return all services, sorted by name."""
@@ -175,7 +177,7 @@ class ServiceControl:
 
     def status(self, service: Service) -> changes.ServiceStatus:
         """Count a service's tasks."""
-        return changes.status_of(self._store.view(), service)
+        return self._counts.count(self._store.view(), service)
 
     def check(self, spec: ServiceSpec) -> None:
         """Raise what `create` would about a spec itself; other objects are not looked at.

@@ -76,7 +76,7 @@ async def test_each_search_uses_up_a_turn(monkeypatch, error, is_cut_off, earlie
     )
 
     async def refuse_slowly(*_arguments, **_options):
-        clock.now += 60
+        clock.now += 5  # TCP ends an attempt on a cut link; a longer one starts `BusyBackoff`.
         raise error
 
     client._open, client._spread_seconds = refuse_slowly, 50.0
