@@ -527,12 +527,13 @@ class Manager:
         Raises:
             NotLeaderError: another manager leads.
         """
+        from manager.dispatcher.overload.checks import check_heartbeat  # noqa: PLC0415 -- late
         from manager.doctor.checkup import check_cluster  # noqa: PLC0415 -- late
 
         view = await self.store.newest()
         voters = [row for row in self.raft.status() if row.is_voter]
         reachable = {NodeID(row.node_id) for row in voters if row.is_reachable}
-        return await check_cluster(
+        checks = await check_cluster(
             view,
             self.doctor,
             examine=self.dispatcher.examine,
@@ -540,9 +541,10 @@ class Manager:
             quorum=(len(reachable), len(voters)),
             reachable_voters=reachable,
             unreachable_voters={NodeID(row.node_id) for row in voters} - reachable,
-            heartbeat_seconds=self.dispatcher.heartbeat_seconds,
             clock=self._clock,
         )
+        period = self.dispatcher.heartbeat_seconds
+        return [*check_heartbeat(view.require_cluster().spec, period), *checks]
 
     def knows_members(self) -> bool:
         """Tell whether the store has applied the entry with the newest membership.

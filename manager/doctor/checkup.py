@@ -8,7 +8,6 @@ from collections.abc import Callable, Collection
 import msgspec
 
 from manager.allocator.kept_ports import port_checks
-from manager.dispatcher.overload.checks import check_heartbeat
 from manager.doctor import cluster
 from manager.doctor.alerting import check_alerting
 from manager.doctor.images import image_checks
@@ -45,7 +44,6 @@ async def check_cluster(
     clock: Clock,
     reachable_voters: Collection[NodeID] = (),
     unreachable_voters: Collection[NodeID] = (),
-    heartbeat_seconds: float = 0.0,
 ) -> list[Check]:
     """Check a cluster and its nodes; what several nodes have in common is returned once.
 
@@ -58,7 +56,6 @@ async def check_cluster(
         clock: the leader's, to which the nodes' clocks are compared.
         reachable_voters: the managers that `quorum` counts as reachable.
         unreachable_voters: the other managers with a vote.
-        heartbeat_seconds: the heartbeat period that the leader asks for now.
 
     Raises:
         NotLeaderError: another manager leads.
@@ -106,7 +103,6 @@ async def check_cluster(
         ),
         *cluster.version_checks(view, has_session),
         *cluster.slowness_checks(nodes, clock.wall()),
-        *check_heartbeat(view.require_cluster().spec, heartbeat_seconds),
         *cluster.root_checks(view.require_cluster(), clock.wall()),
         *cluster.security_checks(view),
         *cluster.growth_checks(view),
