@@ -58,8 +58,9 @@ class PeerWatch:
             self._changed.clear()
             await self._run_round()
             if not self._reachability.is_in_doubt:
+                is_alone = len(self._mask.peers) <= 1
                 with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(SURVEY_SECONDS if self._mask.peers else None):
+                    async with asyncio.timeout(None if is_alone else SURVEY_SECONDS):
                         await self._changed.wait()
 
     async def _run_round(self) -> None:
