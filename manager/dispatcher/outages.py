@@ -31,6 +31,9 @@ NODES_MIN = 2
 RECONNECT_SECONDS = 5.0
 """Added to the wait, so that a node whose link returns at the last moment has its next attempt."""
 
+RECENT_SECONDS = 10.0
+"""For so long a node that has failed alone counts towards an outage, which may take one by one."""
+
 _UNDECIDED_SECONDS = 0.25
 _UNSEEN_SECONDS_MIN = 10.0
 _NOT_BACK = "it went silent together with other nodes, and did not return in time"
@@ -54,6 +57,7 @@ class Outages:
             for node in facts.view.nodes
             if node.absence is not None and node.is_held
         }
+        self._failed_at: dict[NodeID, float] = {}
         self._unseen_until = float("-inf")
         if facts.cut_off_seconds and len(_list_others(facts)) >= NODES_MIN:
             rest = _compute_wait(facts.view) - facts.cut_off_seconds
@@ -99,6 +103,7 @@ class Outages:
 
         suspected = (*select_own(expired.suspected), *sorted(undecided))
         own = Expired(select_own(expired.silent), select_own(expired.missing), suspected)
+        self._failed_at |= dict.fromkeys(set(select_own(others)).intersection(failed), now)
         return own, self._hold(due, frozenset(failed), facts, now)
 
     def follow_setting(self, view: View, now: float) -> None:
@@ -117,7 +122,10 @@ class Outages:
         """
         detector = self._detector
         nodes = _list_others(facts)
-        needed = max(NODES_MIN, len(nodes) / 2)
+        self._failed_at = {n: at for n, at in self._failed_at.items() if now - at < RECENT_SECONDS}
+        recent = filter(None, map(facts.view.nodes.get, self._failed_at))
+        down = sum(node.status.state is NodeState.DOWN for node in recent)
+        needed = max(NODES_MIN, (len(nodes) + down) / 2) - down
         missing = [n.id for n in nodes if _is_unannounced(n) and detector.is_overdue(n.id, now)]
         if len(missing) < needed:
             return True

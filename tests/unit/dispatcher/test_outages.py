@@ -116,7 +116,7 @@ def test_slow_nodes_keep_their_extra_time_for_volumes():
 def test_nodes_that_are_down_or_restart_are_not_missing():
     """So the next dead node is alone."""
     driver = make()
-    hear(driver, "bcd", 4)
+    hear(driver, "bcd", 15)
     driver.open("b", instance="b", state=AgentState(departure=Departure.RESTART))
     hear(driver, "d", 3.25)
     assert list_nodes(driver) == ("", "ac")
@@ -206,3 +206,11 @@ def test_restored_cluster_waits_for_no_former_node():
     next_leader(driver)
     hear(driver, "", 6.5)
     assert list_nodes(driver) == ("", "abcd")
+
+
+def test_outage_that_takes_one_node_after_another_is_noticed():
+    """The first looked like a single dead node, and still counts."""
+    driver = make()
+    for heard in ("bcd", "cd", "d", "", ""):
+        hear(driver, heard, 2.5)
+    assert list_nodes(driver) == ("bcd", "a")
