@@ -250,6 +250,10 @@ class DispatcherClient:
         began = self._clock.monotonic()
         try:
             return await self._search(description)
+        except DuplicateNodeError:
+            # A busy manager may not have seen the end of the former daemon's session yet.
+            self._turn.reset()
+            raise
         except BaseException:  # Also if it is cancelled: the turn is used up.
             self._turn.failed(self._clock.monotonic() - began)
             raise
