@@ -20,6 +20,9 @@ import msgspec
 from proto.objects import NANOSECONDS, Attempts, RestartCondition, RestartPolicy, Task
 from proto.states import TaskState
 
+NOT_MONITORED = "while it was not monitored"
+"""Ends the error of a task that a starting daemon has found dead, as after a power failure."""
+
 DELAY_SECONDS_MAX = 60.0
 STABLE_SECONDS = 60.0
 JITTER = 0.1

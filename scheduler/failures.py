@@ -12,6 +12,7 @@ from collections.abc import Mapping
 
 from proto.ids import NodeID, ServiceID
 from proto.objects import Task
+from proto.restarts import NOT_MONITORED
 from proto.states import TaskState
 
 FAILURES = 5
@@ -38,6 +39,8 @@ class FailureCounts:
             return
         if old is not None and old.status.state in _FAILED:
             return
+        if NOT_MONITORED in new.status.err:
+            return  # One power failure ends all tasks, and the node should get its share again.
         at = new.status.timestamp
         if len(self._times) >= _KEPT_MAX:
             self._forget(at - WITHIN_SECONDS)

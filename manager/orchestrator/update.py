@@ -259,7 +259,7 @@ def _proceed(draft: Draft, fresh: dict[Slot, Task], dirty: dict[Slot, Task]) -> 
         draft, fresh.values(), slot_count, is_last=not dirty
     ):
         unproven = in_flight | fresh.keys()
-    is_held = bool(dirty) and _awaits_held_nodes(draft, chain(fresh.values(), dirty.values()))
+    is_held = _awaits_held_nodes(draft, chain(fresh.values(), dirty.values()))
     if is_held or (not dirty and not in_flight and _lacks_nodes(draft)):
         return "nodes that went silent together" if is_held else "one of its nodes to accept tasks"
     if not dirty:
@@ -411,7 +411,10 @@ def _switch(
     if room <= 0:
         return
     start_first = is_start_first(draft.service)
-    for slot in _in_order(draft, dirty):
+    slots: Iterable[Slot] = _in_order(draft, dirty)
+    if draft.nodes.held:  # A task there cannot be stopped, and would hold a rollback up.
+        slots = sorted(slots, key=lambda slot: dirty[slot].node_id in draft.nodes.held)
+    for slot in slots:
         is_running = dirty[slot].status.state is TaskState.RUNNING
         if room <= 0 or not draft.has_room() or (is_running and room_for_running <= 0):
             break

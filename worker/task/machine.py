@@ -26,6 +26,7 @@ import msgspec
 from proto.errors import InvariantViolationError
 from proto.ids import ImageID, container_id_of
 from proto.objects import PortConfig, TaskStatus
+from proto.restarts import NOT_MONITORED
 from proto.routes import closed_ports, with_closed_ports
 from proto.states import (
     MEMORY_LIMIT_REACHED,
@@ -96,9 +97,9 @@ REMOVE_RETRY_SECONDS_MIN = 1.0
 REMOVE_RETRY_SECONDS_MAX = 30.0
 STORY_LENGTH_MAX = 32
 
-VANISHED = "task: container disappeared while it was not monitored"
-UNSEEN = "task: container exited while it was not monitored"
-NETWORK_LOST = "task: container lost its network while it was not monitored"
+VANISHED = f"task: container disappeared {NOT_MONITORED}"
+UNSEEN = f"task: container exited {NOT_MONITORED}"
+NETWORK_LOST = f"task: container lost its network {NOT_MONITORED}"
 UNHEALTHY = "task: unhealthy container"
 
 

@@ -28,7 +28,7 @@ class Window(msgspec.Struct, frozen=True):
 
     Attributes:
         since: when it was opened, in seconds since the epoch.
-        away: the nodes that were away until then.
+        away: the nodes whose tasks' successors wait, also if they are created later.
         awaited: those of them that have not returned.
     """
 
@@ -60,7 +60,8 @@ class ReturnWatch:
         if window is None and (returned or is_first):
             earliest = min(returned.values(), default=float("-inf")) - TOGETHER_SECONDS
             awaited = frozenset(node_id for node_id, at in self._away.items() if at >= earliest)
-            window = Window(now, awaited.union(returned), awaited)
+            # A new leader has seen no return, so the replacement of lost tasks goes on.
+            window = Window(now, frozenset() if is_first else awaited.union(returned), awaited)
         if window is not None:
             awaited = window.awaited.intersection(self._away)
             self._window = Window(window.since, window.away, awaited) if awaited else None

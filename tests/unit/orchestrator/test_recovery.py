@@ -26,8 +26,10 @@ from proto.objects import (
     Resources,
 )
 from proto.objects.memory import MemoryUse, summarize_memory
+from proto.states import TaskState
 from tests.unit.orchestrator.heldlog import HeldLog, settle
 from tests.unit.orchestrator.test_loop import service, write
+from worker.task.machine import UNSEEN
 
 GIB = 2**30
 DRAINED = NodeSpec(availability=NodeAvailability.DRAIN)
@@ -128,7 +130,8 @@ async def test_next_leader_finishes_the_turns(led):
     await led.wait(1)
     await led.elect()
     assert led.count()["b"] + led.count()["c"] == 3
-    for _ in range(10):
+    assert led.count()["a"] == 6
+    for _ in range(3):
         await led.wait(1)
     assert led.count() == {"a": 9}
 
@@ -247,3 +250,28 @@ def test_update_waits_for_held_nodes(make_world):
     world.nodes = nodes
     world.settle()
     assert [world.image(task) for task in world.running()] == ["new"] * 3
+
+
+def test_rollback_begins_with_the_nodes_that_are_heard(make_world):
+    """Their tasks are the ones that clients are sure to reach."""
+    world = make_world(replicas=3, nodes=3)
+    world.change(image="good")
+    world.settle()
+    world.change(image="bad")
+    world.settle()
+    last = world.wanted()[-1]
+    hold(world, *(i for i, node in enumerate(world.nodes) if node.id != last.node_id))
+    world.roll_back()
+    world.settle()
+    assert [world.image(t) for t in world.running() if t.node_id == last.node_id] == ["good"]
+
+
+def test_node_gets_its_share_again_after_a_power_failure(make_world):
+    """So many failures would otherwise make it the last choice."""
+    world = make_world(replicas=12, nodes=2)
+    world.settle()
+    for task in world.running():
+        if task.node_id == "node0":
+            world.report(task, TaskState.FAILED, err=UNSEEN)
+    world.settle()
+    assert Counter(task.node_id for task in world.running()) == {"node0": 6, "node1": 6}
