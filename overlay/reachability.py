@@ -66,6 +66,10 @@ class Reachability:
         self._asked_at |= {peer.node_id: now for peer in due}
         return due
 
+    def presume_unreachable(self, node_ids: Collection[NodeID]) -> None:
+        """Count peers as unreachable until they answer."""
+        self._misses |= dict.fromkeys(node_ids, MISSES_MAX)
+
     def record_round(self, answered: Collection[NodeID], now: float) -> frozenset[NodeID]:
         """Record who has answered, and return the unreachable peers."""
         self._answered_at |= dict.fromkeys(answered, now)

@@ -43,6 +43,11 @@ class PeerWatch:
     def follow(self, update: NetworkUpdate) -> None:
         """Pass on an update of the managers."""
         self._empty = NetworkUpdate(version=update.version, data_path_port=update.data_path_port)
+        # A peer that the leader had taken out gets no traffic just because it is held now.
+        before = (self._mask.peers.get(peer.node_id) for peer in update.peers if peer.is_held)
+        silent = {peer.node_id for peer in before if peer is not None and peer.is_down}
+        self._reachability.presume_unreachable(silent)
+        self._unreachable |= silent
         self._follow(self._mask.rewrite(update, self._unreachable))
         if update.peers or update.is_complete:
             self._changed.set()

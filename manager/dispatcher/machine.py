@@ -943,6 +943,7 @@ class DispatcherMachine:
             self._release(self._proxy_drains.given_up(node_id))
         if node is not None:
             self._detector.row_changed(node, now)
+            self._outages.follow_node(node, now)
             if session is not None:
                 self._update_info(session, node)
             return

@@ -22,7 +22,7 @@ from manager.store.tables import View
 from proto.choices import OUTAGE_WAIT
 from proto.ids import NodeID
 from proto.levels import OUTAGES_LEVEL
-from proto.objects import Node, NodeState
+from proto.objects import Node, NodeAvailability, NodeState
 from proto.spread import return_seconds
 
 NODES_MIN = 2
@@ -113,6 +113,11 @@ class Outages:
             if node and node.is_lost and self._detector.is_unheard_since(node_id, member.joined_at):
                 self._detector.hasten(node_id, now)
 
+    def follow_node(self, node: Node, now: float) -> None:
+        """End the wait for a node that was drained."""
+        if node.is_held and node.is_lost and _is_drained(node):
+            self._detector.hasten(node.id, now)
+
     def _enrol_missing(
         self, facts: ClusterFacts, now: float, is_excused: Callable[[NodeID], bool]
     ) -> bool:
@@ -147,7 +152,7 @@ class Outages:
         late = []
         for node_id in filter(self._members.__contains__, due):
             until, is_lost = self._members[node_id].since + wait, node_id in failed
-            if is_lost and until <= now:
+            if is_lost and (until <= now or _is_drained(facts.view.nodes.get(node_id))):
                 late.append(node_id)
                 continue
             if is_lost:
@@ -180,6 +185,10 @@ def _is_unannounced(node: Node | None) -> bool:
     if node is None or node.status.state is NodeState.UNKNOWN:
         return False
     return node.absence is None or node.absence.departure is None
+
+
+def _is_drained(node: Node | None) -> bool:
+    return node is not None and node.spec.availability is NodeAvailability.DRAIN
 
 
 def _is_outdated(node: Node) -> bool:

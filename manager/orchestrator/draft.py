@@ -301,11 +301,21 @@ class Draft:
 
     def is_gone(self, task: Task) -> bool:
         """Tell whether a task cannot be running, or its node will not report when it ends."""
-        if is_over(task) or task.node_id not in self.nodes.answering:
+        if is_over(task) or task.node_id not in self.nodes.answering or self.is_undelivered(task):
             return True
         # An outage delays no promotion, which has fenced the task on the former owner.
         pin = self.get_pin(task.spec_version) if task.node_id in self.nodes.held else None
         return pin is not None and pin.node_id not in {"", task.node_id}
+
+    def is_undelivered(self, task: Task) -> bool:
+        """Tell whether a held node has not accepted a task that can as well start elsewhere."""
+        if task.node_id not in self.nodes.held or task.status.state is not TaskState.ASSIGNED:
+            return False
+        if self.service is None or self.service.is_one_off or self.rules.is_job:
+            return False
+        mounts = self.spec_of(task).task.container.mounts
+        is_free = bool(task.slot) and all(m.read_only or m.type == "tmpfs" for m in mounts)
+        return is_free and self.nodes.by_id[task.node_id].is_lost
 
     def has_room(self) -> bool:
         """Tell whether this pass may create another task; if not, ask for another pass."""

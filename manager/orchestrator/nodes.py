@@ -27,6 +27,7 @@ class Nodes:
         departing: the nodes whose hosts are shutting down.
         down: the nodes that are DOWN.
         held: the nodes that keep their tasks during an outage; a drain ends that.
+        settled: those of `keeping` that are not held.
         paced: the nodes that are DOWN after an outage, whose tasks are replaced at a limited rate.
         task_memory: for each service, the most bytes that one of its tasks was measured to use.
         vacating: the drained nodes whose tasks run on until others run in their places. A task may
@@ -47,6 +48,7 @@ class Nodes:
         "held",
         "keeping",
         "paced",
+        "settled",
         "taking",
         "task_memory",
         "vacating",
@@ -75,6 +77,7 @@ class Nodes:
             for node in self.all
             if node.id in staying and node.spec.availability is not NodeAvailability.DRAIN
         )
+        self.settled = self.keeping - self.held
         self.vacating = frozenset(
             node.id
             for node in self.all

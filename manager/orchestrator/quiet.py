@@ -105,9 +105,9 @@ class Versions:
         placement = spec.task.placement
         is_confined = placement.constraints or spec.task.ownership is not None
         if not is_confined and not (placement.platforms and may_stay is suits):
-            return self._nodes.keeping
+            return self._nodes.settled
         by_id = self._nodes.by_id
-        return frozenset(n for n in self._nodes.keeping if may_stay(spec.task, by_id[n]))
+        return frozenset(n for n in self._nodes.settled if may_stay(spec.task, by_id[n]))
 
 
 def partition(  # noqa: C901 -- one loop, for speed

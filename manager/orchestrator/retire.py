@@ -53,7 +53,7 @@ def retire(draft: Draft) -> None:
             draft.want(task, TaskState.SHUTDOWN)
         elif not task.node_id:
             continue
-        elif must_leave(draft.get_pin(task.spec_version), task):
+        elif must_leave(draft.get_pin(task.spec_version), task) or draft.is_undelivered(task):
             _dismiss(draft, task)
         elif awaits_volume(draft.get_pin(task.spec_version), task) or task.id in draft.queued:
             continue

@@ -12,8 +12,10 @@ from proto.objects import (
     ClusterSpec,
     Departure,
     EngineDescription,
+    NodeAvailability,
     NodeDescription,
     NodeRole,
+    NodeSpec,
     NodeState,
     Service,
 )
@@ -213,4 +215,13 @@ def test_outage_that_takes_one_node_after_another_is_noticed():
     driver = make()
     for heard in ("bcd", "cd", "d", "", ""):
         hear(driver, heard, 2.5)
+    assert list_nodes(driver) == ("bcd", "a")
+
+
+def test_drain_ends_the_wait_for_one_node():
+    """Clients that wait for its tasks to end then see it DOWN."""
+    driver = make()
+    hear(driver, "", 5)
+    replace(driver, "nodes", "a", spec=NodeSpec(availability=NodeAvailability.DRAIN))
+    hear(driver, "", 0.25)
     assert list_nodes(driver) == ("bcd", "a")

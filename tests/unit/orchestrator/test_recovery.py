@@ -24,6 +24,7 @@ from proto.objects import (
     NodeDescription,
     NodeSpec,
     Resources,
+    TaskStatus,
 )
 from proto.objects.memory import MemoryUse, summarize_memory
 from proto.states import TaskState
@@ -141,6 +142,8 @@ async def test_drain_and_removal_wait_for_nothing(led, is_down):
     """Neither while nodes are held, nor for a turn."""
     await led.register("abc")
     await led.deploy(web=9)
+    running, tasks = TaskStatus(state=TaskState.RUNNING), list(led.store.view().tasks)
+    await led.change(lambda tx, task: tx.update(replace(task, status=running)), tasks)
     held = HeldNodes((), until=led.wall() + 30, is_lost=True, is_silent=False)
     await led.change(lambda tx, name: mark_held(tx, name, held), "bc")
     assert led.count() == {"a": 3, "b": 3, "c": 3}
@@ -275,3 +278,14 @@ def test_node_gets_its_share_again_after_a_power_failure(make_world):
             world.report(task, TaskState.FAILED, err=UNSEEN)
     world.settle()
     assert Counter(task.node_id for task in world.running()) == {"node0": 6, "node1": 6}
+
+
+def test_task_that_a_held_node_never_got_starts_elsewhere(make_world):
+    """After a power failure, nodes that are still off look Ready for some seconds."""
+    world = make_world(replicas=3, nodes=3)
+    world.step()
+    world.step()
+    world.report(next(t for t in world.wanted() if t.node_id == "node1"), TaskState.RUNNING)
+    hold(world, 0, 1)
+    world.settle()
+    assert Counter(task.node_id for task in world.running()) == {"node1": 1, "node2": 2}

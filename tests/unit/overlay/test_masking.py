@@ -1,5 +1,6 @@
 """Which peers a node takes for unreachable, and what it then sends to."""
 
+import asyncio
 import random
 
 import pytest
@@ -8,9 +9,11 @@ from msgspec.structs import replace
 from overlay.masking import PeerMask
 from overlay.reachability import MISSES_MAX, Reachability
 from overlay.state import NetworkState
+from proto.clock import SystemClock
 from proto.networks import Endpoint, MeshPort, NetworkUpdate, OverlayPeer, proxy_address
 from proto.objects import DATA_PATH_PORT
 from proto.proxy import ProxyConfig, ProxyState, ProxyUpdate, RoutedServer, Server
+from worker.peerwatch import PeerWatch
 from worker.proxying import updated
 
 PEERS = {
@@ -91,3 +94,21 @@ def test_held_peer_gets_traffic_only_while_it_answers():
     """A peer that the leader hears is not judged."""
     peers = PEERS | {name: replace(PEERS[name], is_held=True) for name in "bc"}
     assert ping(Reachability("a"), "b", 0, has_leader=True, peers=peers) == "c"
+
+
+async def test_silent_peer_that_becomes_held_has_to_answer_first():
+    """The leader puts its tasks back, although it may be dead."""
+    state, answers = NetworkState(), asyncio.Queue()
+    watch = PeerWatch("a", state.apply, lambda *_: answers.get(), SystemClock())
+    watch.follow(describe(set(), {"a"}, is_complete=True))
+    watch.follow(NetworkUpdate(version=1, peers=(replace(PEERS["b"], is_down=True),)))
+    back = describe({"a"}, {"a", "b"}, is_complete=False)
+    watch.follow(replace(back, peers=(replace(PEERS["b"], is_held=True),)))
+    running = asyncio.create_task(watch.run())
+    for answered in ((), ("b",)):
+        assert set(state.serving("net", "s")) == {"a"}
+        answers.put_nowait(answered)
+        await asyncio.sleep(0)
+    assert set(state.serving("net", "s")) == {"a", "b"}
+    running.cancel()
+    await asyncio.wait([running])
