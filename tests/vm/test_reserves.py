@@ -73,6 +73,9 @@ def small():
             options.append(f"--package={packages}")
         lab.lab("up", *options, "--managers=1", "--workers=1")
     try:
+        for name in HOSTS:
+            # An OOM report on the emulated serial console stops the only core for seconds.
+            lab.sh(name, "dmesg --console-level alert")
         if not lab.get("m1", "/services"):
             deploy_sites(lab)
         eventually(lambda: [fetch_site(lab, host) for host in HOSTS], ["ok", "ok"])

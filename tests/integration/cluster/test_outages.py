@@ -5,6 +5,8 @@ from collections import Counter
 
 import pytest
 
+from cli import backupfile
+from manager.store.backup import open_backup
 from tests import needs
 from tests.integration.backups.conftest import list_running, run_cluster, wait_for
 from tests.integration.replication.conftest import OPTIONS, run_in_task, wait_for_copies
@@ -179,3 +181,23 @@ def test_manager_whose_link_returns_last_keeps_its_tasks():
         cluster.lab.heal()
         wait_for_state(cluster, "Ready")
         assert cluster.pids("m1") == before
+
+
+def test_cluster_stores_the_memory_of_tasks(cluster, tmp_path):
+    """It is still there when the node has died."""
+    fill = f"dd if=/dev/zero of=/dev/shm/file bs=1M count=50; {_SERVE}"
+    create(cluster, "big", "--constraint", "node.role==worker", script=fill)
+    (host,) = count_tasks(cluster)
+
+    def read_mebibytes():
+        (file := tmp_path / "state").unlink(missing_ok=True)
+        cluster.swarm("m1", "backup", "--passphrase-file", "-", file, data="sesame")
+        line, _, body = file.read_bytes().partition(b"\n")
+        key = backupfile.by_passphrase(backupfile.read_header(line), "sesame")
+        (use,) = (n.description.memory for n in open_backup(body, key).view.nodes if n.name == host)
+        return sum(size for _, size in use.services) >> 20 if use else 0
+
+    wait_for(read_mebibytes, "the node has reported")
+    cluster.lab.kill(host)
+    wait_for(lambda: count_tasks(cluster).keys() - {host}, "the task is replaced")
+    assert 40 <= read_mebibytes() <= 60
