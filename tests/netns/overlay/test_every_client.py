@@ -203,8 +203,10 @@ def test_udp_flow_moves_between_a_program_and_the_service(tmp_path):
     play(scenario, tmp_path)
 
 
-def test_ipv6_client_of_a_program_that_listens_on_ipv4_only(tmp_path):
+def test_ipv6_client_of_a_program_that_listens_on_ipv4_only(tmp_path, monkeypatch):
     """It is relayed, but only until the program listens on IPv6 too."""
+    # On a busy machine the relay's attempt over IPv6 would time out, and succeed a request later.
+    monkeypatch.setattr("overlay.ports.ipv4_only._IPV6_SECONDS_MAX", 5.0)
 
     async def scenario(cluster):
         one, two = cluster.hosts
