@@ -63,6 +63,7 @@ def test_each_swarm_label_is_classified():
     texts = (path.read_text() for path in sources if "allowlist" not in path.name)
     found = {label for text in texts for label in re.findall(r'"(swarm\.[a-z][a-z0-9.-]*)"', text)}
     not_labels = {*actions.ADMIN_ONLY, *actions.OPEN, "swarm.engine"}  # The last is a logger.
+    not_labels |= {"swarm.daemon", "swarm.servers", "swarm.tools"}  # Cgroups.
     assert sorted(found - not_labels - LABELS.keys()) == []
 
 
