@@ -184,7 +184,9 @@ class MemberState(ABC):
 
     def _has_heard_majority(self, since: float) -> bool:
         voters = [member.id for member in self._core.membership.members if member.is_voter]
-        heard = sum(one == self._me.id or self._heard.get(one, since) > since for one in voters)
+        heard = sum(
+            voter == self._me.id or self._heard.get(voter, since) > since for voter in voters
+        )
         return heard > len(voters) // 2
 
     @property
