@@ -76,58 +76,58 @@ sim: setup
 properties: setup
 	SWARM_EXAMPLES_FACTOR=$(or $(FACTOR),10) $(PY) -m pytest tests/property
 
-# The tests that `make test-all` runs with fewer seeds, rounds or runtimes: tests/repetitions.py.
+# The tests that `make test-all` runs with fewer seeds, rounds or runtimes: tests/support/repetitions.py.
 .PHONY: repetitions
 repetitions: setup
 	SWARM_REPETITIONS=1 $(PY) -m pytest $$(grep -rl --include='test_*.py' choose_cases tests)
 
 # Small mistakes in raft/core that no test notices; MUTANTS=100 tries a sample. It goes on where it was.
 mutants: setup
-	PYTHONHASHSEED=0 $(PY) tests/mutation/run.py --sample $(MUTANTS)
+	PYTHONHASHSEED=0 $(PY) tests/long/mutation/run.py --sample $(MUTANTS)
 
 # One benchmark, as a line of JSON; NAME=raft runs tests/bench/measure_raft.py with OPTIONS.
 bench: setup $(if $(filter ui,$(NAME)),browser)
 	@$(PY) tests/bench/measure_$(NAME).py $(OPTIONS)
 
 # Compares Swarm with Debian 13's Docker Swarm, which it downloads once: tests/bench/README.md.
-PEER ?= tests/peers/docker_swarm
+PEER ?= tests/long/peers/docker_swarm
 .PHONY: bench-peer peers same-as-docker
 bench-peer: setup
 	@test ! -e $(PEER)/up.sh || tools/need iptables
 	@$(PY) tests/bench/measure_peer.py $(PEER) $(OPTIONS)
 
-# The tests that run that Docker: tests/peers/docker_swarm/README.md.
+# The tests that run that Docker: tests/long/peers/docker_swarm/README.md.
 peers: setup
 	@tools/need rpm
-	$(PY) -m pytest -rs tests/peers
+	$(PY) -m pytest -rs tests/long/peers
 
 # The registry with cosign, oras, SeaweedFS and an outside registry; the scanner beside syft and osv-scanner.
 .PHONY: registry-peers
 registry-peers: setup
 	@tools/need rpm
-	$(PY) -m pytest -rs $(foreach name,cosign oras seaweedfs pull_cache scanners,tests/peers/test_$(name).py)
+	$(PY) -m pytest -rs $(foreach name,cosign oras seaweedfs pull_cache scanners,tests/long/peers/test_$(name).py)
 
 # The same containers, networks, API objects and builds on that Docker and here; docs/differences.md lists what differs.
 same-as-docker: setup
-	$(PY) -m pytest -rs tests/peers/test_same_as_docker.py tests/peers/test_same_json.py tests/peers/test_same_build.py
+	$(PY) -m pytest -rs tests/long/peers/test_same_as_docker.py tests/long/peers/test_same_json.py tests/long/peers/test_same_build.py
 
 # Real members of the replicated log under faults; PySyncObj is the control that must lose writes.
 torture: setup
-	$(PY) tests/torture/raft/run.py --system ours --minutes $(MINUTES) --verbose
-	$(PY) tests/torture/raft/run.py --system pysyncobj --minutes 5 --until-lost; test $$? -eq 1
+	$(PY) tests/long/torture/raft/run.py --system ours --minutes $(MINUTES) --verbose
+	$(PY) tests/long/torture/raft/run.py --system pysyncobj --minutes 5 --until-lost; test $$? -eq 1
 
 # Daemons are paused for 2 to 4 s at random; no healthy task may be replaced, and the timeouts shrink again.
 # Then a worker among 50 and 1,500 nodes is cut from its manager.
 stalls: setup
-	$(PY) tests/torture/stalls/run.py --minutes $(MINUTES) --recover
-	$(PY) tests/torture/stalls/cuts.py
+	$(PY) tests/long/torture/stalls/run.py --minutes $(MINUTES) --recover
+	$(PY) tests/long/torture/stalls/cuts.py
 
 # Nodes die, are cut off and are locked: each outage is reported and resolved once. Then planned work
 # goes on for PLANNED minutes, and nothing is reported.
 PLANNED ?= 60
 .PHONY: outages
 outages: setup
-	$(PY) -m tests.torture.outages.run --planned-minutes $(PLANNED)
+	$(PY) -m tests.long.torture.outages.run --planned-minutes $(PLANNED)
 
 # A million malformed questions, and a million for names that nobody knows, from one container.
 floods: setup
@@ -135,12 +135,12 @@ floods: setup
 
 # 100,000 connections while a service is scaled and rolled, and a worker's power is cut.
 traffic: setup
-	$(PY) tests/torture/traffic/run.py --connections $(or $(COUNT),100000)
+	$(PY) tests/long/torture/traffic/run.py --connections $(or $(COUNT),100000)
 
 # A shop of HAProxy, Python, Redis and PostgreSQL, whose customers must notice nothing of updates, new
 # passwords, drained nodes and lost leaders. SIZE=small leaves out PostgreSQL, and takes half a minute.
 application: setup
-	$(PY) -m pytest -rs tests/application/test_$(SIZE).py
+	$(PY) -m pytest -rs tests/long/application/test_$(SIZE).py
 
 # That many containers are made and removed, after which nothing has grown. `make test-all` runs 120.
 cycles: setup
@@ -161,14 +161,14 @@ pushes: setup
 # Then files of the target are damaged and clocks moved (SIZE=damage), also before a cluster's restore (SIZE=disaster).
 .PHONY: restores backup-peers
 restores: setup
-	SWARM_BACKUPS=$(or $(COUNT),200) SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest -s -rs tests/restores/test_$(SIZE).py \
-		$(if $(filter whole,$(SIZE)),tests/restores/test_damage.py tests/restores/test_disaster.py)
+	SWARM_BACKUPS=$(or $(COUNT),200) SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest -s -rs tests/long/restores/test_$(SIZE).py \
+		$(if $(filter whole,$(SIZE)),tests/long/restores/test_damage.py tests/long/restores/test_disaster.py)
 
 # PostgreSQL on a replicated volume through COUNT moves and COUNT failures, which SEED chooses.
 # SIZE=small makes one of each, and restarts the daemons.
 .PHONY: failovers
 failovers: setup
-	SWARM_FAILOVERS=$(or $(COUNT),100) SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest -s -rs tests/failovers/test_$(SIZE).py
+	SWARM_FAILOVERS=$(or $(COUNT),100) SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest -s -rs tests/long/failovers/test_$(SIZE).py
 
 # Stacks from git, databases, backups and HTTP/2 clients at once, for MINUTES, while nodes die, are cut off,
 # promoted, drained and upgraded. Then sites under broken commits and full disks for MINUTES (K=faults), the alerts of
@@ -176,16 +176,16 @@ failovers: setup
 .PHONY: soak
 soak: setup
 	SWARM_MINUTES=$(MINUTES) SWARM_SEED=$(or $(SEED),1) SWARM_PLANNED_MINUTES=$(PLANNED_MINUTES) \
-		$(PY) -m pytest -s -rs tests/soak -k "$(K)"
+		$(PY) -m pytest -s -rs tests/long/soak -k "$(K)"
 
 # Backups to SeaweedFS, MinIO, OpenSSH and mocks of providers, and the manual's recipes for databases. Needs micromamba.
 backup-peers: setup
-	$(PY) -m pytest -rs tests/restores/test_providers.py tests/restores/test_targets.py tests/restores/test_recipes.py tests/restores/test_checks.py
+	$(PY) -m pytest -rs tests/long/restores/test_providers.py tests/long/restores/test_targets.py tests/long/restores/test_recipes.py tests/long/restores/test_checks.py
 
 # Stacks from git with Gitea and OpenSSH, and through changes of the leader. Needs micromamba.
 .PHONY: git-peers
 git-peers: setup
-	$(PY) -m pytest -rs tests/following
+	$(PY) -m pytest -rs tests/long/following
 
 # 1,000 deployments from source and from a registry, on nodes with a 2 GiB disk. `make test-all` does 22.
 .PHONY: year
@@ -210,7 +210,7 @@ dist:
 # What can only be tried on machines of their own: packages, units, playbooks, `swarm cluster up`.
 # It fetches bare Debian systems and Ansible once, into `dist`.
 machines: setup
-	$(PY) -m pytest -rsfEP tests/machines
+	$(PY) -m pytest -rsfEP tests/long/machines
 
 VM_PACKAGES = qemu-system-x86 qemu-system-arm qemu-utils mmdebstrap debian-archive-keyring e2fsprogs apt-utils openssh-client curl
 
@@ -219,43 +219,43 @@ VM_PACKAGES = qemu-system-x86 qemu-system-arm qemu-utils mmdebstrap debian-archi
 # K selects tests as pytest's -k does: K=kernel. COUNT is the number of power cuts.
 vm-test: setup
 	@tools/need $(VM_PACKAGES)
-	$(if $(COUNT),SWARM_POWER_CUTS=$(COUNT)) $(PY) -m pytest -v -rsfE --durations=10 tests/vm -k '$(K)'
+	$(if $(COUNT),SWARM_POWER_CUTS=$(COUNT)) $(PY) -m pytest -v -rsfE --durations=10 tests/long/vm -k '$(K)'
 
 # Cuts the power of a VM with a backup target, during and after backups and prunes: COUNT rounds of seven cuts.
 .PHONY: target-cuts
 target-cuts: setup
 	@tools/need qemu-system-x86 mmdebstrap debian-archive-keyring e2fsprogs openssh-client
-	SWARM_ROUNDS=$(or $(COUNT),1) SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest -s -rs tests/targetcuts -k '$(K)'
+	SWARM_ROUNDS=$(or $(COUNT),1) SWARM_SEED=$(or $(SEED),1) $(PY) -m pytest -s -rs tests/long/targetcuts -k '$(K)'
 
 # The two longest parts of vm-test, which the release check runs and resumes separately.
 vm-arm64: setup
 	@tools/need $(VM_PACKAGES)
-	$(PY) -m pytest -v -rsfE tests/vm/test_arm64.py
+	$(PY) -m pytest -v -rsfE tests/long/vm/test_arm64.py
 
 vm-replication: setup
 	@tools/need $(VM_PACKAGES)
-	$(if $(COUNT),SWARM_POWER_CUTS=$(COUNT)) $(PY) -m pytest -v -rsfE tests/vm/test_replication.py
+	$(if $(COUNT),SWARM_POWER_CUTS=$(COUNT)) $(PY) -m pytest -v -rsfE tests/long/vm/test_replication.py
 
 # Tasks and a build use all CPU, memory, disk bandwidth and PIDs of VMs with one core and 1 GiB.
 .PHONY: vm-reserves
 vm-reserves: setup
 	@tools/need $(VM_PACKAGES)
-	$(PY) -m pytest -v -rsfEP tests/vm/test_reserves.py -k '$(K)'
+	$(PY) -m pytest -v -rsfEP tests/long/vm/test_reserves.py -k '$(K)'
 
 # Installations by pipx on conda-forge's Python 3.11 to 3.14, and with the lowest dependency versions. Needs micromamba.
 pythons: setup
-	$(PY) -m pytest -rs tests/machines/test_pythons.py
+	$(PY) -m pytest -rs tests/long/machines/test_pythons.py
 
 # Traefik from conda-forge finds services through /var/run/docker.sock. Needs micromamba.
 traefik: setup
-	$(PY) -m pytest -rs tests/machines/test_traefik.py
+	$(PY) -m pytest -rs tests/long/machines/test_traefik.py
 
 # The proxy with Debian 12's and Debian 13's HAProxy, curl, Chromium, oauth2-proxy and pebble. Needs micromamba.
 PROXY_TESTS := tests/netns/proxy tests/ui/test_proxy_requests.py
 .PHONY: proxy-peers
 proxy-peers: browser
-	$(PY) -m pytest -rs $(PROXY_TESTS) tests/proxy
-	folder=$$(tools/haproxy-trixie) && PATH=$$folder:$$PATH $(PY) -m pytest -rs $(PROXY_TESTS) tests/proxy/test_oauth2_proxy.py
+	$(PY) -m pytest -rs $(PROXY_TESTS) tests/long/proxy
+	folder=$$(tools/haproxy-trixie) && PATH=$$folder:$$PATH $(PY) -m pytest -rs $(PROXY_TESTS) tests/long/proxy/test_oauth2_proxy.py
 
 # The documentation as a static site, in dist/site.
 docs: setup
@@ -264,7 +264,7 @@ docs: setup
 
 # A cluster that is upgraded from an earlier commit while it works, and one that moves in from Docker Swarm.
 migration: setup
-	$(PY) -m pytest -rs tests/migration
+	$(PY) -m pytest -rs tests/long/migration
 
 # The demo inside one privileged container of a Docker engine, which the test starts itself.
 engine: setup

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from cli.flags import Flag, Flags
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from proto.collections import COLLECTION_PARAMETER, parse_collection
+from proto.access.collections import COLLECTION_PARAMETER, parse_collection
 
 COLLECTION = Flag(
     COLLECTION_PARAMETER,

@@ -15,106 +15,106 @@ from typing import TYPE_CHECKING
 
 import click
 
-from cli import (
-    alerttables,
-    backuptables,
-    gittables,
-    proxytables,
-    replicationtables,
-    repotables,
-    scanningtables,
-    storagetables,
-    trusttables,
-)
-from cli.accesstables import ACCESS_GROUPS, ACCESS_TABLES
 from cli.errors import CommandError, OutputClosedError
+from cli.groups import alerts, backups, git, proxy, replication, repo, scanning, storage, trust
+from cli.groups.access import ACCESS_GROUPS, ACCESS_TABLES
 from cli.program import Console, Entry, LazyGroup, declare_command
 from proto.errors import SwarmError
 from proto.late import LateName
 from proto.text import printable_lines, system_reason
 
 if TYPE_CHECKING:
-    import cli.commands.adopt
-    import cli.commands.audit
-    import cli.commands.auth_provider
-    import cli.commands.backup
-    import cli.commands.build
-    import cli.commands.builder
-    import cli.commands.ca
-    import cli.commands.client
-    import cli.commands.cluster
-    import cli.commands.cluster_up
+    import cli.commands.backups.backup
+    import cli.commands.clusters.ca
+    import cli.commands.clusters.cluster
+    import cli.commands.clusters.web
     import cli.commands.completion
-    import cli.commands.container
-    import cli.commands.context
-    import cli.commands.context_login
-    import cli.commands.copy
-    import cli.commands.diskusage
-    import cli.commands.doctor
-    import cli.commands.events
-    import cli.commands.execute
-    import cli.commands.explain
-    import cli.commands.factors
+    import cli.commands.containers.container
+    import cli.commands.containers.copy
+    import cli.commands.containers.execute
+    import cli.commands.containers.forward
     import cli.commands.file
-    import cli.commands.forward
-    import cli.commands.image
-    import cli.commands.image_retention
-    import cli.commands.image_store
-    import cli.commands.lab
-    import cli.commands.login
-    import cli.commands.moving
+    import cli.commands.images.build
+    import cli.commands.images.builder
+    import cli.commands.images.image
+    import cli.commands.images.login
+    import cli.commands.images.retention
+    import cli.commands.images.store
+    import cli.commands.monitoring.audit
+    import cli.commands.monitoring.diskusage
+    import cli.commands.monitoring.doctor
+    import cli.commands.monitoring.events
+    import cli.commands.monitoring.system
+    import cli.commands.monitoring.top
     import cli.commands.network
-    import cli.commands.node
-    import cli.commands.node_stats
-    import cli.commands.runs
-    import cli.commands.service
-    import cli.commands.service_create
-    import cli.commands.service_history
-    import cli.commands.service_logs
-    import cli.commands.simulate
-    import cli.commands.stack
-    import cli.commands.stack_revisions
-    import cli.commands.system
-    import cli.commands.token
-    import cli.commands.top
+    import cli.commands.nodes.node
+    import cli.commands.nodes.stats
+    import cli.commands.services.create
+    import cli.commands.services.explain
+    import cli.commands.services.history
+    import cli.commands.services.logs
+    import cli.commands.services.moving
+    import cli.commands.services.runs
+    import cli.commands.services.service
+    import cli.commands.services.simulate
+    import cli.commands.setup.adopt
+    import cli.commands.setup.cluster_up
+    import cli.commands.setup.lab
+    import cli.commands.signin.auth_provider
+    import cli.commands.signin.client
+    import cli.commands.signin.context
+    import cli.commands.signin.context_login
+    import cli.commands.signin.factors
+    import cli.commands.signin.token
+    import cli.commands.stacks.revisions
+    import cli.commands.stacks.stack
     import cli.commands.volume
-    import cli.commands.web
 else:
     cli = LateName("cli")
 
 INTERRUPTED_EXIT_CODE = 130
 PIPE_EXIT_CODE = 141
 
-_BUILD = declare_command(cli.commands.build.BUILD, "Build an image from a Dockerfile")
+_BUILD = declare_command(cli.commands.images.build.BUILD, "Build an image from a Dockerfile")
 
 TABLES: dict[str, dict[str, Entry]] = {
     **ACCESS_TABLES,
     "swarm": {
         **ACCESS_GROUPS,
-        "ca": declare_command(cli.commands.ca.CA, "Display and rotate the root CA"),
-        "init": declare_command(cli.commands.cluster.INIT, "Initialize a swarm"),
-        "join": declare_command(cli.commands.cluster.JOIN, "Join a swarm as a node and/or manager"),
-        "join-token": declare_command(cli.commands.cluster.JOIN_TOKEN, "Manage join tokens"),
-        "leave": declare_command(cli.commands.cluster.LEAVE, "Leave the swarm"),
-        "update": declare_command(cli.commands.cluster.UPDATE, "Update the swarm"),
-        "unlock": declare_command(cli.commands.cluster.UNLOCK, "Unlock swarm"),
-        "unlock-key": declare_command(cli.commands.cluster.UNLOCK_KEY, "Manage the unlock key"),
+        "ca": declare_command(cli.commands.clusters.ca.CA, "Display and rotate the root CA"),
+        "init": declare_command(cli.commands.clusters.cluster.INIT, "Initialize a swarm"),
+        "join": declare_command(
+            cli.commands.clusters.cluster.JOIN, "Join a swarm as a node and/or manager"
+        ),
+        "join-token": declare_command(
+            cli.commands.clusters.cluster.JOIN_TOKEN, "Manage join tokens"
+        ),
+        "leave": declare_command(cli.commands.clusters.cluster.LEAVE, "Leave the swarm"),
+        "update": declare_command(cli.commands.clusters.cluster.UPDATE, "Update the swarm"),
+        "unlock": declare_command(cli.commands.clusters.cluster.UNLOCK, "Unlock swarm"),
+        "unlock-key": declare_command(
+            cli.commands.clusters.cluster.UNLOCK_KEY, "Manage the unlock key"
+        ),
         "adopt": declare_command(
-            cli.commands.adopt.ADOPT, "Migrate services from a Docker Swarm to this swarm"
+            cli.commands.setup.adopt.ADOPT, "Migrate services from a Docker Swarm to this swarm"
         ),
         "doctor": declare_command(
-            cli.commands.doctor.DOCTOR, "Diagnose problems on this node and in the swarm"
+            cli.commands.monitoring.doctor.DOCTOR, "Diagnose problems on this node and in the swarm"
         ),
-        "audit": declare_command(cli.commands.audit.AUDIT, "Show who did what in the swarm"),
+        "audit": declare_command(
+            cli.commands.monitoring.audit.AUDIT, "Show who did what in the swarm"
+        ),
         "backup": declare_command(
-            cli.commands.backup.BACKUP, "Back up the swarm's state to an encrypted file"
+            cli.commands.backups.backup.BACKUP, "Back up the swarm's state to an encrypted file"
         ),
         "backup-key": declare_command(
-            cli.commands.backup.BACKUP_KEY, "Create a key pair for encrypting backups"
+            cli.commands.backups.backup.BACKUP_KEY, "Create a key pair for encrypting backups"
         ),
-        "restore": declare_command(cli.commands.backup.RESTORE, "Restore a swarm from a backup"),
+        "restore": declare_command(
+            cli.commands.backups.backup.RESTORE, "Restore a swarm from a backup"
+        ),
         "rejoin": declare_command(
-            cli.commands.backup.REJOIN, "Reconnect this node to a restored swarm"
+            cli.commands.backups.backup.REJOIN, "Reconnect this node to a restored swarm"
         ),
         "build": _BUILD,
         "builder": Entry("", "builder", "Manage the build cache"),
@@ -141,105 +141,129 @@ TABLES: dict[str, dict[str, Entry]] = {
         "totp": Entry("", "totp", "Manage the second factor for signing in"),
         "auth-provider": Entry("", "auth-provider", "Manage OIDC and LDAP identity providers"),
         "cp": declare_command(
-            cli.commands.copy.CP, "Copy files between this machine and a running task"
+            cli.commands.containers.copy.CP, "Copy files between this machine and a running task"
         ),
         "exec": declare_command(
-            cli.commands.execute.EXEC, "Execute a command in a running task on any node"
+            cli.commands.containers.execute.EXEC, "Execute a command in a running task on any node"
         ),
         "port-forward": declare_command(
-            cli.commands.forward.PORT_FORWARD, "Forward local ports to a running task"
+            cli.commands.containers.forward.PORT_FORWARD, "Forward local ports to a running task"
         ),
         "lab": Entry("", "lab", "Run a multi-node test swarm on this machine"),
         "simulate": declare_command(
-            cli.commands.simulate.SIMULATE, "Simulate the effect of a change or a node failure"
+            cli.commands.services.simulate.SIMULATE,
+            "Simulate the effect of a change or a node failure",
         ),
         "top": declare_command(
-            cli.commands.top.TOP, "Monitor and manage the swarm in a terminal UI"
+            cli.commands.monitoring.top.TOP, "Monitor and manage the swarm in a terminal UI"
         ),
         "trace": declare_command(
-            cli.commands.doctor.TRACE, "Trace a connection from a service to a host and port"
+            cli.commands.monitoring.doctor.TRACE,
+            "Trace a connection from a service to a host and port",
         ),
-        "login": declare_command(cli.commands.login.LOGIN, "Authenticate to a registry"),
-        "logout": declare_command(cli.commands.login.LOGOUT, "Log out from a registry"),
+        "login": declare_command(cli.commands.images.login.LOGIN, "Authenticate to a registry"),
+        "logout": declare_command(cli.commands.images.login.LOGOUT, "Log out from a registry"),
         "events": declare_command(
-            cli.commands.events.EVENTS, "Get real time events from the server"
+            cli.commands.monitoring.events.EVENTS, "Get real time events from the server"
         ),
-        "info": declare_command(cli.commands.system.INFO, "Display system-wide information"),
-        "version": declare_command(cli.commands.system.VERSION, "Show the version information"),
+        "info": declare_command(
+            cli.commands.monitoring.system.INFO, "Display system-wide information"
+        ),
+        "version": declare_command(
+            cli.commands.monitoring.system.VERSION, "Show the version information"
+        ),
         "system": Entry("", "system", "Show the disk usage of nodes"),
     },
     "system": {
-        "df": declare_command(cli.commands.diskusage.USAGE, "Show what takes the space on nodes"),
+        "df": declare_command(
+            cli.commands.monitoring.diskusage.USAGE, "Show what takes the space on nodes"
+        ),
         "dial-stdio": declare_command(
-            cli.commands.system.DIAL_STDIO, "Proxy standard input and output to the daemon"
+            cli.commands.monitoring.system.DIAL_STDIO,
+            "Proxy standard input and output to the daemon",
         ),
     },
     "node": {
         "demote": declare_command(
-            cli.commands.node.DEMOTE, "Demote one or more nodes from manager in the swarm"
+            cli.commands.nodes.node.DEMOTE, "Demote one or more nodes from manager in the swarm"
         ),
-        "drain": declare_command(cli.commands.node.DRAIN, "Drain one or more nodes of their tasks"),
+        "drain": declare_command(
+            cli.commands.nodes.node.DRAIN, "Drain one or more nodes of their tasks"
+        ),
         "explain": declare_command(
-            cli.commands.explain.NODE, "Show which services can be scheduled on a node"
+            cli.commands.services.explain.NODE, "Show which services can be scheduled on a node"
         ),
         "inspect": declare_command(
-            cli.commands.node.INSPECT, "Display detailed information on one or more nodes"
+            cli.commands.nodes.node.INSPECT, "Display detailed information on one or more nodes"
         ),
-        "ls": declare_command(cli.commands.node.LIST, "List nodes in the swarm"),
-        "list": declare_command(cli.commands.node.LIST, "List nodes in the swarm", hidden=True),
+        "ls": declare_command(cli.commands.nodes.node.LIST, "List nodes in the swarm"),
+        "list": declare_command(
+            cli.commands.nodes.node.LIST, "List nodes in the swarm", hidden=True
+        ),
         "promote": declare_command(
-            cli.commands.node.PROMOTE, "Promote one or more nodes to manager in the swarm"
+            cli.commands.nodes.node.PROMOTE, "Promote one or more nodes to manager in the swarm"
         ),
-        "ps": declare_command(cli.commands.node.TASKS, "List tasks running on one or more nodes"),
-        "rm": declare_command(cli.commands.node.REMOVE, "Remove one or more nodes from the swarm"),
+        "ps": declare_command(
+            cli.commands.nodes.node.TASKS, "List tasks running on one or more nodes"
+        ),
+        "rm": declare_command(
+            cli.commands.nodes.node.REMOVE, "Remove one or more nodes from the swarm"
+        ),
         "remove": declare_command(
-            cli.commands.node.REMOVE, "Remove one or more nodes from the swarm", hidden=True
+            cli.commands.nodes.node.REMOVE, "Remove one or more nodes from the swarm", hidden=True
         ),
         "stats": declare_command(
-            cli.commands.node_stats.STATS, "Show what nodes use, or the history of one node"
+            cli.commands.nodes.stats.STATS, "Show what nodes use, or the history of one node"
         ),
-        "update": declare_command(cli.commands.node.UPDATE, "Update a node"),
+        "update": declare_command(cli.commands.nodes.node.UPDATE, "Update a node"),
     },
     "service": {
-        "create": declare_command(cli.commands.service_create.CREATE, "Create a new service"),
+        "create": declare_command(cli.commands.services.create.CREATE, "Create a new service"),
         "explain": declare_command(
-            cli.commands.explain.SERVICE, "Explain pending tasks and where the next one would run"
+            cli.commands.services.explain.SERVICE,
+            "Explain pending tasks and where the next one would run",
         ),
         "history": declare_command(
-            cli.commands.service_history.HISTORY,
+            cli.commands.services.history.HISTORY,
             "List the versions a service can be rolled back to",
         ),
         "inspect": declare_command(
-            cli.commands.service.INSPECT, "Display detailed information on services"
+            cli.commands.services.service.INSPECT, "Display detailed information on services"
         ),
         "logs": declare_command(
-            cli.commands.service_logs.LOGS, "Fetch the logs of a service or task"
+            cli.commands.services.logs.LOGS, "Fetch the logs of a service or task"
         ),
-        "ls": declare_command(cli.commands.service.LIST, "List services"),
-        "list": declare_command(cli.commands.service.LIST, "List services", hidden=True),
-        "ps": declare_command(cli.commands.service.TASKS, "List the tasks of one or more services"),
-        "rm": declare_command(cli.commands.service.REMOVE, "Remove one or more services"),
+        "ls": declare_command(cli.commands.services.service.LIST, "List services"),
+        "list": declare_command(cli.commands.services.service.LIST, "List services", hidden=True),
+        "ps": declare_command(
+            cli.commands.services.service.TASKS, "List the tasks of one or more services"
+        ),
+        "rm": declare_command(cli.commands.services.service.REMOVE, "Remove one or more services"),
         "remove": declare_command(
-            cli.commands.service.REMOVE, "Remove one or more services", hidden=True
+            cli.commands.services.service.REMOVE, "Remove one or more services", hidden=True
         ),
         "rebalance": declare_command(
-            cli.commands.moving.REBALANCE, "Rebalance the tasks of services across nodes"
+            cli.commands.services.moving.REBALANCE, "Rebalance the tasks of services across nodes"
         ),
         "restart": declare_command(
-            cli.commands.service_create.RESTART, "Restart services by replacing their tasks"
+            cli.commands.services.create.RESTART, "Restart services by replacing their tasks"
         ),
         "rollback": declare_command(
-            cli.commands.service.ROLLBACK, "Revert changes to a service's configuration"
+            cli.commands.services.service.ROLLBACK, "Revert changes to a service's configuration"
         ),
-        "runs": declare_command(cli.commands.runs.RUNS, "List the runs of a scheduled job"),
+        "runs": declare_command(
+            cli.commands.services.runs.RUNS, "List the runs of a scheduled job"
+        ),
         "scale": declare_command(
-            cli.commands.service.SCALE, "Scale one or multiple replicated services"
+            cli.commands.services.service.SCALE, "Scale one or multiple replicated services"
         ),
-        "start": declare_command(cli.commands.moving.START, "Start one or more stopped services"),
+        "start": declare_command(
+            cli.commands.services.moving.START, "Start one or more stopped services"
+        ),
         "stop": declare_command(
-            cli.commands.moving.STOP, "Stop one or more services without removing them"
+            cli.commands.services.moving.STOP, "Stop one or more services without removing them"
         ),
-        "update": declare_command(cli.commands.service_create.UPDATE, "Update a service"),
+        "update": declare_command(cli.commands.services.create.UPDATE, "Update a service"),
     },
     "network": {
         "connect": declare_command(
@@ -250,7 +274,7 @@ TABLES: dict[str, dict[str, Entry]] = {
             cli.commands.network.DISCONNECT, "Disconnect a container from a network"
         ),
         "doctor": declare_command(
-            cli.commands.doctor.NETWORKS, "Diagnose problems with overlay networks"
+            cli.commands.monitoring.doctor.NETWORKS, "Diagnose problems with overlay networks"
         ),
         "inspect": declare_command(
             cli.commands.network.INSPECT, "Display detailed information on networks"
@@ -265,110 +289,137 @@ TABLES: dict[str, dict[str, Entry]] = {
     },
     "client": {
         "create": declare_command(
-            cli.commands.client.CREATE, "Issue a client certificate for remote access"
+            cli.commands.signin.client.CREATE, "Issue a client certificate for remote access"
         ),
-        "ls": declare_command(cli.commands.client.LIST, "List client certificates"),
-        "list": declare_command(cli.commands.client.LIST, "List client certificates", hidden=True),
+        "ls": declare_command(cli.commands.signin.client.LIST, "List client certificates"),
+        "list": declare_command(
+            cli.commands.signin.client.LIST, "List client certificates", hidden=True
+        ),
         "revoke": declare_command(
-            cli.commands.client.REVOKE, "Revoke the certificates of one or more clients"
+            cli.commands.signin.client.REVOKE, "Revoke the certificates of one or more clients"
         ),
     },
     "cluster": {
         "up": declare_command(
-            cli.commands.cluster_up.UP, "Install over SSH, create a swarm and deploy a stack"
+            cli.commands.setup.cluster_up.UP, "Install over SSH, create a swarm and deploy a stack"
         ),
     },
     "context": {
-        "create": declare_command(cli.commands.context.CREATE, "Create a context"),
-        "export": declare_command(cli.commands.context.EXPORT, "Export a context to a tar archive"),
+        "create": declare_command(cli.commands.signin.context.CREATE, "Create a context"),
+        "export": declare_command(
+            cli.commands.signin.context.EXPORT, "Export a context to a tar archive"
+        ),
         "import": declare_command(
-            cli.commands.context.IMPORT, "Import a context from a tar or zip file"
+            cli.commands.signin.context.IMPORT, "Import a context from a tar or zip file"
         ),
         "inspect": declare_command(
-            cli.commands.context.INSPECT, "Display detailed information on contexts"
+            cli.commands.signin.context.INSPECT, "Display detailed information on contexts"
         ),
-        "login": declare_command(cli.commands.context_login.LOGIN, "Sign in, and create a context"),
+        "login": declare_command(
+            cli.commands.signin.context_login.LOGIN, "Sign in, and create a context"
+        ),
         "logout": declare_command(
-            cli.commands.context_login.LOGOUT, "Sign out, and remove the context"
+            cli.commands.signin.context_login.LOGOUT, "Sign out, and remove the context"
         ),
-        "ls": declare_command(cli.commands.context.LIST, "List contexts"),
-        "list": declare_command(cli.commands.context.LIST, "List contexts", hidden=True),
-        "rm": declare_command(cli.commands.context.REMOVE, "Remove one or more contexts"),
+        "ls": declare_command(cli.commands.signin.context.LIST, "List contexts"),
+        "list": declare_command(cli.commands.signin.context.LIST, "List contexts", hidden=True),
+        "rm": declare_command(cli.commands.signin.context.REMOVE, "Remove one or more contexts"),
         "remove": declare_command(
-            cli.commands.context.REMOVE, "Remove one or more contexts", hidden=True
+            cli.commands.signin.context.REMOVE, "Remove one or more contexts", hidden=True
         ),
-        "show": declare_command(cli.commands.context.SHOW, "Print the name of the current context"),
-        "update": declare_command(cli.commands.context.UPDATE, "Update a context"),
-        "use": declare_command(cli.commands.context.USE, "Set the current context"),
+        "show": declare_command(
+            cli.commands.signin.context.SHOW, "Print the name of the current context"
+        ),
+        "update": declare_command(cli.commands.signin.context.UPDATE, "Update a context"),
+        "use": declare_command(cli.commands.signin.context.USE, "Set the current context"),
     },
     "web": {
-        "disable": declare_command(cli.commands.web.DISABLE, "Close the HTTPS port"),
+        "disable": declare_command(cli.commands.clusters.web.DISABLE, "Close the HTTPS port"),
         "enable": declare_command(
-            cli.commands.web.ENABLE, "Open the HTTPS port on all managers, or change it"
+            cli.commands.clusters.web.ENABLE, "Open the HTTPS port on all managers, or change it"
         ),
         "inspect": declare_command(
-            cli.commands.web.INSPECT, "Show the HTTPS port and the fingerprint of its CA"
+            cli.commands.clusters.web.INSPECT, "Show the HTTPS port and the fingerprint of its CA"
         ),
     },
     "token": {
-        "create": declare_command(cli.commands.token.CREATE, "Create an API token"),
-        "ls": declare_command(cli.commands.token.LIST, "List API tokens"),
-        "list": declare_command(cli.commands.token.LIST, "List API tokens", hidden=True),
-        "rm": declare_command(cli.commands.token.REMOVE, "Revoke one or more API tokens"),
+        "create": declare_command(cli.commands.signin.token.CREATE, "Create an API token"),
+        "ls": declare_command(cli.commands.signin.token.LIST, "List API tokens"),
+        "list": declare_command(cli.commands.signin.token.LIST, "List API tokens", hidden=True),
+        "rm": declare_command(cli.commands.signin.token.REMOVE, "Revoke one or more API tokens"),
         "remove": declare_command(
-            cli.commands.token.REMOVE, "Revoke one or more API tokens", hidden=True
+            cli.commands.signin.token.REMOVE, "Revoke one or more API tokens", hidden=True
         ),
     },
     "totp": {
         "confirm": declare_command(
-            cli.commands.factors.CONFIRM, "Confirm your new TOTP key with a code"
+            cli.commands.signin.factors.CONFIRM, "Confirm your new TOTP key with a code"
         ),
-        "disable": declare_command(cli.commands.factors.DISABLE, "Remove your TOTP key"),
+        "disable": declare_command(cli.commands.signin.factors.DISABLE, "Remove your TOTP key"),
         "enable": declare_command(
-            cli.commands.factors.ENABLE, "Create a TOTP key for your authenticator app"
+            cli.commands.signin.factors.ENABLE, "Create a TOTP key for your authenticator app"
         ),
         "reset": declare_command(
-            cli.commands.factors.RESET, "Remove the TOTP key of one or more users"
+            cli.commands.signin.factors.RESET, "Remove the TOTP key of one or more users"
         ),
     },
     "auth-provider": {
-        "create": declare_command(cli.commands.auth_provider.CREATE, "Add an identity provider"),
-        "inspect": declare_command(
-            cli.commands.auth_provider.INSPECT, "Display detailed information on providers"
+        "create": declare_command(
+            cli.commands.signin.auth_provider.CREATE, "Add an identity provider"
         ),
-        "ls": declare_command(cli.commands.auth_provider.LIST, "List identity providers"),
+        "inspect": declare_command(
+            cli.commands.signin.auth_provider.INSPECT, "Display detailed information on providers"
+        ),
+        "ls": declare_command(cli.commands.signin.auth_provider.LIST, "List identity providers"),
         "list": declare_command(
-            cli.commands.auth_provider.LIST, "List identity providers", hidden=True
+            cli.commands.signin.auth_provider.LIST, "List identity providers", hidden=True
         ),
         "rm": declare_command(
-            cli.commands.auth_provider.REMOVE, "Remove one or more identity providers"
+            cli.commands.signin.auth_provider.REMOVE, "Remove one or more identity providers"
         ),
         "remove": declare_command(
-            cli.commands.auth_provider.REMOVE, "Remove one or more identity providers", hidden=True
+            cli.commands.signin.auth_provider.REMOVE,
+            "Remove one or more identity providers",
+            hidden=True,
         ),
-        "update": declare_command(cli.commands.auth_provider.UPDATE, "Update an identity provider"),
+        "update": declare_command(
+            cli.commands.signin.auth_provider.UPDATE, "Update an identity provider"
+        ),
     },
     "container": {
-        "create": declare_command(cli.commands.container.CREATE, "Create a container"),
+        "create": declare_command(cli.commands.containers.container.CREATE, "Create a container"),
         "inspect": declare_command(
-            cli.commands.container.INSPECT, "Display detailed information on containers"
+            cli.commands.containers.container.INSPECT, "Display detailed information on containers"
         ),
-        "logs": declare_command(cli.commands.container.LOGS, "Fetch the logs of a container"),
-        "ls": declare_command(cli.commands.container.LIST, "List containers"),
-        "list": declare_command(cli.commands.container.LIST, "List containers", hidden=True),
-        "prune": declare_command(cli.commands.container.PRUNE, "Remove all stopped containers"),
+        "logs": declare_command(
+            cli.commands.containers.container.LOGS, "Fetch the logs of a container"
+        ),
+        "ls": declare_command(cli.commands.containers.container.LIST, "List containers"),
+        "list": declare_command(
+            cli.commands.containers.container.LIST, "List containers", hidden=True
+        ),
+        "prune": declare_command(
+            cli.commands.containers.container.PRUNE, "Remove all stopped containers"
+        ),
         "restart": declare_command(
-            cli.commands.container.RESTART, "Restart one or more containers"
+            cli.commands.containers.container.RESTART, "Restart one or more containers"
         ),
-        "rm": declare_command(cli.commands.container.REMOVE, "Remove one or more containers"),
+        "rm": declare_command(
+            cli.commands.containers.container.REMOVE, "Remove one or more containers"
+        ),
         "remove": declare_command(
-            cli.commands.container.REMOVE, "Remove one or more containers", hidden=True
+            cli.commands.containers.container.REMOVE, "Remove one or more containers", hidden=True
         ),
         "run": declare_command(
-            cli.commands.container.RUN, "Create a container and start it in the background"
+            cli.commands.containers.container.RUN,
+            "Create a container and start it in the background",
         ),
-        "start": declare_command(cli.commands.container.START, "Start one or more containers"),
-        "stop": declare_command(cli.commands.container.STOP, "Stop one or more containers"),
+        "start": declare_command(
+            cli.commands.containers.container.START, "Start one or more containers"
+        ),
+        "stop": declare_command(
+            cli.commands.containers.container.STOP, "Stop one or more containers"
+        ),
     },
     "volume": {
         "create": declare_command(cli.commands.volume.CREATE, "Create a volume"),
@@ -388,34 +439,38 @@ TABLES: dict[str, dict[str, Entry]] = {
     },
     "stack": {
         "config": declare_command(
-            cli.commands.stack.CONFIG, "Output the final configuration, after merges"
+            cli.commands.stacks.stack.CONFIG, "Output the final configuration, after merges"
         ),
         "deploy": declare_command(
-            cli.commands.stack.DEPLOY, "Deploy a new stack or update an existing stack"
+            cli.commands.stacks.stack.DEPLOY, "Deploy a new stack or update an existing stack"
         ),
         "diff": declare_command(
-            cli.commands.stack_revisions.DIFF, "Show what has changed in a stack since a revision"
+            cli.commands.stacks.revisions.DIFF, "Show what has changed in a stack since a revision"
         ),
         "history": declare_command(
-            cli.commands.stack_revisions.HISTORY, "List the revisions of a stack"
+            cli.commands.stacks.revisions.HISTORY, "List the revisions of a stack"
         ),
         "rollback": declare_command(
-            cli.commands.stack_revisions.ROLLBACK, "Roll a stack back to an earlier revision"
+            cli.commands.stacks.revisions.ROLLBACK, "Roll a stack back to an earlier revision"
         ),
         "up": declare_command(
-            cli.commands.stack.DEPLOY, "Deploy a new stack or update an existing one", hidden=True
+            cli.commands.stacks.stack.DEPLOY,
+            "Deploy a new stack or update an existing one",
+            hidden=True,
         ),
-        "ls": declare_command(cli.commands.stack.LIST, "List stacks"),
-        "list": declare_command(cli.commands.stack.LIST, "List stacks", hidden=True),
-        "ps": declare_command(cli.commands.stack.TASKS, "List the tasks in the stack"),
-        "rm": declare_command(cli.commands.stack.REMOVE, "Remove one or more stacks"),
+        "ls": declare_command(cli.commands.stacks.stack.LIST, "List stacks"),
+        "list": declare_command(cli.commands.stacks.stack.LIST, "List stacks", hidden=True),
+        "ps": declare_command(cli.commands.stacks.stack.TASKS, "List the tasks in the stack"),
+        "rm": declare_command(cli.commands.stacks.stack.REMOVE, "Remove one or more stacks"),
         "remove": declare_command(
-            cli.commands.stack.REMOVE, "Remove one or more stacks", hidden=True
+            cli.commands.stacks.stack.REMOVE, "Remove one or more stacks", hidden=True
         ),
         "down": declare_command(
-            cli.commands.stack.REMOVE, "Remove one or more stacks", hidden=True
+            cli.commands.stacks.stack.REMOVE, "Remove one or more stacks", hidden=True
         ),
-        "services": declare_command(cli.commands.stack.SERVICES, "List the services in the stack"),
+        "services": declare_command(
+            cli.commands.stacks.stack.SERVICES, "List the services in the stack"
+        ),
     },
     "secret": {
         "create": declare_command(
@@ -459,80 +514,82 @@ TABLES: dict[str, dict[str, Entry]] = {
     },
     "builder": {
         "build": _BUILD,
-        "du": declare_command(cli.commands.builder.USAGE, "Show the disk usage of the build cache"),
-        "prune": declare_command(cli.commands.builder.PRUNE, "Remove build cache"),
+        "du": declare_command(
+            cli.commands.images.builder.USAGE, "Show the disk usage of the build cache"
+        ),
+        "prune": declare_command(cli.commands.images.builder.PRUNE, "Remove build cache"),
     },
     "image": {
         "build": _BUILD,
-        "history": declare_command(cli.commands.image.HISTORY, "Show the history of an image"),
+        "history": declare_command(
+            cli.commands.images.image.HISTORY, "Show the history of an image"
+        ),
         "import": declare_command(
-            cli.commands.image.IMPORT, "Import a tarball to create a filesystem image"
+            cli.commands.images.image.IMPORT, "Import a tarball to create a filesystem image"
         ),
         "inspect": declare_command(
-            cli.commands.image.INSPECT, "Display detailed information on one or more images"
+            cli.commands.images.image.INSPECT, "Display detailed information on one or more images"
         ),
         "load": declare_command(
-            cli.commands.image.LOAD, "Load an image from a tar archive or STDIN"
+            cli.commands.images.image.LOAD, "Load an image from a tar archive or STDIN"
         ),
-        "ls": declare_command(cli.commands.image.LIST, "List images"),
-        "list": declare_command(cli.commands.image.LIST, "List images", hidden=True),
-        "prune": declare_command(cli.commands.image.PRUNE, "Remove unused images"),
-        "move": declare_command(cli.commands.image_store.MOVE, "Move images to another collection"),
+        "ls": declare_command(cli.commands.images.image.LIST, "List images"),
+        "list": declare_command(cli.commands.images.image.LIST, "List images", hidden=True),
+        "prune": declare_command(cli.commands.images.image.PRUNE, "Remove unused images"),
+        "move": declare_command(
+            cli.commands.images.store.MOVE, "Move images to another collection"
+        ),
         "publish": declare_command(
-            cli.commands.image_store.PUBLISH, "Put images into the cluster's store"
+            cli.commands.images.store.PUBLISH, "Put images into the cluster's store"
         ),
-        "pull": declare_command(cli.commands.image.PULL, "Download an image from a registry"),
-        "push": declare_command(cli.commands.image.PUSH, "Upload an image to a registry"),
+        "pull": declare_command(
+            cli.commands.images.image.PULL, "Download an image from a registry"
+        ),
+        "push": declare_command(cli.commands.images.image.PUSH, "Upload an image to a registry"),
         "retention": Entry("", "image retention", "Manage how long the store keeps names"),
-        "rm": declare_command(cli.commands.image.REMOVE, "Remove one or more images"),
+        "rm": declare_command(cli.commands.images.image.REMOVE, "Remove one or more images"),
         "remove": declare_command(
-            cli.commands.image.REMOVE, "Remove one or more images", hidden=True
+            cli.commands.images.image.REMOVE, "Remove one or more images", hidden=True
         ),
         "save": declare_command(
-            cli.commands.image.SAVE, "Save one or more images to a tar archive"
+            cli.commands.images.image.SAVE, "Save one or more images to a tar archive"
         ),
         "tag": declare_command(
-            cli.commands.image.TAG, "Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE"
+            cli.commands.images.image.TAG, "Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE"
         ),
     },
     "image retention": {
-        "ls": declare_command(cli.commands.image_retention.LIST, "List the retention rules"),
-        "list": declare_command(cli.commands.image_retention.LIST, "List the rules", hidden=True),
-        "set": declare_command(cli.commands.image_retention.SET, "Replace the retention rules"),
+        "ls": declare_command(cli.commands.images.retention.LIST, "List the retention rules"),
+        "list": declare_command(cli.commands.images.retention.LIST, "List the rules", hidden=True),
+        "set": declare_command(cli.commands.images.retention.SET, "Replace the retention rules"),
     },
     "lab": {
         "up": declare_command(
-            cli.commands.lab.UP, "Create a swarm of simulated hosts on this machine"
+            cli.commands.setup.lab.UP, "Create a swarm of simulated hosts on this machine"
         ),
-        "ls": declare_command(cli.commands.lab.LIST, "List the hosts"),
-        "list": declare_command(cli.commands.lab.LIST, "List the hosts", hidden=True),
-        "exec": declare_command(cli.commands.lab.EXEC, "Run a command on a host"),
-        "shell": declare_command(cli.commands.lab.SHELL, "Start a shell on a host"),
-        "logs": declare_command(cli.commands.lab.LOGS, "Show the log of a host's daemon"),
-        "kill": declare_command(cli.commands.lab.KILL, "Power off hosts, or kill their daemons"),
-        "start": declare_command(cli.commands.lab.START, "Start hosts or daemons that were killed"),
-        "reboot": declare_command(cli.commands.lab.REBOOT, "Reboot hosts cleanly"),
+        "ls": declare_command(cli.commands.setup.lab.LIST, "List the hosts"),
+        "list": declare_command(cli.commands.setup.lab.LIST, "List the hosts", hidden=True),
+        "exec": declare_command(cli.commands.setup.lab.EXEC, "Run a command on a host"),
+        "shell": declare_command(cli.commands.setup.lab.SHELL, "Start a shell on a host"),
+        "logs": declare_command(cli.commands.setup.lab.LOGS, "Show the log of a host's daemon"),
+        "kill": declare_command(
+            cli.commands.setup.lab.KILL, "Power off hosts, or kill their daemons"
+        ),
+        "start": declare_command(
+            cli.commands.setup.lab.START, "Start hosts or daemons that were killed"
+        ),
+        "reboot": declare_command(cli.commands.setup.lab.REBOOT, "Reboot hosts cleanly"),
         "cut": declare_command(
-            cli.commands.lab.CUT, "Drop all traffic between a host and others (default all)"
+            cli.commands.setup.lab.CUT, "Drop all traffic between a host and others (default all)"
         ),
         "heal": declare_command(
-            cli.commands.lab.HEAL, "Restore traffic that was cut (default all)"
+            cli.commands.setup.lab.HEAL, "Restore traffic that was cut (default all)"
         ),
-        "down": declare_command(cli.commands.lab.DOWN, "Remove a lab and all its files"),
+        "down": declare_command(cli.commands.setup.lab.DOWN, "Remove a lab and all its files"),
     },
 }
 """All commands by group and name, each with its module and its summary."""
-for _more in (
-    alerttables,
-    backuptables,
-    gittables,
-    proxytables,
-    replicationtables,
-    repotables,
-    scanningtables,
-    storagetables,
-    trusttables,
-):
+for _more in (alerts, backups, git, proxy, replication, repo, scanning, storage, trust):
     for _group, _entries in _more.TABLES.items():
         TABLES.setdefault(_group, {}).update(_entries)
 

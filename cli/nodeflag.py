@@ -7,10 +7,10 @@ from typing import Any
 
 from cli.commands.common import node_names
 from cli.errors import CommandError, DaemonError
-from cli.flags import Flag, Flags
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from proto.errors import DeniedError
-from proto.storenames import RETENTION_PATH
+from proto.images.storenames import RETENTION_PATH
 
 NODE = Flag("node", "string", "Node to act on, through a manager (default: the one that is asked)")
 ALL_NODES = Flag("all-nodes", "", "List those of all nodes, through a manager", "A")

@@ -14,11 +14,11 @@ from typing import Any, NamedTuple, Self, TypeAlias
 
 import click
 
-from cli import flags as flag_parser
-from cli.choice import chosen_endpoint
+from cli.connection.choice import chosen_endpoint
+from cli.connection.transport import Engine
 from cli.errors import CommandError, OutputClosedError
-from cli.flags import Flag, FlagError, Flags
-from cli.transport import Engine
+from cli.parsing import flags as flag_parser
+from cli.parsing.flags import Flag, FlagError, Flags
 from proto.clock import SystemClock
 from proto.late import split_name
 from proto.marks import override

@@ -1,7 +1,7 @@
 """The Docker Engine API, served to clients over a unix socket and, between managers, over TLS.
 
-`engine.server` has the server, and `engine.backend` the interface that the daemon implements. This
-module imports neither, so that `import engine` loads nothing.
+`engine.server` has the server, and `engine.interfaces.backend` the interface that the daemon
+implements. This module imports neither, so that `import engine` loads nothing.
 """
 
 from proto.aliases import keep_released_paths

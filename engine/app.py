@@ -9,22 +9,22 @@ from typing import TYPE_CHECKING
 from aiohttp import web
 
 from engine.audit.trail import Trail
-from engine.backend import Backend
-from engine.commands import COMMANDS, Commands
+from engine.consistency.freshness import Freshness, Patience
 from engine.fairness.admission import Admission
-from engine.figures import API_FIGURES, ApiFigures
-from engine.forward import FORWARDER, PAUSE_SECONDS_MAX, Forwarder
-from engine.freshness import Freshness, Patience
+from engine.forwarding.forward import FORWARDER, PAUSE_SECONDS_MAX, Forwarder
 from engine.gate.entrances import SocketPeers
 from engine.gate.groups import RouteGroup, load_root
 from engine.gate.policy import Policy
 from engine.gate.route import Route
 from engine.gate.table import add_groups
-from engine.journal import JOURNAL, Journal, keep_journal
-from engine.lists import WRITTEN, WrittenServices
+from engine.interfaces.backend import Backend
+from engine.interfaces.peers import Peers
+from engine.interfaces.storedblobs import SENDS, SENDS_MAX
+from engine.listing.journal import JOURNAL, Journal, keep_journal
+from engine.listing.lists import WRITTEN, WrittenServices
 from engine.metrics import PAGE, MetricsPage
 from engine.middleware import access_logged, add_headers
-from engine.peers import Peers
+from engine.monitoring.figures import API_FIGURES, ApiFigures
 from engine.pipeline import install_gate
 from engine.requests import (
     BACKEND,
@@ -39,14 +39,14 @@ from engine.requests import (
     STREAMS,
 )
 from engine.shared import SHARED
-from engine.storedblobs import SENDS, SENDS_MAX
-from engine.streams import Streams
+from engine.terminals.commands import COMMANDS, Commands
+from engine.transport.streams import Streams
 from engine.uploads import UPLOADS, DirectUploads
 from engine.versions import API_VERSION, text_of
 from engine.webstate import WEB, WebState
 from proto.clock import Clock, SystemClock
 from proto.late import LateName
-from proto.pacing import Pace
+from proto.system.pacing import Pace
 
 if TYPE_CHECKING:
     import engine.alerts.table

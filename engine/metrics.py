@@ -16,9 +16,6 @@ from aiohttp import web
 from aiohttp.web_protocol import RequestHandler
 
 from engine.audit.trail import Trail
-from engine.backend import Backend
-from engine.exposition import CONTENT_TYPE, text_of
-from engine.figures import ApiFigures
 from engine.gate.call import principal_of
 from engine.gate.entrances import admit_scraper
 from engine.gate.policy import Policy, Resource
@@ -28,14 +25,17 @@ from engine.gate.targets import (
     listed,
 )
 from engine.gate.visibility import Visibility, visibility_of
-from engine.listening import listen_on
+from engine.interfaces.backend import Backend
+from engine.monitoring.exposition import CONTENT_TYPE, text_of
+from engine.monitoring.figures import ApiFigures
 from engine.pipeline import install_gate
-from engine.serverlog import SERVER_LOGGER
+from engine.transport.listening import listen_on
+from engine.transport.serverlog import SERVER_LOGGER
 from manager.access.places import collections_of_named
 from manager.access.rights import Rights
+from proto.access.collections import ROOT
 from proto.address import join_port
-from proto.collections import ROOT
-from proto.metrics import Family, Sample
+from proto.monitoring.metrics import Family, Sample
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -10,8 +10,8 @@ import structlog
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from engine.figures import API_FIGURES
 from engine.gate.call import CALL, declared
+from engine.monitoring.figures import API_FIGURES
 from engine.requests import (
     BODY_BYTES_MAX,
     CALLER,
@@ -33,7 +33,7 @@ from proto.errors import (
     SwarmError,
     UnavailableError,
 )
-from proto.staleness import STALE_DISK
+from proto.sessions.staleness import STALE_DISK
 from proto.text import printable_lines
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

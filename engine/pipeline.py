@@ -11,8 +11,7 @@ from aiohttp.typedefs import Handler, Middleware
 
 from engine.audit.trail import AUDIT, TEXT_CHARACTERS_MAX, Trail
 from engine.fairness.admission import ADMISSION, Admission, take_turn
-from engine.figures import ApiFigures
-from engine.forward import sent_to_leader
+from engine.forwarding.forward import sent_to_leader
 from engine.gate.authorize import check_action, check_objects
 from engine.gate.call import CALL, POLICY, Call
 from engine.gate.clusterpolicy import ClusterPolicy
@@ -24,7 +23,8 @@ from engine.gate.route import NODE_PARAMETER, REGISTRY_ROOT, Place, Route
 from engine.gate.table import DECLARED, add_routes
 from engine.gate.targets import Scope
 from engine.middleware import check_address, errors_as_json, linearized
-from engine.relay import sent_to_node, task_elsewhere
+from engine.monitoring.figures import ApiFigures
+from engine.remote.relay import sent_to_node, task_elsewhere
 from engine.requests import (
     BACKEND,
     BODY_BYTES_MAX,

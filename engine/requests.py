@@ -14,7 +14,8 @@ import msgspec
 import structlog
 from aiohttp import web
 
-from engine.backend import (
+from engine.consistency.freshness import Freshness
+from engine.interfaces.backend import (
     Backend,
     BackupBackend,
     ContainerBackend,
@@ -26,16 +27,15 @@ from engine.backend import (
     ReplicationBackend,
     VolumeBackend,
 )
-from engine.freshness import Freshness
-from engine.peers import Peers
-from engine.streams import Streams
+from engine.interfaces.peers import Peers
+from engine.transport.streams import Streams
 from engine.versions import Version, negotiated
 from pki.identity import CertificateIdentity
 from proto.clock import Clock
 from proto.errors import InvalidError, SwarmError, reason_of
 from proto.json_text import JsonError, decode_json
 from proto.objects import RegistryAuth
-from proto.pacing import Pace
+from proto.system.pacing import Pace
 from proto.text import printable, whole_number
 from worker.images.gojson import decode_like_go
 

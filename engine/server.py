@@ -21,18 +21,18 @@ from aiohttp import web
 from aiohttp.web_protocol import RequestHandler
 
 from engine.app import make_app
-from engine.idle import IdleGuard
-from engine.inherited import take_inherited
-from engine.serverlog import SERVER_LOGGER
+from engine.transport.idle import IdleGuard
+from engine.transport.inherited import take_inherited
+from engine.transport.serverlog import SERVER_LOGGER
 from engine.uploads import UPLOADS
 from proto.errors import InUseError, UnavailableError
 from proto.late import LateName, export_late
 
 # A worker has no API port.
 if TYPE_CHECKING:
-    from engine.tls import TlsListener, serve_tls
+    from engine.internode.tls import TlsListener, serve_tls
 else:
-    _TLS = LateName("engine").tls
+    _TLS = LateName("engine").internode.tls
     __getattr__ = export_late(__name__, (_TLS.TlsListener, _TLS.serve_tls))
 
 __all__ = [

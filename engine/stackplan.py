@@ -25,6 +25,7 @@ from manager.control.stacks.control import Outcome
 from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.state import ObjectChange, StackState, changes_between
 from manager.store import View
+from proto.deployments.stacks import STACK_OBJECTS_MAX
 from proto.errors import InvalidError, SwarmError
 from proto.objects import (
     Config,
@@ -36,7 +37,6 @@ from proto.objects import (
     file_version_id,
     is_job,
 )
-from proto.stacks import STACK_OBJECTS_MAX
 from proto.text import printable
 from scheduler import Difference, difference_of
 from stack.difference import changes_of, lines_of

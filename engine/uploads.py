@@ -21,12 +21,12 @@ from aiohttp.typedefs import Handler, Middleware
 from aiohttp.web_protocol import RequestHandler
 from typing_extensions import override
 
-from engine.chunks import ChunkedBody
-from engine.directsocket import DirectSocket
 from engine.gate.route import Route
-from engine.handedon import HandedOn
+from engine.transport.chunks import ChunkedBody
+from engine.transport.directsocket import DirectSocket
+from engine.transport.handedon import HandedOn
 from proto.errors import InvalidError
-from proto.waiting import closing
+from proto.system.waiting import closing
 from worker.images.work import Reader, StreamReader
 
 # How long a client that sends a file may pause, for example as it reads from a slow disk.

@@ -18,8 +18,8 @@ from proto.errors import SwarmError
 from proto.ids import ContainerID
 from proto.objects import Departure
 from worker.agent import Agent
-from worker.container import PREPARED_LABEL
 from worker.runtime.api import Runtime
+from worker.task.container import PREPARED_LABEL
 from worker.task.shutdown import is_any_serving, seconds_to_stop
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

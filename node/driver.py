@@ -13,8 +13,8 @@ from collections.abc import Awaitable, Callable, Coroutine
 
 import structlog
 
-from node import events as on
-from node.lifecycle import Lifecycle
+from node.statemachine import events as on
+from node.statemachine.lifecycle import Lifecycle
 from node.steps import Steps
 from proto.clock import Clock
 from proto.errors import SwarmError, reason_of

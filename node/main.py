@@ -24,30 +24,30 @@ from disk.files import Lock, RealFiles
 from engine.app import make_app
 from engine.audit.trail import Trail
 from engine.fairness.admission import Admission
-from engine.figures import ApiFigures
 from engine.gate.clusterpolicy import ClusterPolicy
-from engine.journal import Journal, keep_journal
+from engine.internode.relaylistener import RelayListener
+from engine.listing.journal import Journal, keep_journal
 from engine.metrics import serve_metrics
-from engine.relaylistener import RelayListener
+from engine.monitoring.figures import ApiFigures
 from engine.server import ApiSocket, serve_unix
 from engine.webstate import WebState
-from node.auditing import audit_trail
-from node.config import DaemonConfig
-from node.configtext import default_text
-from node.formernames import claim_former_names
-from node.history import make_recorder, record_history
+from node.host.limits import can_reserve_resources, raise_limits
+from node.host.machine import RuntimeFacts, read_machine
+from node.host.storage import backing_filesystem
 from node.install.report import fail
 from node.install.requirements import find_problems, link_problems
-from node.limits import can_reserve_resources, raise_limits
-from node.logging import configure_logging
-from node.machine import RuntimeFacts, read_machine
-from node.memory import give_back_for_ever, outlive_containers
+from node.managers.web import WebKeeper, firewall_warning
+from node.monitoring.history import make_recorder, record_history
 from node.node import SwarmNode
-from node.options import CHECK, PRINT_CONFIG, SHUTDOWN, make_parser, read_options, reloaded
-from node.shutdown import SHUTDOWN_SIGNAL, ask_daemon, completion_file
-from node.statelevel import claim_state
-from node.storage import backing_filesystem
-from node.web import WebKeeper, firewall_warning
+from node.process.formernames import claim_former_names
+from node.process.logging import configure_logging
+from node.process.memory import give_back_for_ever, outlive_containers
+from node.process.shutdown import SHUTDOWN_SIGNAL, ask_daemon, completion_file
+from node.process.statelevel import claim_state
+from node.settings.auditing import audit_trail
+from node.settings.config import DaemonConfig
+from node.settings.configtext import default_text
+from node.settings.options import CHECK, PRINT_CONFIG, SHUTDOWN, make_parser, read_options, reloaded
 from overlay import ipam
 from overlay.bridges.subnets import BridgeSubnets, KeptSubnet
 from overlay.firewall import HostFirewall
@@ -60,13 +60,13 @@ from pki.identity import Credentials
 from proto.address import split_port
 from proto.clock import Clock, SystemClock
 from proto.errors import InUseError, InvalidError, RuntimeFailedError, SwarmError
-from proto.waiting import until_first
+from proto.system.waiting import until_first
 from resolver.client import ResolverProcess
 from worker.diskspace import NOTE_VARIABLE
 from worker.images.registriesconf import REGISTRIES_VARIABLE, registries_text
 from worker.images.store import ImageStore
-from worker.networking import Networking
-from worker.nodemade import NodeMadeNetworks
+from worker.network.networking import Networking
+from worker.network.nodemade import NodeMadeNetworks
 from worker.runtime import cgroups, dockersocket
 from worker.runtime.oci import OciRuntime
 from worker.runtime.probe import CANDIDATES, probe
@@ -74,10 +74,10 @@ from worker.runtime.remounting import remount_socket
 from worker.runtime.userns import check_kernel
 from worker.standalone.containers import StandaloneContainers
 from worker.standalone.networks import StandaloneNetworks
-from worker.volumes import VolumeStore
+from worker.volume.store import VolumeStore
 
 if TYPE_CHECKING:
-    from engine.tls import TlsListener
+    from engine.internode.tls import TlsListener
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -291,7 +291,7 @@ async def serve_others(
         InUseError: the address is in use; if another swarmd has it, the message names it.
         UnavailableError: the machine does not have the address.
     """
-    from engine.tls import serve_tls  # noqa: PLC0415 -- a worker never loads it
+    from engine.internode.tls import serve_tls  # noqa: PLC0415 -- a worker never loads it
 
     try:
         return await serve_tls(make_manager_app(), address, credentials)

@@ -21,8 +21,8 @@ import msgspec
 import structlog
 
 from disk.files import Files
-from engine.attempts import no_leader
-from engine.backend import (
+from engine.consistency.attempts import no_leader
+from engine.interfaces.backend import (
     InitRequest,
     JoinRequest,
     LocalNodeState,
@@ -30,27 +30,25 @@ from engine.backend import (
     RestoreRequest,
 )
 from manager.store import Watch
-from node import events as on
-from node.config import DaemonConfig
 from node.departure import HostShutdown, announce_restart
-from node.facts import facts_of
-from node.identity import read_identity
-from node.machine import Machine, RuntimeFacts, machine_addresses, with_container_ports
-from node.managing import ServeTls
-from node.networks import LocalNetworks
+from node.host.machine import Machine, RuntimeFacts, machine_addresses, with_container_ports
+from node.managers.managing import ServeTls
+from node.managers.peers import OtherManagers
+from node.managers.protection import PortProtection
+from node.managers.web import WebKeeper
+from node.monitoring.facts import facts_of
 from node.parts import Parts
-from node.peers import OtherManagers
-from node.protection import PortProtection
-from node.proxies import shown_proxies
 from node.rejoining import rejoin
-from node.requests import NOT_IN_SWARM, WRONG_KEY
-from node.states import State
-from node.web import WebKeeper
+from node.settings.config import DaemonConfig
+from node.settings.proxies import shown_proxies
+from node.statemachine import events as on
+from node.statemachine.requests import NOT_IN_SWARM, WRONG_KEY
+from node.statemachine.states import State
+from node.stored.identity import read_identity
+from node.workloads.networks import LocalNetworks
 from nodeport.relay.api import Accept, NodeConnection
 from pki.kek import Kek
-from proto.checks import Check
 from proto.clock import Clock
-from proto.diskusage import DiskUsage
 from proto.errors import (
     InvalidError,
     LockedError,
@@ -59,18 +57,24 @@ from proto.errors import (
     UnavailableError,
     reason_of,
 )
-from proto.examination import Examination, ExaminationResult, MachineExamination, MachineReport
 from proto.ids import ContainerID, ImageID, NodeID, TaskID
-from proto.logs import LogOptions, LogRecord
-from proto.metrics import Family
+from proto.monitoring.checks import Check
+from proto.monitoring.diskusage import DiskUsage
+from proto.monitoring.metrics import Family
+from proto.networking.examination import (
+    Examination,
+    ExaminationResult,
+    MachineExamination,
+    MachineReport,
+)
 from proto.objects import BackupKeys, LocalVolume, Node, NodeState, Object, ReplicatedVolume, Task
+from proto.sessions.logs import LogOptions, LogRecord
 from worker.agent import Agent
 from worker.build.supervisor import BuildSupervisor
-from worker.container import prepared_from
 from worker.images.removal import ImageUse
 from worker.images.store import ImageStore
-from worker.innerports import connect_inside
-from worker.networking import ContainerNetworks
+from worker.network.innerports import connect_inside
+from worker.network.networking import ContainerNetworks
 from worker.runtime.api import (
     ContainerConfig,
     ContainerConsole,
@@ -88,10 +92,11 @@ from worker.standalone.containers import (
     signal_number,
 )
 from worker.standalone.files import ContainerFiles
-from worker.summary import ContainerSummary
-from worker.volumeholds import FROZEN_FILE, REPLICAS_DIRECTORY, VolumeGate
-from worker.volumeplugins import plugin_names
-from worker.volumes import VolumeStore
+from worker.task.container import prepared_from
+from worker.task.summary import ContainerSummary
+from worker.volume.holds import FROZEN_FILE, REPLICAS_DIRECTORY, VolumeGate
+from worker.volume.plugins import plugin_names
+from worker.volume.store import VolumeStore
 
 if TYPE_CHECKING:
     from aiohttp import web
@@ -99,13 +104,13 @@ if TYPE_CHECKING:
     from engine.taskapi.server import TaskApi
     from manager.control import Control
     from manager.doctor.networks import NetworkDoctor
-    from proto.proxywire import WireRequest
+    from proto.routing.proxywire import WireRequest
 
 if TYPE_CHECKING:
     from manager.controllers.host import BackupLinks, ReplicationLinks, VolumeLinks
     from manager.controllers.images.service import ClusterImages
     from manager.controllers.scanning.scanner import Scanner
-    from node.manager import Manager
+    from node.managers.manager import Manager
     from worker.history.recorder import Recorder
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -277,7 +282,7 @@ class SwarmNode:
         return self._parts.config
 
     def reconfigure(self, config: DaemonConfig) -> None:
-        """Use new settings, which may differ only in the fields `node.options.RELOADABLE`."""
+        """Use new settings, which may differ only in `node.settings.options.RELOADABLE`."""
         self._parts.reconfigure(config)
 
     # --- what users do to the node ---
@@ -420,7 +425,7 @@ class SwarmNode:
 
     async def check_node(self) -> Sequence[Check]:
         """Check this node, whatever its state."""
-        from node.checkup import check_node  # noqa: PLC0415 -- not every node is asked
+        from node.doctor.checkup import check_node  # noqa: PLC0415 -- not every node is asked
 
         await self._parts.disk.look()
         return await check_node(
@@ -445,7 +450,7 @@ class SwarmNode:
 
     async def note_backup(self, omitted: str) -> None:
         """Remember why the last backup has no images."""
-        from node.backupnote import write_note  # noqa: PLC0415 -- only for backups
+        from node.stored.backupnote import write_note  # noqa: PLC0415 -- only for backups
 
         await asyncio.to_thread(write_note, self.config.state_dir, omitted)
 
@@ -578,7 +583,7 @@ class SwarmNode:
 
     async def check_restore(self, request: RestoreRequest) -> None:
         """Raise `ConflictError` if a manager of the cluster in a backup still responds."""
-        from node.restoring import refuse_living  # noqa: PLC0415 -- a worker never loads it
+        from node.managers.restoring import refuse_living  # noqa: PLC0415 -- a worker never loads it
 
         await refuse_living(request)
 
@@ -631,7 +636,7 @@ class SwarmNode:
 
     async def metrics(self) -> Sequence[Family]:
         """Return the figures of this node, and on a manager those of the cluster."""
-        from node.metrics import figures_of  # noqa: PLC0415 -- not every node is asked for them
+        from node.monitoring.metrics import figures_of  # noqa: PLC0415 -- not every node is asked for them
 
         found = await figures_of(
             self.facts(),

@@ -13,49 +13,49 @@ import msgspec
 from disk.files import Files
 from manager.store import View
 from manager.store.imagecopies import cached_registries
-from node import events as on
-from node.certificate import NodeCertificate
-from node.config import DaemonConfig
-from node.containers import Containers
+from node.connection.certificate import NodeCertificate
+from node.connection.link import LeaderLink
+from node.doctor.examining import Examine
 from node.driver import LifecycleDriver
-from node.examining import Examine
-from node.identity import Identity
-from node.lifecycle import Lifecycle
-from node.link import LeaderLink
-from node.logs import TaskLogs
-from node.machine import Machine, describe
-from node.managing import Managing
-from node.memorywatch import MemoryWatch
-from node.protection import PortProtection
-from node.resources import NodeResources
+from node.host.machine import Machine, describe
+from node.managers.managing import Managing
+from node.managers.protection import PortProtection
+from node.settings.config import DaemonConfig
 from node.space.cleaner import DiskCleaner
 from node.space.monitor import DiskMonitor
+from node.statemachine import events as on
+from node.statemachine.lifecycle import Lifecycle
 from node.steps import Steps
-from node.volumewatch import VolumeWatch
-from proto.assignments import AgentState, SessionInfo
+from node.stored.identity import Identity
+from node.workloads.containers import Containers
+from node.workloads.logs import TaskLogs
+from node.workloads.memorywatch import MemoryWatch
+from node.workloads.resources import NodeResources
+from node.workloads.volumewatch import VolumeWatch
+from proto.access.collections import ROOT
 from proto.clock import Clock
-from proto.collections import ROOT
 from proto.errors import UnavailableError
-from proto.hosting import ANY_MANAGER
 from proto.ids import new_id
-from proto.imagecache import is_cached
+from proto.images.imagecache import is_cached
 from proto.late import LateName
-from proto.logs import LogOptions, LogRecord
-from proto.managers import ManagerPeer
 from proto.objects import Departure, NodeDescription, NodeRole, Task
+from proto.sessions.assignments import AgentState, SessionInfo
+from proto.sessions.hosting import ANY_MANAGER
+from proto.sessions.logs import LogOptions, LogRecord
+from proto.sessions.managers import ManagerPeer
 from raft.core import NOBODY
-from worker.apisockets import ApiSockets
 from worker.build.supervisor import BuildSupervisor
 from worker.children import find_module
+from worker.execution.apisockets import ApiSockets
 from worker.images.cached import PullCache
 from worker.images.clusterroots import use_cluster_roots
 from worker.images.store import ImageStore
-from worker.networking import ContainerNetworks
-from worker.proxying import NodeProxy
+from worker.network.networking import ContainerNetworks
+from worker.proxy.proxying import NodeProxy
 from worker.runtime.api import Runtime
 from worker.standalone.cluster import ClusterNetworks
 from worker.standalone.containers import StandaloneContainers
-from worker.summary import ContainerSummary
+from worker.task.summary import ContainerSummary
 
 if TYPE_CHECKING:
     from aiohttp import web
@@ -66,9 +66,9 @@ if TYPE_CHECKING:
     from manager.controllers.images.service import ClusterImages
     from manager.controllers.scanning.scanner import Scanner
     from manager.trust.review import Review
-    from node.manager import Manager
-    from node.portwatch import PortWatch
-    from node.taskapi import TaskCalls
+    from node.managers.manager import Manager
+    from node.workloads.portwatch import PortWatch
+    from node.workloads.taskapi import TaskCalls
     from worker.replication.service import Replication
 else:
     cli, engine = LateName("cli"), LateName("engine")
@@ -233,7 +233,7 @@ class Parts:
         self.driver = LifecycleDriver(self.life, steps, clock)
 
     def reconfigure(self, config: DaemonConfig) -> None:
-        """Use new settings, which may differ only in the fields `node.options.RELOADABLE`."""
+        """Use new settings, which may differ only in `node.settings.options.RELOADABLE`."""
         self.config = config
         self.protection.open_to_containers(is_open=config.opens_ports_to_containers)
 
@@ -303,7 +303,7 @@ class Parts:
     def replication(self) -> Replication:
         """Return this node's copies of replicated volumes; the code is loaded at the first call."""
         if self._replication is None:
-            from node.replication import start_replication  # noqa: PLC0415 -- see above
+            from node.workloads.replication import start_replication  # noqa: PLC0415 -- see above
 
             self._replication = start_replication(
                 self.config,
@@ -327,8 +327,8 @@ class Parts:
 
     def volume_links(self) -> host.VolumeLinks:
         """Return the connections on which nodes report their volumes to the leader."""
-        from engine.nodelinks import NodeLinks  # noqa: PLC0415 -- only with volumes
-        from proto.volumereports import NODE_PATH  # noqa: PLC0415 -- as above
+        from engine.remote.nodelinks import NodeLinks  # noqa: PLC0415 -- only with volumes
+        from proto.volumes.volumereports import NODE_PATH  # noqa: PLC0415 -- as above
 
         serve = self.volume_watch.inventory.serve
         return NodeLinks(NODE_PATH, serve, lambda: self.managing.manager)
@@ -336,7 +336,7 @@ class Parts:
     async def extend_leases(self, *, is_shutdown: bool) -> None:
         """Keep the tasks of replicated volumes answering while this daemon is away."""
         if self._replication is not None:
-            from node.replication import prepare_absence  # noqa: PLC0415 -- only with copies
+            from node.workloads.replication import prepare_absence  # noqa: PLC0415 -- only with copies
 
             node_id = self.life.identity.node_id if self.life.identity else None
             await prepare_absence(
@@ -357,14 +357,14 @@ class Parts:
     def task_calls(self) -> TaskCalls:
         """Return what serves the API sockets of tasks; its code is loaded at the first call."""
         if self._task_calls is None:
-            from node.taskapi import TaskCalls  # noqa: PLC0415 -- see above
+            from node.workloads.taskapi import TaskCalls  # noqa: PLC0415 -- see above
 
             assert self.make_app is not None
             self._task_calls = TaskCalls(self, self.view, self.make_app, self._rng)
         return self._task_calls
 
     async def _relay_webhooks(self, path: Path) -> None:
-        from node.webhooks import relay_webhooks  # noqa: PLC0415 -- only when a stack follows git
+        from node.workloads.webhooks import relay_webhooks  # noqa: PLC0415 -- only when a stack follows git
 
         def list_managers() -> Sequence[ManagerPeer]:
             manager = self.managing.manager
@@ -399,7 +399,7 @@ class Parts:
         """Let standalone containers give way to services, if some of these are a team's."""
         standalone = self.resources.standalone
         if standalone is not None and any(c.is_up and c.collection != ROOT for c in containers):
-            from node.portwatch import PortWatch  # noqa: PLC0415 -- only with collections
+            from node.workloads.portwatch import PortWatch  # noqa: PLC0415 -- only with collections
 
             self._port_watch = self._port_watch or PortWatch(
                 standalone, self.view, self._mesh_ports

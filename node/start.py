@@ -62,7 +62,7 @@ def _run_daemon() -> None:
     gc.set_threshold(*_GC_THRESHOLDS)
     # structlog loads rich, where that is installed, for errors in colour: 3 MiB for nothing.
     sys.modules["rich"] = None  # type: ignore[assignment]
-    from node.memory import use_one_arena  # noqa: PLC0415 -- it needs ctypes, which may be missing
+    from node.process.memory import use_one_arena  # noqa: PLC0415 -- it needs ctypes, which may be missing
 
     use_one_arena()
     # aiohttp's server loads the machine's list of media types, but the daemon serves no file by

@@ -8,26 +8,26 @@ import msgspec
 
 from disk.files import Files, disk_error, sync_directory
 from disk.replace import replace_file
-from node import events as on
-from node.certificate import NodeCertificate
-from node.config import DaemonConfig
-from node.containers import Containers
-from node.copies import refuse_copy
-from node.founding import new_cluster, settle_forced
-from node.identity import Identity, remove_identity, write_identity
-from node.joining import ask_to_join, reach, withdraw
-from node.lifecycle import Lifecycle
-from node.link import LeaderLink
-from node.machine import Machine
-from node.managing import Managing
-from node.protection import PortProtection
+from node.connection.certificate import NodeCertificate
+from node.connection.joining import ask_to_join, reach, withdraw
+from node.connection.link import LeaderLink
+from node.host.machine import Machine
+from node.managers.founding import new_cluster, settle_forced
+from node.managers.managing import Managing
+from node.managers.protection import PortProtection
+from node.settings.config import DaemonConfig
+from node.statemachine import events as on
+from node.statemachine.lifecycle import Lifecycle
+from node.stored.copies import refuse_copy
+from node.stored.identity import Identity, remove_identity, write_identity
+from node.workloads.containers import Containers
 from pki.credentials import NodeCredentials
 from pki.identity import Credentials
 from proto.clock import Clock
 from worker.files import tree
 
 if TYPE_CHECKING:
-    from node.manager import Manager
+    from node.managers.manager import Manager
 
 
 class Steps:

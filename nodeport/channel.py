@@ -17,7 +17,7 @@ from grpc import aio
 from nodeport.endpoints import secure_channel
 from pki.identity import MANAGER_ROLE, Credentials, CredentialsSource, full_name
 from proto.ids import ClusterID
-from proto.managers import ManagerPeer
+from proto.sessions.managers import ManagerPeer
 from raft.limits import MIB, Limits
 
 

@@ -22,8 +22,7 @@ import msgspec
 
 from proto.address import HOSTNAME_CHARACTERS_MAX, PORT_MAX, ip_of, split_port
 from proto.errors import InvalidError
-from proto.logs import LogRecord
-from proto.macs import parse_mac
+from proto.networking.macs import parse_mac
 from proto.objects import (
     ATTACHMENTS_BYTES_MAX,
     LINK_MTU_MAX,
@@ -36,6 +35,7 @@ from proto.objects import (
     NodeDescription,
     TaskStatus,
 )
+from proto.sessions.logs import LogRecord
 from proto.text import printable
 
 INTEGER_MAX = 2**63 - 1

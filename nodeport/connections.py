@@ -13,12 +13,12 @@ from nodeport.relay.detour import Detours
 from nodeport.remotes import Remotes
 from nodeport.sessions.client import DispatcherClient
 from pki.identity import CredentialsSource
-from proto.assignments import AgentState, SessionInfo
 from proto.clock import Clock
-from proto.connections import TaskRequest
-from proto.examination import ExaminationRequest
 from proto.ids import ClusterID, NodeID
+from proto.networking.examination import ExaminationRequest
 from proto.objects import NodeDescription
+from proto.sessions.assignments import AgentState, SessionInfo
+from proto.sessions.connections import TaskRequest
 from raft.limits import MANAGER_PAUSE_SECONDS, Limits
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from nodeport.relay.offering import ConnectionOffers
     from nodeport.served import Served, Subscribers
     from nodeport.sessions.uplink import UplinkClient
-    from proto.managers import ManagerPeer
+    from proto.sessions.managers import ManagerPeer
     from raft.node import RaftNode
 
 

@@ -18,7 +18,7 @@ from pki.identity import CredentialsSource
 from proto.errors import NotLeaderError, RedirectedError, SwarmError, UnavailableError
 from proto.ids import ClusterID
 from proto.levels import FEATURE_LEVEL
-from proto.managers import ManagerPeer
+from proto.sessions.managers import ManagerPeer
 from proto.v1 import ca_pb2, ca_pb2_grpc, managers_pb2, managers_pb2_grpc
 from raft.core import Member, RaftID
 

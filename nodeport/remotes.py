@@ -11,7 +11,7 @@ import random
 from collections.abc import Collection, Iterable, Mapping
 
 from proto.ids import NodeID
-from proto.managers import ManagerPeer
+from proto.sessions.managers import ManagerPeer
 
 # Source: swarmkit remotes/remotes.go (default observation weight 10, smoothing 1/2).
 WEIGHT_GOOD = 10.0

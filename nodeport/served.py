@@ -10,17 +10,17 @@ import msgspec
 
 from nodeport.admission import Admission
 from nodeport.relay.api import Offers
-from proto.assignments import AgentState, Outgoing, StatusUpdate
-from proto.connections import TaskRequest
 from proto.errors import SwarmError
-from proto.examination import ExaminationAnswer
-from proto.hosting import FromHost, FromLeader, Greeting
 from proto.ids import NodeID, TaskID
-from proto.logs import LogRecord, LogRequest
-from proto.managers import ManagerPeer
+from proto.monitoring.usage import TaskUsage
+from proto.networking.examination import ExaminationAnswer
 from proto.objects import AttachmentRequest, NodeDescription
-from proto.proxy import RouteCounters
-from proto.usage import TaskUsage
+from proto.routing.proxy import RouteCounters
+from proto.sessions.assignments import AgentState, Outgoing, StatusUpdate
+from proto.sessions.connections import TaskRequest
+from proto.sessions.hosting import FromHost, FromLeader, Greeting
+from proto.sessions.logs import LogRecord, LogRequest
+from proto.sessions.managers import ManagerPeer
 
 if TYPE_CHECKING:
     from manager.store import Store

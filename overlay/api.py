@@ -13,9 +13,9 @@ from typing import Literal, Protocol
 import msgspec
 
 from overlay.state import NetworkState
-from proto.examination import NetworkExamination, NetworkReports
 from proto.ids import ContainerID, NetworkID, NodeID
-from proto.networks import NetworkPlace, NetworkUpdate, OverlayNetwork, OverlayPeer
+from proto.networking.examination import NetworkExamination, NetworkReports
+from proto.networking.networks import NetworkPlace, NetworkUpdate, OverlayNetwork, OverlayPeer
 
 
 class Attachment(msgspec.Struct, frozen=True, kw_only=True):

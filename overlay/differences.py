@@ -7,8 +7,8 @@ from collections.abc import Mapping
 
 from overlay.neighbours import Entries
 from overlay.service_rules import Services
-from proto.examination import KernelDifference
-from proto.networks import OverlayNetwork
+from proto.networking.examination import KernelDifference
+from proto.networking.networks import OverlayNetwork
 
 _MAC_BYTES = 6
 

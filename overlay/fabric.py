@@ -38,7 +38,7 @@ from overlay.tunnel_config import tunnel_peers
 from overlay.underlay import Underlay
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.ids import ContainerID, NetworkID, NodeID
-from proto.networks import NetworkUpdate, OverlayNetwork, tunnel_ends
+from proto.networking.networks import NetworkUpdate, OverlayNetwork, tunnel_ends
 
 if TYPE_CHECKING:
     from overlay.inspection import NetworkInspection

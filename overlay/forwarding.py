@@ -16,7 +16,7 @@ from overlay.neighbours import Entries, delete_entry, set_entry
 from overlay.rtnetlink import Message
 from overlay.state import EndpointChange, NetworkState
 from proto.ids import NetworkID, NodeID
-from proto.networks import Endpoint, OverlayPeer, tunnel_ends
+from proto.networking.networks import Endpoint, OverlayPeer, tunnel_ends
 
 
 def reachable(peers: Mapping[NodeID, OverlayPeer], own: NodeID) -> list[OverlayPeer]:

@@ -22,9 +22,9 @@ from overlay.probing import Way
 from overlay.state import NetworkState
 from overlay.tunnel_config import OVERHEAD_BYTES as TUNNEL_BYTES
 from proto.errors import UnavailableError
-from proto.examination import DIFFERENCES_MAX, KernelDifference, NetworkReport, Reception
 from proto.ids import ContainerID, NodeID
-from proto.networks import OverlayNetwork
+from proto.networking.examination import DIFFERENCES_MAX, KernelDifference, NetworkReport, Reception
+from proto.networking.networks import OverlayNetwork
 
 
 class KnownNetwork(msgspec.Struct, frozen=True, kw_only=True):

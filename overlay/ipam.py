@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 import msgspec
 
 from proto.errors import InvalidError, ResourceExhaustedError
-from proto.networks import mesh_network
+from proto.networking.networks import mesh_network
 from proto.objects import DATA_PATH_PORT
 
 # Docker's default address pools without 172.17.0.0/16, which dockerd takes for docker0, at the end.

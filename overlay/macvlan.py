@@ -23,7 +23,7 @@ from overlay.links import delete_links, has_link_kind, index_of, links_by_name
 from overlay.netlink import NetlinkError, NetlinkSocket
 from proto.errors import ConflictError, InvalidError, SwarmError, reason_of
 from proto.ids import NetworkID
-from proto.networks import OverlayNetwork, ParentLink
+from proto.networking.networks import OverlayNetwork, ParentLink
 from proto.objects import NetworkSpec
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

@@ -13,8 +13,15 @@ from typing import Any
 from msgspec.structs import replace
 
 from proto.ids import NetworkID, NodeID, ServiceID, TaskID
-from proto.networks import Endpoint, MeshPort, NetworkUpdate, OverlayPeer, merged, proxy_address
-from proto.proxy import ProxyUpdate, RoutedServer
+from proto.networking.networks import (
+    Endpoint,
+    MeshPort,
+    NetworkUpdate,
+    OverlayPeer,
+    merged,
+    proxy_address,
+)
+from proto.routing.proxy import ProxyUpdate, RoutedServer
 
 _ServerKey = tuple[ServiceID, int, TaskID]
 

@@ -21,7 +21,7 @@ from overlay.ports import shadows
 from overlay.rtnetlink import Message
 from overlay.state import NetworkState
 from proto.ids import ContainerID, NetworkID
-from proto.networks import OverlayNetwork
+from proto.networking.networks import OverlayNetwork
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -38,9 +38,9 @@ from overlay.ports.range_rules import MeshRanges
 from overlay.ports.ranges import numbers_of, runs_of, written
 from overlay.sharing import ports_of_others
 from overlay.state import NetworkState, StateChanges
-from proto.examination import KernelDifference
 from proto.ids import NodeID
-from proto.networks import OverlayPeer, mesh_network
+from proto.networking.examination import KernelDifference
+from proto.networking.networks import OverlayPeer, mesh_network
 
 if TYPE_CHECKING:
     from overlay.probing import Way

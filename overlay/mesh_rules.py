@@ -32,7 +32,7 @@ from overlay.neighbours import IPV6_MTU_MIN
 from overlay.rtnetlink import IPAddress
 from overlay.rules import IS_KEPT, MASQUERADE_MARK, TO_THE_NODE
 from proto.ids import NodeID
-from proto.networks import MeshPort, OverlayPeer
+from proto.networking.networks import MeshPort, OverlayPeer
 
 # The first byte of a mark says which daemon's it is; the rest is the node's number.
 MARK_MASK = 0xFF000000

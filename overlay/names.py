@@ -17,9 +17,9 @@ import msgspec
 
 from overlay.instance import Instance
 from overlay.rtnetlink import Interface, IPAddress
-from proto import linknames
 from proto.errors import ConflictError, InvalidError
 from proto.ids import ContainerID, NetworkID
+from proto.networking import linknames
 
 CONTAINER_LINK = "eth0"
 
@@ -56,7 +56,7 @@ class Place(msgspec.Struct, frozen=True):
         number: of the container's networks, the first being 0: its link there is `eth0`.
         interfaces: the container's addresses on the network, IPv4 first.
         mac: that of its link; "" for the one that follows from the first address.
-        is_way_out: see `proto.networks.NetworkPlace`.
+        is_way_out: see `proto.networking.networks.NetworkPlace`.
         name: that of its link; "" for the one that follows from `number`.
     """
 

@@ -37,9 +37,9 @@ from overlay.state import NetworkState
 from overlay.tunnel import Tunnel
 from proto.clock import SystemClock
 from proto.errors import InvalidError, RuntimeFailedError, SwarmError, UnavailableError, reason_of
-from proto.examination import NetworkExamination, NetworkReport, NetworkReports
 from proto.ids import ContainerID, NetworkID, NodeID
-from proto.networks import MeshPort, NetworkPlace, NetworkUpdate, OverlayPeer
+from proto.networking.examination import NetworkExamination, NetworkReport, NetworkReports
+from proto.networking.networks import MeshPort, NetworkPlace, NetworkUpdate, OverlayPeer
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

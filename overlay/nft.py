@@ -22,7 +22,7 @@ from disk import jobthread
 from overlay.nftsocket import LowDescriptors
 from proto.clock import SystemClock
 from proto.errors import RuntimeFailedError, reason_of
-from proto.linux import trim_heap
+from proto.system.linux import trim_heap
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

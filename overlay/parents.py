@@ -21,7 +21,7 @@ from overlay.names import LINK_NAME_LENGTH_MAX
 from overlay.rtnetlink import IPVLAN_MODES, LINK_GROUP, MACVLAN_MODES, IPAddress, Link
 from proto.errors import ConflictError, InvalidError
 from proto.ids import NetworkID
-from proto.networks import OverlayNetwork, ParentLink
+from proto.networking.networks import OverlayNetwork, ParentLink
 from proto.objects import NetworkSpec
 from proto.text import quoted, whole_number
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from overlay.probes import is_pong, write_ping
 from proto.ids import NodeID
-from proto.networks import OverlayPeer
+from proto.networking.networks import OverlayPeer
 
 _TEXT = b"swarm peer"
 _KINDS = {4: (socket.AF_INET, socket.IPPROTO_ICMP), 6: (socket.AF_INET6, socket.IPPROTO_ICMPV6)}

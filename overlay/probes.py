@@ -19,8 +19,8 @@ from enum import Enum
 
 import msgspec
 
-from proto.examination import Reception
 from proto.ids import NodeID
+from proto.networking.examination import Reception
 
 PROBE_MAC = b"\x02\x44"
 """How the link addresses of probes begin."""

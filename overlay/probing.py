@@ -35,8 +35,8 @@ from overlay.probes import (
 )
 from proto.clock import Clock, SystemClock
 from proto.errors import reason_of
-from proto.examination import NetworkExamination
 from proto.ids import NetworkID, NodeID
+from proto.networking.examination import NetworkExamination
 
 K = TypeVar("K")
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from proto.ids import NodeID
-from proto.networks import OverlayPeer
+from proto.networking.networks import OverlayPeer
 
 ROUND_SECONDS = 0.3
 MISSES_MAX = 3

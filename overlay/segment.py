@@ -40,7 +40,7 @@ from overlay.netlink import NetlinkError, NetlinkSocket
 from overlay.nft import Nft, closing_soon, open_nft
 from proto.errors import ConflictError
 from proto.ids import ContainerID, NetworkID
-from proto.networks import ParentLink
+from proto.networking.networks import ParentLink
 
 _SYSCTL = Path("/proc/sys/net")
 # Namespaces that a killed daemon removed give their identifiers back when the kernel comes to it.

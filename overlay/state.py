@@ -1,8 +1,8 @@
 """The node's copy of the cluster's overlay networks, and what an update changed in it.
 
-Pure. The copy is what the managers sent, under the keys that `proto.networks` names, with two
-indexes: who has an address on a network, and which endpoints serve a service. An endpoint and a
-service may arrive in any order, also before their network or their node's peer.
+Pure. The copy is what the managers sent, under the keys that `proto.networking.networks` names,
+with two indexes: who has an address on a network, and which endpoints serve a service. An endpoint
+and a service may arrive in any order, also before their network or their node's peer.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import msgspec
 from msgspec import structs
 
 from proto.ids import NetworkID, NodeID
-from proto.networks import (
+from proto.networking.networks import (
     Endpoint,
     MeshPort,
     NetworkUpdate,
@@ -23,7 +23,7 @@ from proto.networks import (
     ServiceAddress,
 )
 from proto.objects import DATA_PATH_PORT
-from proto.proxy import ProxyAccess
+from proto.routing.proxy import ProxyAccess
 
 K = TypeVar("K")
 V = TypeVar("V")

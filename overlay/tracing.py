@@ -17,7 +17,7 @@ from pathlib import Path
 from overlay.probes import PING_HEADERS_BYTES
 from overlay.probing import Pinger, opened_pinger, ready_until
 from proto.clock import SystemClock
-from proto.examination import Connection
+from proto.networking.examination import Connection
 
 CONNECTING_SECONDS = 2.5
 """How long an answer may take: the kernel asks again after 1 s."""

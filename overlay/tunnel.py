@@ -45,9 +45,9 @@ from overlay.tunnel_config import (
 )
 from proto.clock import Clock, SystemClock
 from proto.errors import RuntimeFailedError, UnavailableError
-from proto.linux import memfd_create
 from proto.marks import override
-from proto.networks import mesh_network, tunnel_address, tunnel_networks, tunnel_ports
+from proto.networking.networks import mesh_network, tunnel_address, tunnel_networks, tunnel_ports
+from proto.system.linux import memfd_create
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

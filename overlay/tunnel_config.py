@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Mapping
 import msgspec
 
 from proto.ids import NodeID
-from proto.networks import OverlayPeer, tunnel_ends
+from proto.networking.networks import OverlayPeer, tunnel_ends
 
 OVERHEAD_BYTES = 80
 """What a tunnel adds to a packet: the headers of IPv6 and UDP, and 32 bytes of its own.

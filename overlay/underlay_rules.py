@@ -23,7 +23,7 @@ from overlay.instance import Instance, others_of
 from overlay.names import ipv6_of
 from overlay.ports import shadows
 from overlay.rtnetlink import IPAddress
-from proto.networks import tunnel_ports
+from proto.networking.networks import tunnel_ports
 
 _CONFINED = "confined"
 # An empty chain whose name ends in the port says which one the table is for.

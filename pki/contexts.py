@@ -11,7 +11,7 @@ import ssl
 from functools import lru_cache
 
 from pki.identity import CertificateIdentity, Credentials, read_identity
-from proto import linux
+from proto.system import linux
 
 CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"
 _PROTOCOLS = ["http/1.1"]

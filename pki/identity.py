@@ -18,10 +18,10 @@ from cryptography import x509
 from cryptography.x509.oid import NameOID
 from typing_extensions import override
 
+from proto.access.signin import renewal_advice
 from proto.errors import DeniedError
 from proto.ids import ClusterID, NodeID
 from proto.objects import NodeRole
-from proto.signin import renewal_advice
 
 MANAGER_ROLE = "swarm-manager"
 WORKER_ROLE = "swarm-worker"

@@ -22,8 +22,8 @@ import structlog
 
 from pki.clocks import BACKDATE_SECONDS
 from pki.credentials import NodeCredentials
+from proto.access.csr import new_key_and_csr
 from proto.clock import Clock
-from proto.csr import new_key_and_csr
 from proto.errors import SwarmError, UnavailableError
 from proto.storedtimes import find_due_time
 from proto.text import time_of_day

@@ -8,8 +8,8 @@ from __future__ import annotations
 import importlib
 import sys
 from collections.abc import Callable
-from importlib.machinery import ModuleSpec
-from types import ModuleType
+from importlib.machinery import ModuleSpec, SourceFileLoader
+from types import CodeType, ModuleType
 from typing import Any
 
 # ruff: noqa: PLC0415 -- see above
@@ -71,6 +71,15 @@ class _AliasFinder:
 
     def create_module(self, _spec: ModuleSpec) -> None:
         """Use an ordinary module."""
+
+    def get_code(self, name: str) -> CodeType | None:
+        """Return the present module's code, for `python -m` with a former path."""
+        from importlib.util import find_spec
+
+        spec = find_spec(find_present_path(name))
+        assert spec is not None
+        assert isinstance(spec.loader, SourceFileLoader)
+        return spec.loader.get_code(spec.name)
 
     def exec_module(self, module: ModuleType) -> None:
         """Put the present module in its place.

@@ -3,11 +3,12 @@
 For one or two names, put an ordinary `import` into a function. A table of many writes:
 
     if TYPE_CHECKING:
-        import cli.commands.ca
+        import cli.commands.clusters.ca
     else:
         cli = LateName("cli")
 
-`cli.commands.ca.CA` then has its real type for mypy, and at run time only records its path.
+`cli.commands.clusters.ca.CA` then has its real type for mypy, and at run time only records its
+path.
 """
 
 from __future__ import annotations

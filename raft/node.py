@@ -33,7 +33,7 @@ from proto.errors import (
     UnavailableError,
     reason_of,
 )
-from proto.metrics import Histogram
+from proto.monitoring.metrics import Histogram
 from raft.core import (
     Entries,
     HardState,

@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import Callable
 
 from proto.errors import SwarmError
-from proto.metrics import Histogram
+from proto.monitoring.metrics import Histogram
 from raft.core import Accepted
 
 Failure = Callable[[], SwarmError]

@@ -7,7 +7,7 @@ from typing import Protocol
 import msgspec
 
 from proto.ids import ContainerID, NetworkID
-from proto.networks import NetworkUpdate
+from proto.networking.networks import NetworkUpdate
 
 
 class Asker(msgspec.Struct, frozen=True, kw_only=True):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 
 from proto.clock import SystemClock
-from proto.examination import Lookup
+from proto.networking.examination import Lookup
 from resolver import message, rules
 
 ANSWER_SECONDS_MAX = 2.5

@@ -10,7 +10,7 @@ import socket
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from proto.networks import NetworkUpdate
+from proto.networking.networks import NetworkUpdate
 
 RECORDS_MAX = 128
 """The most services, and the most endpoints, in one request."""

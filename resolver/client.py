@@ -20,7 +20,7 @@ from typing_extensions import override
 from overlay.netns import in_new_thread, uncancelled
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
 from proto.ids import ContainerID
-from proto.networks import NetworkUpdate
+from proto.networking.networks import NetworkUpdate
 from resolver import requests, rules
 from resolver.api import Asker, Resolver
 from resolver.changes import parts

@@ -17,9 +17,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from proto import linux
 from proto.ids import ContainerID
 from proto.late import LateName, split_name
+from proto.system import linux
 from resolver import requests
 
 if TYPE_CHECKING:

@@ -13,10 +13,10 @@ from typing import Any
 
 import msgspec
 
-from proto.choices import is_packed
-from proto.fixed_addresses import has_fixed_address
 from proto.ids import NodeID
+from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import Mount, Node, ServiceSpec, Task, TaskSpec, is_global, is_job
+from proto.services.choices import is_packed
 from scheduler.filters import Candidate, TaskGroup, names_replicated_driver
 from scheduler.fleet import Fleet
 from scheduler.place import groups_of

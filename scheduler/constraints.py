@@ -16,9 +16,9 @@ import msgspec
 from typing_extensions import override
 
 from proto.errors import InvalidError
+from proto.images.platform import architecture_of
 from proto.objects import Node, NodeRole
 from proto.patterns import searcher
-from proto.platform import architecture_of
 
 _VALUE = re.compile(r"^[a-z0-9:\-_\s.*()?+\[\]\\^$|/]+$", re.IGNORECASE)
 _KEY = re.compile(r"^[a-z_][a-z0-9\-_.]+$", re.IGNORECASE)

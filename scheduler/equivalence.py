@@ -11,7 +11,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from proto.capabilities import kernel_name
+from proto.containers.capabilities import kernel_name
 from proto.names import path_of_file
 from proto.objects import ConfigReference, SecretReference, TaskSpec
 

@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from proto.choices import PRIORITY
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.ids import NodeID
 from proto.objects import Node, ServiceSpec, Task
+from proto.services.choices import PRIORITY
 from proto.states import TaskState
 from scheduler.filters import Candidate, TaskGroup
 from scheduler.usage import Usage

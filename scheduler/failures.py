@@ -12,7 +12,7 @@ from collections.abc import Mapping
 
 from proto.ids import NodeID, ServiceID
 from proto.objects import Task
-from proto.restarts import NOT_MONITORED
+from proto.services.restarts import NOT_MONITORED
 from proto.states import TaskState
 
 FAILURES = 5

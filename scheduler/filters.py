@@ -9,10 +9,11 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from proto.collections import SHARED, SYSTEM, collection_of_node, is_within_any
+from proto.access.collections import SHARED, SYSTEM, collection_of_node, is_within_any
 from proto.errors import InvalidError
 from proto.ids import NodeID, ServiceID, TaskID
-from proto.imagestore import level_for_image
+from proto.images.imagestore import level_for_image
+from proto.images.platform import architecture_of, os_of
 from proto.levels import ACCESS_LEVEL, REPLICATION_LEVEL
 from proto.objects import (
     GenericResource,
@@ -25,7 +26,6 @@ from proto.objects import (
     TaskSpec,
 )
 from proto.objects.replication import REPLICATED_DRIVER, is_replicated_driver
-from proto.platform import architecture_of, os_of
 from scheduler.constraints import Constraint, parse_constraint
 from scheduler.packing import Left
 from scheduler.stock import Stock, with_gpus

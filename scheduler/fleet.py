@@ -11,8 +11,8 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from proto.ids import NodeID
+from proto.images.storenames import STORE_LABEL
 from proto.objects import Node, Platform, TaskSpec
-from proto.storenames import STORE_LABEL
 from scheduler.filters import (
     constraints_of,
     lasting_refusal,

@@ -23,8 +23,8 @@ from enum import Enum
 
 import msgspec
 
-from proto.choices import PUBLISH_ADDRESS, has_swap
 from proto.objects import Node, PortConfig, PortMode, ServiceSpec, Task, TaskSpec, is_job
+from proto.services.choices import PUBLISH_ADDRESS, has_swap
 from proto.states import TaskState
 from scheduler.equivalence import normalize_template
 from scheduler.place import suits

@@ -14,8 +14,8 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
+from proto.containers.hostaccess import ALL_GPUS, GPUS, gpus_of
 from proto.errors import InvalidError
-from proto.hostaccess import ALL_GPUS, GPUS, gpus_of
 from proto.objects import GenericResource, TaskSpec
 
 ResourceName = tuple[str, str]

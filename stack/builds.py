@@ -12,8 +12,8 @@ from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
 
 from proto.errors import InvalidError
-from proto.references import parse_reference, with_tag
-from proto.storenames import store_name
+from proto.images.references import parse_reference, with_tag
+from proto.images.storenames import store_name
 from stack.buildkey import is_built, is_remote
 from stack.keys import BUILD
 from stack.loading import LoadSettings, Manifest

@@ -11,14 +11,14 @@ from typing import Any, NamedTuple
 
 from gotext.durations import parse_duration
 from gotext.units import parse_nano_cpus
-from proto.choices import PUBLISH_ADDRESS
-from proto.dependencies import DEPENDS_ON
+from proto.deployments.stacks import IMAGE_LABEL as IMAGE_LABEL  # noqa: PLC0414 -- exported
 from proto.errors import InvalidError
-from proto.fixed_addresses import IPV4_OPTION, IPV6_OPTION
-from proto.linknames import OPTION_INTERFACE
+from proto.images.references import parse_reference, with_tag
 from proto.names import NAMESPACE_LABEL
-from proto.references import parse_reference, with_tag
-from proto.stacks import IMAGE_LABEL as IMAGE_LABEL  # noqa: PLC0414 -- exported
+from proto.networking.fixed_addresses import IPV4_OPTION, IPV6_OPTION
+from proto.networking.linknames import OPTION_INTERFACE
+from proto.services.choices import PUBLISH_ADDRESS
+from proto.services.dependencies import DEPENDS_ON
 from proto.text import whole_number
 from stack.capabilities import effective_capabilities
 from stack.dependencies import apply_one_off_policies, dependencies_label, in_order

@@ -7,8 +7,8 @@ from collections.abc import Iterable, Mapping
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
 
-from proto.choices import SCHEDULE
-from proto.dependencies import DEPENDS_ON, Condition, dependencies_of, dependencies_text
+from proto.services.choices import SCHEDULE
+from proto.services.dependencies import DEPENDS_ON, Condition, dependencies_of, dependencies_text
 from proto.text import did_you_mean
 from stack.reading import Spot, is_false
 

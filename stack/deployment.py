@@ -8,8 +8,8 @@ import math
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from proto.deployments.stacks import DEPLOYMENT_BYTES_MAX
 from proto.errors import InvalidError
-from proto.stacks import DEPLOYMENT_BYTES_MAX
 from proto.text import system_reason
 from stack.conversion import NODE_NETWORKS, Body, Conversion, Wanted
 from stack.variables import Variables

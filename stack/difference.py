@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from proto.storenames import STORE_LABEL
+from proto.images.storenames import STORE_LABEL
 from proto.text import quoted
 
 HIDDEN = frozenset({"Data"})

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
+from proto.containers.hostaccess import ALL_GPUS, ALLOWABLE, DEVICES, GPUS, NAMESPACES, PRIVILEGED
 from proto.errors import InvalidError
-from proto.hostaccess import ALL_GPUS, ALLOWABLE, DEVICES, GPUS, NAMESPACES, PRIVILEGED
 
 RESERVED_DEVICES = "deploy.resources.reservations.devices"
 _WORDS = {

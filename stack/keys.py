@@ -9,11 +9,11 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from proto.choices import FILE_SIGNAL, FILE_UPDATE, PRIORITY
+from proto.containers.signals import is_signal
 from proto.errors import InvalidError
-from proto.signals import is_signal
+from proto.services.choices import FILE_SIGNAL, FILE_UPDATE, PRIORITY
+from proto.services.updatesteps import UPDATE_STEPS, check_update_steps
 from proto.text import printable, quoted
-from proto.updatesteps import UPDATE_STEPS, check_update_steps
 from stack.buildkey import checked_build, long_form
 from stack.containerkeys import CONTAINER_KEYS, RESERVED_DEVICE, device
 from stack.dependencies import CONDITIONS

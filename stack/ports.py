@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from proto.address import PORT_MAX
-from proto.choices import PUBLISH_ADDRESS
 from proto.errors import InvalidError
+from proto.services.choices import PUBLISH_ADDRESS
 from proto.text import whole_number
 
 PROTOCOLS = ("tcp", "udp", "sctp")

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
-from proto.labelhints import warn_of_labels
+from proto.services.labelhints import warn_of_labels
 from stack.containerkeys import IGNORED
 from stack.dependencies import apply_one_off_policies
 from stack.duplicates import duplicated

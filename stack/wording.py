@@ -8,7 +8,7 @@ from decimal import Decimal
 from typing import Any
 
 from gotext.durations import format_duration
-from proto.stacks import IMAGE_LABEL
+from proto.deployments.stacks import IMAGE_LABEL
 from stack.difference import Path, Unquoted
 
 _CONTAINER = "TaskTemplate.ContainerSpec"

@@ -113,7 +113,7 @@ CI_ONLY = (
     make_part("shop", "application", "SIZE=small"),
     make_part("restores", "restores", "SIZE=small"),
     make_part("failovers", "failovers", "SIZE=small"),
-    pytest_part("lowest", "tests/machines/test_pythons.py", "-k", "lowest"),
+    pytest_part("lowest", "tests/long/machines/test_pythons.py", "-k", "lowest"),
 )
 
 

@@ -15,13 +15,13 @@ from mkdocs.structure.pages import Page
 
 from cli.main import TABLES
 from engine.app import ROUTES
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.gate.route import Audience, Route
 from engine.openapi import openapi_document
 from gotext.units import binary_size
-from node.configtext import default_text
-from node.options import make_parser
-from proto import choices
+from node.settings.configtext import default_text
+from node.settings.options import make_parser
+from proto.services import choices
 from proto.version import swarm_version
 
 ROOT = Path(__file__).parents[1]

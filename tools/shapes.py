@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Write `cli/shapes.py`: the fields that answers of the Engine API have, for templates of users.
+"""Write `cli/output/shapes.py`: the fields of the Engine API's responses, for users' templates.
 
 The specs of objects are those that the domain structs declare; what is around them in an answer is
 listed here. The command line gets it as plain data, since it has no time to import the structs.
 
-Usage: python -m tools.shapes > cli/shapes.py
+Usage: python -m tools.shapes > cli/output/shapes.py
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import sys
 from collections.abc import Mapping
 from typing import Any, get_args, get_origin
 
-from cli.shaping import ListOf, Pointer
+from cli.output.shaping import ListOf, Pointer
 from engine.schema.exceptions import BESIDES, FORMS
 from engine.schema.members import JsonMember, is_enumeration, is_struct, members_of
 from proto.objects import (
@@ -33,7 +33,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from cli.shaping import ListOf, Pointer
+from cli.output.shaping import ListOf, Pointer
 '''
 
 TEXT, WHOLE, LIST = "", 0, ()

@@ -33,9 +33,8 @@ import structlog
 
 from disk import jobthread
 from overlay.api import Attachment
-from proto.assignments import Assignment, FileUpdate
+from proto.access.collections import ROOT
 from proto.clock import Clock
-from proto.collections import ROOT
 from proto.errors import (
     DeniedError,
     DuplicateNodeError,
@@ -45,16 +44,32 @@ from proto.errors import (
     UnavailableError,
 )
 from proto.ids import ContainerID, ImageID, NodeID, TaskID, container_id_of
-from proto.logs import LogOptions, LogRecord
-from proto.networks import NetworkUpdate, PartsReader
+from proto.networking.networks import NetworkUpdate, PartsReader
 from proto.objects import Driver, Mount, Node, NodeDescription, PortMode, ownership_of
+from proto.sessions.assignments import Assignment, FileUpdate
+from proto.sessions.logs import LogOptions, LogRecord
 from proto.states import TaskState
+from proto.system.waiting import Changes, closing
 from proto.text import time_of_day
-from proto.waiting import Changes, closing
 from worker.api import AssignmentMessage, CompleteAssignments, DispatcherAccess, StatusUpdate
-from worker.apisockets import ApiSockets
 from worker.backoff import Backoff
-from worker.container import (
+from worker.execution.apisockets import ApiSockets
+from worker.execution.contents import FileContents
+from worker.execution.db import WorkerDB
+from worker.execution.listening import PortWatcher
+from worker.execution.metering import Measure, UsageMeter, unknown
+from worker.execution.reporter import Reporter
+from worker.execution.runner import Images, Runner
+from worker.execution.taskimages import FetchStored
+from worker.execution.waits import NO_TASK, SHOWN_SECONDS
+from worker.images.api import Image, ImageConfig
+from worker.network.following import NetworkFollower
+from worker.network.networking import NOBODY as NO_GUESTS
+from worker.network.networking import ContainerNetworks
+from worker.network.peerwatch import PeerWatch
+from worker.proxy.proxying import NodeProxy
+from worker.runtime.api import Runtime
+from worker.task.container import (
     PREPARED_LABEL,
     NodeFacts,
     Templates,
@@ -63,30 +78,15 @@ from worker.container import (
     named_volumes,
     prepared_from,
 )
-from worker.contents import FileContents
-from worker.db import WorkerDB
-from worker.following import NetworkFollower
-from worker.images.api import Image, ImageConfig
-from worker.listening import PortWatcher
-from worker.metering import Measure, UsageMeter, unknown
-from worker.networking import NOBODY as NO_GUESTS
-from worker.networking import ContainerNetworks
-from worker.peerwatch import PeerWatch
-from worker.proxying import NodeProxy
-from worker.reporter import Reporter
-from worker.runner import Images, Runner
-from worker.runtime.api import Runtime
-from worker.summary import ContainerSummary, summary_of
 from worker.task.events import Event, Forget, Instruction, Report, ReportBug
 from worker.task.machine import TaskMachine
 from worker.task.phases import Phase
 from worker.task.shutdown import due_stops
+from worker.task.summary import ContainerSummary, summary_of
 from worker.task.table import Remains, TaskTable
-from worker.taskimages import FetchStored
-from worker.volumeholds import VolumeGate, lack_gate
-from worker.volumerecord import NOBODY
-from worker.volumes import VolumeStore
-from worker.waits import NO_TASK, SHOWN_SECONDS
+from worker.volume.holds import VolumeGate, lack_gate
+from worker.volume.record import NOBODY
+from worker.volume.store import VolumeStore
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

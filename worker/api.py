@@ -10,7 +10,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Sequence
 from typing import Protocol
 
-from proto.assignments import (
+from proto.ids import NodeID, TaskID
+from proto.monitoring.usage import TaskUsage
+from proto.objects import Node, NodeDescription
+from proto.sessions.assignments import (
     Assignment,
     AssignmentChanges,
     AssignmentMessage,
@@ -18,9 +21,6 @@ from proto.assignments import (
     Orders,
     StatusUpdate,
 )
-from proto.ids import NodeID, TaskID
-from proto.objects import Node, NodeDescription
-from proto.usage import TaskUsage
 
 __all__ = [
     "Assignment",

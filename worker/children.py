@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from proto.late import split_name
-from proto.linux import memfd_create
+from proto.system.linux import memfd_create
 from worker.runtime import helpers, spawn
 
 OOM_SCORE = 500

@@ -13,7 +13,7 @@ from typing import Any
 from cli.build.options import Output
 from cli.build.sources import Sources
 from cli.errors import CommandError
-from proto.buildwire import PIECE_BYTES, Frame, Kind, encode_frame, encode_json
+from proto.deployments.buildwire import PIECE_BYTES, Frame, Kind, encode_frame, encode_json
 from proto.errors import SwarmError
 from proto.text import system_reason
 
@@ -115,7 +115,7 @@ class Calls:
                 secret = self._sources.secrets.get(name)
                 call.reply(None if secret is None else base64_of(secret))
             case "Credentials":
-                from cli import registry  # noqa: PLC0415 -- only for pulls and pushes
+                from cli.connection import registry  # noqa: PLC0415 -- only for pulls and pushes
 
                 call.reply(registry.stored(registry.key_of(name)))
             case "HasAgent":

@@ -7,7 +7,6 @@ import os
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from cli import dockerconfig
 from cli.build.calls import Calls, base64_of
 from cli.build.directory import Directory
 from cli.build.options import BuildOptions, BuiltImage
@@ -15,9 +14,17 @@ from cli.build.progress import excerpt
 from cli.build.proxies import proxy_arguments
 from cli.build.reporter import Reporter
 from cli.build.sources import Sources
+from cli.connection import dockerconfig
+from cli.connection.transport import DuplexStream, Engine, encoded
 from cli.errors import CommandError
-from cli.transport import DuplexStream, Engine, encoded
-from proto.buildwire import HEADER, Frame, Kind, decode_header, encode_frame, encode_json
+from proto.deployments.buildwire import (
+    HEADER,
+    Frame,
+    Kind,
+    decode_header,
+    encode_frame,
+    encode_json,
+)
 
 _EPOCH = "SOURCE_DATE_EPOCH"
 

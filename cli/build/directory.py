@@ -9,7 +9,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from fnmatch import fnmatchcase
 
 from cli.errors import CommandError
-from proto.buildwire import (
+from proto.clock import SystemClock
+from proto.deployments.buildwire import (
     GONE,
     LINKS_MAX,
     MTIME_NS_MAX,
@@ -18,8 +19,7 @@ from proto.buildwire import (
     FileEntry,
     encode_piece,
 )
-from proto.clock import SystemClock
-from proto.dockerignore import Patterns
+from proto.deployments.dockerignore import Patterns
 from proto.text import system_reason
 
 _SECOND_NS = 1_000_000_000

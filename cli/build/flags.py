@@ -10,13 +10,13 @@ from cli.build.options import STDIN, BuildOptions, Output, Secret
 from cli.build.reporter import MODES
 from cli.collectionflag import COLLECTION
 from cli.errors import CommandError
-from cli.flags import Flag, Flags
-from cli.keyvalues import as_mapping, label
+from cli.parsing.flags import Flag, Flags
+from cli.parsing.keyvalues import as_mapping, label
 from proto.errors import InvalidError
 
 
 def _fields(text: str, known: tuple[str, ...]) -> dict[str, str]:
-    from cli.parse_values import csv_pairs  # noqa: PLC0415 -- most builds do not need its imports
+    from cli.parsing.values import csv_pairs  # noqa: PLC0415 -- most builds do not need its imports
 
     fields = dict(csv_pairs(text))
     for key in fields:
@@ -26,7 +26,7 @@ def _fields(text: str, known: tuple[str, ...]) -> dict[str, str]:
 
 
 def _tag(text: str) -> str:
-    from proto.references import parse_new_name  # noqa: PLC0415 -- only with a tag
+    from proto.images.references import parse_new_name  # noqa: PLC0415 -- only with a tag
 
     parse_new_name(text)
     return text
@@ -116,13 +116,13 @@ def _mode(text: str) -> str:
 
 
 def _extra_host(text: str) -> list[str]:
-    from cli.parse_values import extra_host  # noqa: PLC0415 -- rare
+    from cli.parsing.values import extra_host  # noqa: PLC0415 -- rare
 
     return [extra_host(entry) for entry in text.split(",")]
 
 
 def _ulimit(text: str) -> tuple[str, int, int]:
-    from cli.parse_values import ulimit  # noqa: PLC0415 -- rare
+    from cli.parsing.values import ulimit  # noqa: PLC0415 -- rare
 
     return ulimit(text)
 

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Mapping
 from typing import Any
 
-from cli.tables import ellipsis, text_width
+from cli.output.tables import ellipsis, text_width
 from proto.marks import override
 from proto.text import decoded_text, printable
 

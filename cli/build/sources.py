@@ -10,8 +10,13 @@ from pathlib import Path
 from cli.build.directory import Directory, key_of
 from cli.build.options import STDIN, BuildOptions, Secret, is_remote
 from cli.errors import CommandError
-from proto.buildwire import DOCKERFILE_BYTES_MAX, PIECE_BYTES, SECRET_BYTES_MAX, is_archive
-from proto.dockerignore import DockerIgnore
+from proto.deployments.buildwire import (
+    DOCKERFILE_BYTES_MAX,
+    PIECE_BYTES,
+    SECRET_BYTES_MAX,
+    is_archive,
+)
+from proto.deployments.dockerignore import DockerIgnore
 from proto.text import system_reason
 
 _IGNORE_FILE = ".dockerignore"

@@ -7,14 +7,14 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from cli.connection.transport import filters, quoted
 from cli.errors import CommandError, DaemonError, joined
-from cli.flags import Flag, Flags, filter_pair, grouped
+from cli.parsing.flags import Flag, Flags, filter_pair, grouped
 from cli.program import Console
-from cli.transport import filters, quoted
 from proto.errors import SwarmError
 
 if TYPE_CHECKING:
-    from cli.views import Listing, Row
+    from cli.output.views import Listing, Row
 
 POLL_SECONDS = 0.2
 UP_TO_DATE = {"_up-to-date": ["true"]}
@@ -91,7 +91,7 @@ def inspect_all(
     Raises:
         CommandError: at least one object does not exist.
     """
-    from cli.views import inspect  # noqa: PLC0415 -- only this command needs it
+    from cli.output.views import inspect  # noqa: PLC0415 -- only this command needs it
 
     found: list[Any] = []
     errors: list[SwarmError] = []
@@ -107,7 +107,7 @@ def inspect_all(
 
 def show(console: Console, flags: Flags, view: Listing, rows: Sequence[Row]) -> None:
     """Write a list in the format that --format and --quiet ask for."""
-    from cli.views import render  # noqa: PLC0415 -- only lists need it
+    from cli.output.views import render  # noqa: PLC0415 -- only lists need it
 
     form, quiet = flags.text("format"), flags.is_on("quiet")
     if console.has_colours and form in {"", "table"} and not quiet:
@@ -170,7 +170,7 @@ def own_node(console: Console, reference: str) -> str:
 
 def print_label_warnings(console: Console, labels: Iterable[str], kind: str) -> None:
     """Warn of misspelt labels on a kind of object for which the API returns no warnings."""
-    from proto.labelhints import warn_of_labels  # noqa: PLC0415 -- few commands set labels
+    from proto.services.labelhints import warn_of_labels  # noqa: PLC0415 -- few commands set labels
 
     for warning in warn_of_labels(labels, kind, f"the {kind}"):
         console.warn(f"WARNING: {warning}")
@@ -192,8 +192,8 @@ def wait_for(console: Console, reference: str, *, quiet: bool = False) -> None:
     Raises:
         SwarmError: the update paused, or the daemon cannot be reached any more.
     """
-    from cli.convergence import Convergence  # noqa: PLC0415 -- only when attached
-    from cli.progress import ProgressDisplay  # noqa: PLC0415 -- likewise
+    from cli.output.convergence import Convergence  # noqa: PLC0415 -- only when attached
+    from cli.output.progress import ProgressDisplay  # noqa: PLC0415 -- likewise
 
     watch = Convergence(reference)
     display = ProgressDisplay(is_terminal=console.is_terminal)
@@ -249,7 +249,7 @@ def await_end(
 
 
 def _look(console: Console, reference: str) -> Any:
-    from cli.convergence import ServiceSnapshot  # noqa: PLC0415 -- only when attached
+    from cli.output.convergence import ServiceSnapshot  # noqa: PLC0415 -- only when attached
 
     service = console.engine.get(f"/services/{quoted(reference)}")
     wanted = {"service": [service["ID"]], **UP_TO_DATE}

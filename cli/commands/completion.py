@@ -14,12 +14,12 @@ from typing import Any
 
 import click
 
-from cli import proposals, typed
+from cli.connection.transport import filters
 from cli.errors import CommandError
-from cli.flags import FlagError, Flags
+from cli.parsing.flags import FlagError, Flags
 from cli.program import HELP_FLAG, Command, Console, LazyGroup, Spec
-from cli.transport import filters
-from cli.typed import Proposal, Typed
+from cli.shells import proposals, typed
+from cli.shells.typed import Proposal, Typed
 from proto.errors import SwarmError
 from proto.names import NAMESPACE_LABEL
 
@@ -228,14 +228,14 @@ def _listed(path: str, member: str) -> Callable[[Console, str], Iterator[str]]:
 
 
 def _contexts(_console: Console, _beginning: str) -> Iterator[str]:
-    from cli.contexts import names  # noqa: PLC0415 -- only for these commands
-    from cli.endpoint import DEFAULT_CONTEXT  # noqa: PLC0415 -- the same
+    from cli.connection.contexts import names  # noqa: PLC0415 -- only for these commands
+    from cli.connection.endpoint import DEFAULT_CONTEXT  # noqa: PLC0415 -- the same
 
     yield from dict.fromkeys([DEFAULT_CONTEXT, *names()])
 
 
 def _registries(_console: Console, _beginning: str) -> Iterator[str]:
-    from cli.dockerconfig import load  # noqa: PLC0415 -- only for these commands
+    from cli.connection.dockerconfig import load  # noqa: PLC0415 -- only for these commands
 
     yield from load().get("auths") or ()
 

@@ -8,13 +8,13 @@ from collections.abc import Callable
 
 from cli.collectionflag import with_collection
 from cli.commands import common
-from cli.contentfile import STDIN, read_content, read_stream
+from cli.connection.transport import quoted
 from cli.errors import CommandError
-from cli.flags import Flag, Flags
-from cli.keyvalues import as_mapping, label
+from cli.files.contentfile import STDIN, read_content, read_stream
+from cli.parsing.flags import Flag, Flags
+from cli.parsing.keyvalues import as_mapping, label
 from cli.program import Console, Spec
-from cli.transport import quoted
-from proto.choices import VERSIONS_KEPT
+from proto.services.choices import VERSIONS_KEPT
 
 Run = Callable[[Console, Flags, list[str]], None]
 
@@ -63,7 +63,7 @@ def _create(noun: str) -> Run:
 
 def _list(noun: str) -> Run:
     def list_all(console: Console, flags: Flags, _arguments: list[str]) -> None:
-        from cli import format_file  # noqa: PLC0415 -- only here
+        from cli.formats import file as format_file  # noqa: PLC0415 -- only here
 
         found = console.engine.get(f"/{noun}s", {"filters": common.filters_of(flags)})
         view = format_file.SECRETS if noun == "secret" else format_file.CONFIGS
@@ -77,7 +77,7 @@ def _inspect(noun: str) -> Run:
     def inspect(console: Console, flags: Flags, arguments: list[str]) -> None:
         common.check_pretty(flags)
         if not flags.is_on("pretty"):
-            from cli.shapes import FILE  # noqa: PLC0415 -- only here
+            from cli.output.shapes import FILE  # noqa: PLC0415 -- only here
 
             common.inspect_all(
                 console,
@@ -87,7 +87,7 @@ def _inspect(noun: str) -> Run:
                 FILE,
             )
             return
-        from cli.format_file import pretty_file  # noqa: PLC0415 -- only here
+        from cli.formats.file import pretty_file  # noqa: PLC0415 -- only here
 
         def show(name: str) -> None:
             found = console.engine.get(f"/{noun}s/{quoted(name)}")

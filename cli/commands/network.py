@@ -7,18 +7,18 @@ from typing import Any
 
 from cli.collectionflag import with_collection
 from cli.commands import common
+from cli.connection.transport import filters, quoted
 from cli.errors import CommandError
-from cli.flags import Flag, Flags, grouped, signed
-from cli.keyvalues import as_mapping, label
 from cli.nodeflag import with_node
+from cli.parsing.flags import Flag, Flags, grouped, signed
+from cli.parsing.keyvalues import as_mapping, label
 from cli.program import Console, Spec
-from cli.transport import filters, quoted
 
 ID_LENGTH = 12
 
 
 def _list(console: Console, flags: Flags, _arguments: list[str]) -> None:
-    from cli.format_network import VIEW, network_rows  # noqa: PLC0415 -- only here
+    from cli.formats.network import VIEW, network_rows  # noqa: PLC0415 -- only here
 
     found = console.engine.get("/networks", {"filters": common.filters_of(flags)})
     rows = network_rows(found, truncate=not flags.is_on("no-trunc"))
@@ -26,7 +26,7 @@ def _list(console: Console, flags: Flags, _arguments: list[str]) -> None:
 
 
 def _inspect(console: Console, flags: Flags, arguments: list[str]) -> None:
-    from cli.shapes import NETWORK  # noqa: PLC0415 -- only here
+    from cli.output.shapes import NETWORK  # noqa: PLC0415 -- only here
 
     query = {"verbose": "true" if flags.is_on("verbose") else None}
     common.inspect_all(

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from cli.collectionflag import COLLECTION, with_collection
 from cli.commands import common
-from cli.flags import Flag, Flags, grouped
-from cli.keyvalues import as_mapping, label
+from cli.connection.transport import filters, quoted
 from cli.nodeflag import ALL_NODES, listed, with_node
+from cli.parsing.flags import Flag, Flags, grouped
+from cli.parsing.keyvalues import as_mapping, label
 from cli.program import Console, Spec
-from cli.transport import filters, quoted
 from proto.errors import InvalidError
 
 
 def _list(console: Console, flags: Flags, _arguments: list[str]) -> None:
-    from cli.format_volume import EVERYWHERE, VIEW, volume_rows  # noqa: PLC0415 -- only here
-    from cli.views import render  # noqa: PLC0415 -- only here
+    from cli.formats.volume import EVERYWHERE, VIEW, volume_rows  # noqa: PLC0415 -- only here
+    from cli.output.views import render  # noqa: PLC0415 -- only here
 
     found = listed(console, "/volumes", {"filters": common.filters_of(flags)})["Volumes"]
     is_everywhere = flags.is_on(ALL_NODES.name)
@@ -31,7 +31,7 @@ def _list(console: Console, flags: Flags, _arguments: list[str]) -> None:
 
 
 def _inspect(console: Console, flags: Flags, arguments: list[str]) -> None:
-    from cli.shapes import VOLUME  # noqa: PLC0415 -- only here
+    from cli.output.shapes import VOLUME  # noqa: PLC0415 -- only here
 
     common.inspect_all(
         console,

@@ -10,11 +10,11 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from proto.choices import BACKUP_LABEL
+from proto.deployments.gitwire import CommitJob
 from proto.errors import InvalidError
-from proto.gitwire import CommitJob
-from proto.routes import ROUTE_LABEL, route_labels, split_routes
-from proto.storenames import store_name
+from proto.images.storenames import store_name
+from proto.routing.routes import ROUTE_LABEL, route_labels, split_routes
+from proto.services.choices import BACKUP_LABEL
 from stack.loading import Manifest
 
 DEFAULT_PORT = 80

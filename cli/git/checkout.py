@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from cli.build.options import is_remote
-from cli.contentfile import read_text
+from cli.files.contentfile import read_text
 from proto.errors import InvalidError
 from stack.builds import ServiceBuild
 from stack.loading import Manifest

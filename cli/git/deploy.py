@@ -12,17 +12,17 @@ from typing import Any
 
 import msgspec
 
-from cli.commands.stack_files import DEFAULT_FILES, LoadedStack, find_default_files, with_builds
-from cli.commands.stack_plan import report_plan, stack_path
-from cli.commands.stack_request import ALWAYS, CHANGED, deployment_request, unresolved_warning
-from cli.contentfile import read_content
+from cli.commands.stacks.files import DEFAULT_FILES, LoadedStack, find_default_files, with_builds
+from cli.commands.stacks.plan import report_plan, stack_path
+from cli.commands.stacks.request import ALWAYS, CHANGED, deployment_request, unresolved_warning
 from cli.errors import CommandError
-from cli.flags import Flags
+from cli.files.contentfile import read_content
 from cli.git import adapt, losses
 from cli.git.checkout import Checkout
 from cli.git.images import build_changed
+from cli.parsing.flags import Flags
 from cli.program import Console
-from proto.gitwire import HOST_VARIABLE, CommitJob, CommitResult
+from proto.deployments.gitwire import HOST_VARIABLE, CommitJob, CommitResult
 from proto.text import system_reason
 from stack.builds import ServiceBuild
 from stack.conversion import Conversion

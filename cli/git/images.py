@@ -12,15 +12,15 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from cli.build.sources import Sources
-from cli.commands.stack_build import build_images, convert_build
-from cli.commands.stack_inputs import Inputs
-from cli.commands.stack_platforms import resolve_targets
+from cli.commands.stacks.build import build_images, convert_build
+from cli.commands.stacks.inputs import Inputs
+from cli.commands.stacks.platforms import resolve_targets
 from cli.errors import CommandError
-from cli.flags import Flags
+from cli.parsing.flags import Flags
 from cli.program import Console
+from proto.deployments.gitwire import CommitJob
 from proto.errors import SwarmError
-from proto.gitwire import CommitJob
-from proto.references import with_tag
+from proto.images.references import with_tag
 from stack.builds import ServiceBuild
 
 

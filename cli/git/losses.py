@@ -6,8 +6,8 @@ import re
 from collections.abc import Callable, Collection, Iterable
 
 from cli.git.adapt import is_generated_file
+from proto.deployments.gitwire import CommitJob
 from proto.errors import InvalidError
-from proto.gitwire import CommitJob
 from stack.loading import Manifest
 from stack.variables import Variables
 

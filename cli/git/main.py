@@ -11,9 +11,9 @@ import msgspec
 from cli.git.deploy import deploy_commit
 from cli.git.removal import remove_stack
 from cli.program import Console
-from proto.collections import COLLECTION_PARAMETER
+from proto.access.collections import COLLECTION_PARAMETER
+from proto.deployments.gitwire import CommitJob, JobOutcome
 from proto.errors import SwarmError, reason_of
-from proto.gitwire import CommitJob, JobOutcome
 
 
 def main() -> None:

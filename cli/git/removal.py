@@ -6,10 +6,10 @@ import time
 from http import HTTPStatus
 
 from cli.commands.common import POLL_SECONDS
-from cli.commands.stack_objects import remove_one, stack_filter
+from cli.commands.stacks.objects import remove_one, stack_filter
+from cli.connection.transport import quoted
 from cli.errors import CommandError, DaemonError
 from cli.program import Console
-from cli.transport import quoted
 from proto.objects.replication import REPLICATED_DRIVER
 
 STOP_SECONDS_MAX = 120.0

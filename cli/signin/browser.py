@@ -14,10 +14,10 @@ import sys
 from shutil import which
 from urllib.parse import parse_qsl
 
+from cli.connection.transport import Engine
 from cli.errors import CommandError
 from cli.program import Console
 from cli.signin import prompts
-from cli.transport import Engine
 
 WAIT_SECONDS_MAX = 300.0
 _REQUEST_BYTES_MAX = 1 << 16

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from cli.format_client import expiry_text
-from cli.views import Listing, Row
+from cli.formats.client import expiry_text
+from cli.output.views import Listing, Row
 from gotext.durations import human_duration, parse_instant
 
 _ACTIONS_SHOWN_MAX = 3

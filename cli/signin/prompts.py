@@ -5,9 +5,9 @@ from __future__ import annotations
 import sys
 from getpass import getpass
 
-from cli.contentfile import STDIN, given_text
 from cli.errors import CommandError
-from cli.flags import Flags
+from cli.files.contentfile import STDIN, given_text
+from cli.parsing.flags import Flags
 
 
 def has_terminal() -> bool:

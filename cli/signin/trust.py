@@ -9,13 +9,13 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from cli.endpoint import DaemonAddress
+from cli.connection.endpoint import DaemonAddress
+from cli.connection.transport import Engine
 from cli.errors import CommandError, DaemonError
 from cli.program import Console
 from cli.signin import prompts
-from cli.transport import Engine
+from proto.access.signin import certificates_in, fingerprint_of
 from proto.errors import InvalidError
-from proto.signin import certificates_in, fingerprint_of
 
 _OPTIONS_PATH = "/signin/v1"
 _HOW_TO_CHECK = "An administrator sees it with: swarm web inspect"

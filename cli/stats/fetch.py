@@ -5,10 +5,10 @@ from __future__ import annotations
 from http import HTTPStatus
 from typing import Any
 
+from cli.connection.transport import Engine, quoted
 from cli.errors import CommandError, DaemonError
-from cli.transport import Engine, quoted
-from proto.alertwire import ALERTS_PATH
-from proto.historypaths import NODES_PATH, SERVICES_PATH
+from proto.monitoring.alertwire import ALERTS_PATH
+from proto.monitoring.historypaths import NODES_PATH, SERVICES_PATH
 
 _NO_ROUTE = frozenset({HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED})
 _TOO_OLD = "this manager keeps no history: upgrade swarmd on it, or use another manager"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from cli.views import Listing, Row
+from cli.output.views import Listing, Row
 from gotext.units import binary_size, human_size
 
 Object = Mapping[str, Any]

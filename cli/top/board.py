@@ -11,10 +11,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from cli.format_node import node_rows
-from cli.format_service import ID_WIDTH, natural_key, service_rows
-from cli.format_task import task_name, task_rows
-from cli.routes import has_routes, traffic_texts
+from cli.formats.node import node_rows
+from cli.formats.service import ID_WIDTH, natural_key, service_rows
+from cli.formats.task import task_name, task_rows
+from cli.specs.routes import has_routes, traffic_texts
 from cli.stats.rows import format_node
 from proto.text import printable
 

@@ -7,14 +7,14 @@ from collections.abc import Sequence
 from http import HTTPStatus
 from typing import Any, NamedTuple
 
+from cli.connection.transport import DuplexStream, filters
 from cli.errors import DaemonError
-from cli.logstream import FrameReader, parse_line
+from cli.output.logstream import FrameReader, parse_line
 from cli.program import Console
 from cli.top.board import Answers, Questions, Selection
-from cli.transport import DuplexStream, filters
 from proto.errors import SwarmError
 from proto.marks import override
-from proto.proxywire import ROUTES_PATH
+from proto.routing.proxywire import ROUTES_PATH
 from proto.text import printable
 
 LINES_MAX = 1_000

@@ -12,7 +12,7 @@ from cli.stats.charts import Event, draw_charts, format_minute, list_events
 from cli.stats.fetch import fetch_alerts, fetch_history, fetch_nodes
 from cli.top.board import Selection
 from proto.errors import SwarmError
-from proto.historypaths import SPAN_SECONDS_MAX
+from proto.monitoring.historypaths import SPAN_SECONDS_MAX
 from proto.text import printable
 
 SPANS = {"1h": 3600, "6h": 6 * 3600, "24h": 86_400, "7d": 7 * 86_400, "30d": SPAN_SECONDS_MAX}

@@ -23,9 +23,10 @@ from textual.containers import Horizontal, Vertical
 from textual.screen import ModalScreen
 from textual.widgets import DataTable, Footer, Input, Label, Log, Static
 
-from cli.colours import colour_of
-from cli.commands.service import return_to_previous, scale_one
-from cli.jsonstream import MessageReader
+from cli.commands.services.service import return_to_previous, scale_one
+from cli.connection.transport import filters
+from cli.output.colours import colour_of
+from cli.output.jsonstream import MessageReader
 from cli.top.board import IDLE_SHARE, Board, Rows, Selection
 from cli.top.feed import LINES_MAX, QuietConsole, TaskLine, ask, open_log, read_log
 from cli.top.history import (
@@ -37,7 +38,6 @@ from cli.top.history import (
     ask_charts,
     ask_stats,
 )
-from cli.transport import filters
 from proto.errors import SwarmError
 from proto.marks import override
 from proto.text import printable

@@ -9,8 +9,8 @@ from engine.gate.state import transact, view_of
 from engine.requests import CLOCK, attempt_of, backend_of, body_decoder, flag, json_response
 from manager.alerts.messages import convert_alert, format_time
 from manager.alerts.silences import add_silence, find_silence_end, remove_silence
-from proto.alertwire import SilenceSpec, WireSilence
 from proto.errors import NotFoundError
+from proto.monitoring.alertwire import SilenceSpec, WireSilence
 from proto.objects import Alert, AlertSilence
 
 _LIST = "alert.list"

@@ -15,7 +15,9 @@ from manager.control.registry.targets import parse_url
 from manager.controllers.alerts.sending import check_url, send_notices
 from manager.controllers.webhook import call_url
 from manager.store import Transaction
-from proto.alertwire import (
+from proto.errors import NotFoundError, ProviderError, UnavailableError
+from proto.ids import new_id
+from proto.monitoring.alertwire import (
     ChannelSpec,
     CreatedChannel,
     SettingsChange,
@@ -23,8 +25,6 @@ from proto.alertwire import (
     WireSettings,
     check_channel_name,
 )
-from proto.errors import NotFoundError, ProviderError, UnavailableError
-from proto.ids import new_id
 from proto.objects import Alert, AlertChannel, AlertSilence
 
 _KEY_BYTES = 32

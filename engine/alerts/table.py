@@ -7,11 +7,12 @@ from typing import TYPE_CHECKING
 
 from aiohttp import web
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.targets import SWARM, created, listed, whole
 from engine.requests import body_decoder
-from proto.alertwire import (
+from proto.late import LateName, call_late
+from proto.monitoring.alertwire import (
     ALERTS_PATH,
     CHANNELS_PATH,
     SETTINGS_PATH,
@@ -25,7 +26,6 @@ from proto.alertwire import (
     WireSettings,
     WireSilence,
 )
-from proto.late import LateName, call_late
 from proto.names import is_name
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from engine.audit.log import Records
 from engine.audit.record import AuditRecord, Notice, Selection
 from proto.errors import SwarmError
-from proto.managers import ManagerPeer
+from proto.sessions.managers import ManagerPeer
 from proto.text import printable
 
 RETRY_SECONDS = 2.0

@@ -17,10 +17,10 @@ import msgspec
 
 from engine.audit.log import Records
 from engine.audit.record import Notice, Selection, record_in
-from engine.leader import LeaderSession
+from engine.consistency.leader import LeaderSession
 from proto.errors import UnavailableError, reason_of
 from proto.json_text import JsonError, decode_json
-from proto.managers import ManagerPeer
+from proto.sessions.managers import ManagerPeer
 
 NODE_PATH = "/audit/v1/node"
 KEEPALIVE_SECONDS = 2.0

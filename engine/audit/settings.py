@@ -6,7 +6,7 @@ from typing import Literal
 
 import msgspec
 
-from proto.logtargets import LogTarget
+from proto.containers.logtargets import LogTarget
 
 Level = Literal["off", "changes", "all"]
 """`changes` records writes, reads of sensitive data, and denials."""

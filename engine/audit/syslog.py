@@ -10,10 +10,10 @@ import structlog
 
 from engine.audit.log import AuditLog, loss_record
 from engine.audit.record import AuditRecord, lines_of
+from proto.containers.logtargets import LogTarget
 from proto.errors import reason_of
-from proto.logs import LogRecord
-from proto.logtargets import LogTarget
 from proto.objects import NANOSECONDS
+from proto.sessions.logs import LogRecord
 from worker.runtime.api import LogOrigin
 from worker.runtime.logservers.connections import connect
 from worker.runtime.logservers.messages import LogSource, writer_of

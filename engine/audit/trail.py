@@ -19,12 +19,12 @@ from aiohttp import web
 from engine.audit.budget import Budget
 from engine.audit.log import AuditLog
 from engine.audit.record import AuditRecord, Result, moment_of
-from engine.backend import CoreBackend
 from engine.gate.authorize import decoded_body
 from engine.gate.call import Call
 from engine.gate.policy import Resource
 from engine.gate.route import Place, Route
 from engine.gate.targets import Scope
+from engine.interfaces.backend import CoreBackend
 from engine.requests import flag_in
 from proto.clock import Clock
 from proto.errors import SwarmError

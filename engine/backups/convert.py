@@ -12,8 +12,8 @@ from manager.store.interruptions.lifecycle import (
     describe_outcome,
     is_awaited,
 )
-from proto.backupwire import WireBackup, WireBackupSet, WireJob
 from proto.objects import BackupJob, BackupSet
+from proto.volumes.backupwire import WireBackup, WireBackupSet, WireJob
 
 
 def convert_set(view: View, row: BackupSet, now: float) -> WireBackupSet:

@@ -19,11 +19,11 @@ from manager.controllers.backups.rclone import Storage
 from manager.controllers.backups.recovery import fetch_records
 from manager.store import Transaction
 from manager.store.backups import get_keys, get_target
-from proto.backuprecords import read_wrapped_key
-from proto.backupwire import Coverage, DrillSpec, RecordKeys, WireJob
 from proto.errors import InvalidError
 from proto.objects import BackupSet
 from proto.objects.backups import DRILL
+from proto.volumes.backuprecords import read_wrapped_key
+from proto.volumes.backupwire import Coverage, DrillSpec, RecordKeys, WireJob
 
 
 async def queue_drills(request: web.Request) -> web.StreamResponse:

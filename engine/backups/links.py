@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 from aiohttp import web
 
-from engine.nodelinks import NodeLinks, accept_leader
+from engine.remote.nodelinks import NodeLinks, accept_leader
 from engine.requests import backup_backend_of
 from pki.identity import Credentials
-from proto.backupwire import NODE_PATH
+from proto.volumes.backupwire import NODE_PATH
 from worker.backups.service import VolumeBackups
 
 if TYPE_CHECKING:

@@ -9,8 +9,8 @@ from pathlib import Path
 from aiohttp import web
 from msgspec.structs import replace
 
-from engine.backend import InitRequest, RestoreRequest
 from engine.convert.wire import WireInit, decoded
+from engine.interfaces.backend import InitRequest, RestoreRequest
 from engine.requests import (
     CLOCK,
     backend_of,
@@ -34,9 +34,9 @@ from manager.controllers.backups.statereader import load_first_state, load_image
 from manager.controllers.backups.unrecorded import find_unrecorded
 from manager.controllers.images.backup import receive_blobs
 from manager.store.backups import get_keys
-from proto.backupwire import RecoveryKeys, RecoveryPlan, RecoverySpec, TargetAccess
 from proto.errors import ConflictError, InvalidError, SwarmError, with_message
 from proto.objects import BackupEntry, BackupSet, BackupTarget
+from proto.volumes.backupwire import RecoveryKeys, RecoveryPlan, RecoverySpec, TargetAccess
 
 _PROBE_STEP = "stop if a manager of the original cluster still responds"
 

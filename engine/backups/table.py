@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.targets import SWARM, listed, whole
 from engine.requests import body_decoder
-from proto.backupwire import (
+from proto.late import LateName, call_late
+from proto.volumes.backupwire import (
     JOBS_PATH,
     NODE_PATH,
     RECOVERY_PATH,
@@ -33,7 +34,6 @@ from proto.backupwire import (
     WireJob,
     WireTarget,
 )
-from proto.late import LateName, call_late
 
 if TYPE_CHECKING:
     import engine.backups.drills

@@ -26,10 +26,10 @@ from manager.controllers.backups.inventory import update_all_sets
 from manager.controllers.volumes.inventory import update_anonymous
 from manager.store import Transaction
 from manager.store.backups import awaits_takeover, get_target
-from proto.backupwire import Coverage, TargetSpec, WireJob, WireTarget
 from proto.errors import NotFoundError
 from proto.objects import BackupSet
 from proto.objects.backups import BACKUP, CLUSTER_SET_ID, VERIFY
+from proto.volumes.backupwire import Coverage, TargetSpec, WireJob, WireTarget
 
 
 async def inspect(request: web.Request) -> web.StreamResponse:

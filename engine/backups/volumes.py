@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from engine.backups.convert import convert_job, convert_set
 from engine.gate.rights import rights_of
 from engine.gate.state import view_of
-from engine.lists import list_response
+from engine.listing.lists import list_response
 from engine.requests import (
     CLOCK,
     RNG,
@@ -29,11 +29,11 @@ from manager.backups.waits import explain_waits
 from manager.controllers.backups.inventory import update_all_sets, update_sets
 from manager.store import Transaction
 from manager.store.backups import awaits_takeover, get_target
-from proto.backupwire import VolumeChoice, WireBackupStatus
 from proto.errors import ConflictError, NotFoundError, PreconditionError
 from proto.ids import new_id
 from proto.objects import BackupJob, Node
 from proto.objects.backups import BACKUP, REMOVE
+from proto.volumes.backupwire import VolumeChoice, WireBackupStatus
 from worker.backups.messages import VolumeFacts
 
 

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from engine.build.contexts import BLOCK_BYTES, CREATE_FLAGS, create_special, write_all
 from engine.build.listing import check_count
-from proto.buildwire import DOCKERFILE_BYTES_MAX
+from proto.deployments.buildwire import DOCKERFILE_BYTES_MAX
 from proto.errors import InvalidError
 from proto.text import quoted, system_reason
 from worker.files.beneath import open_regular

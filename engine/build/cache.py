@@ -8,7 +8,7 @@ from engine.build.link import Head
 from engine.build.options import flag_of, number_of
 from engine.convert.common import Json
 from gotext.timestamps import rfc3339
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from worker.build.api import Builder, CacheRecord
 
 FILTERS = ("until", "unused-for", "id", "type", "description", "inuse", "shared", "private")
@@ -22,7 +22,7 @@ async def usage(builder: Builder, subtrees: Sequence[str] = (ROOT,)) -> tuple[Js
 
 async def prune(builder: Builder, head: Head) -> tuple[Json, ...]:
     """Remove the entries that a query selects, and return them."""
-    from engine.filters import parse_filters  # noqa: PLC0415 -- it would slow the first build down
+    from engine.listing.filters import parse_filters  # noqa: PLC0415 -- it would slow the first build down
 
     removed = await builder.prune(
         everything=flag_of(head.parameter("all")),

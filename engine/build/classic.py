@@ -24,11 +24,11 @@ from engine.build.options import (
     registry_key,
     unsupported,
 )
-from engine.frames import json_line, stream_line
-from proto.buildwire import PIECE_BYTES
-from proto.dockerignore import DockerIgnore
+from engine.transport.frames import json_line, stream_line
+from proto.deployments.buildwire import PIECE_BYTES
+from proto.deployments.dockerignore import DockerIgnore
+from proto.images.references import parse_tagged
 from proto.objects import RegistryAuth
-from proto.references import parse_tagged
 from worker.build.api import BuildEvent, BuildResult, StepFinished, StepOutput, StepStarted
 from worker.files.beneath import open_plain
 

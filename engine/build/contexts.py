@@ -24,8 +24,8 @@ import msgspec
 import structlog
 
 from engine.build.listing import Changes, compare
-from proto.buildwire import GONE, UNSTABLE, FileEntry, encode_json
 from proto.clock import SystemClock
+from proto.deployments.buildwire import GONE, UNSTABLE, FileEntry, encode_json
 from proto.errors import InvalidError, reason_of
 from worker.build.api import CacheRecord
 from worker.files import tree

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from engine.build.listing import check_count
-from proto.buildwire import PIECE_BYTES
+from proto.deployments.buildwire import PIECE_BYTES
 from worker.files import tarheader
 
 _TAR_TYPES = {

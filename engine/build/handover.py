@@ -16,7 +16,6 @@ from http import HTTPStatus
 import msgspec
 from aiohttp import web
 
-from engine.backend import ImageBackend
 from engine.build.link import (
     Authorize,
     BuilderCall,
@@ -34,13 +33,14 @@ from engine.build.link import (
 from engine.build.rights import PUBLISH, authorized, build_access, check_builder
 from engine.gate.call import CALL
 from engine.gate.rights import rights_of
-from engine.relayupload import ANSWER_BYTES_MAX
+from engine.interfaces.backend import ImageBackend
+from engine.remote.relayupload import ANSWER_BYTES_MAX
 from engine.requests import image_backend_of, relay_backend_of
-from proto.buildwire import Frame, Kind
+from proto.deployments.buildwire import Frame, Kind
 from proto.errors import SwarmError, UnavailableError
 from proto.ids import ImageID
+from proto.images.references import parse_reference
 from proto.objects import Node
-from proto.references import parse_reference
 from worker.build.daemon import refusal_of
 from worker.build.supervisor import BuildSupervisor
 from worker.images.state import BUILD

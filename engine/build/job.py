@@ -36,10 +36,10 @@ from engine.build.listing import followed_paths
 from engine.build.options import Options
 from engine.build.rendezvous import Rendezvous
 from gotext.units import human_size
-from proto.buildwire import is_archive
-from proto.collections import COLLECTION_LABEL, ROOT
+from proto.access.collections import COLLECTION_LABEL, ROOT
+from proto.access.imageaccess import FULL_ACCESS
+from proto.deployments.buildwire import is_archive
 from proto.errors import DeniedError, InvalidError, PreconditionError, SwarmError
-from proto.imageaccess import FULL_ACCESS
 from proto.objects import RegistryAuth
 from proto.text import printable, quoted
 from worker.build.api import Builder, BuildResult, BuildWarning, Places, RootExport, SourceCheck

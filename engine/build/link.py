@@ -15,10 +15,17 @@ from typing import Any, Literal, TypeVar
 
 import msgspec
 
-from proto.buildwire import HEADER, PIECE_BYTES, Frame, Kind, decode_header, encode_frame
-from proto.collections import ROOT
+from proto.access.collections import ROOT
+from proto.access.imageaccess import ImageAccess
+from proto.deployments.buildwire import (
+    HEADER,
+    PIECE_BYTES,
+    Frame,
+    Kind,
+    decode_header,
+    encode_frame,
+)
 from proto.errors import InvalidError, SwarmError, make_error
-from proto.imageaccess import ImageAccess
 
 T = TypeVar("T")
 

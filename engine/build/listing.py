@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
-from proto.buildwire import LINKS_MAX, UNSTABLE, FileEntry
+from proto.deployments.buildwire import LINKS_MAX, UNSTABLE, FileEntry
 from proto.errors import InvalidError
 from proto.text import quoted
 

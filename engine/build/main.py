@@ -26,7 +26,7 @@ from engine.build.link import (
     socket_pair,
     until_closed,
 )
-from proto.buildwire import Frame, Kind
+from proto.deployments.buildwire import Frame, Kind
 from proto.errors import SwarmError, UnavailableError
 from worker.build import process
 from worker.build.api import Builder, Places

@@ -20,7 +20,14 @@ from engine.build.link import Link, Tasks, linked, until_closed
 from engine.build.listing import check_count
 from engine.build.options import NativeOptions, credentials_of, options_of_native
 from engine.convert.common import Json
-from proto.buildwire import PIECE_BYTES, FileEntry, Frame, Kind, decode_pieces, encode_json
+from proto.deployments.buildwire import (
+    PIECE_BYTES,
+    FileEntry,
+    Frame,
+    Kind,
+    decode_pieces,
+    encode_json,
+)
 from proto.errors import DockerfileError, InvalidError, SwarmError
 from proto.objects import RegistryAuth
 from worker.build.api import BuildEvent, BuildResult, StepFinished, StepOutput, StepStarted

@@ -12,8 +12,8 @@ import msgspec
 from engine.build import allowlist
 from engine.build.link import Head
 from proto.errors import InvalidError, NotImplementedYetError
+from proto.images.references import DEFAULT_DOMAIN, host_of, parse_new_name
 from proto.objects import RegistryAuth
-from proto.references import DEFAULT_DOMAIN, host_of, parse_new_name
 from proto.text import quoted, whole_number
 from worker.build.api import BuildRequest
 from worker.build.dockerfile.sources import git_source

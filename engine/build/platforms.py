@@ -8,9 +8,9 @@ import msgspec
 
 from engine.build.placement import BUILDER_LABEL
 from proto.errors import InvalidError
-from proto.imagestore import PLATFORMS_MAX
+from proto.images.imagestore import PLATFORMS_MAX
+from proto.images.platform import architecture_of, os_of
 from proto.objects import Node, NodeAvailability, NodeState
-from proto.platform import architecture_of, os_of
 from proto.validation.fields import ENTRIES_MAX
 from scheduler.constraints import parse_constraint
 from worker.images.config import ImagePlatform, parse_platform

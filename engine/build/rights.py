@@ -11,15 +11,15 @@ from aiohttp import web
 from engine.build.link import Authorize, Authorized
 from engine.gate.call import CALL
 from engine.gate.rights import collection_for, rights_of, state_of
-from engine.imageaccess import access_in
+from engine.images.imageaccess import access_in
 from manager.control.images.access import check_name
 from manager.store import View
-from proto.collections import COLLECTION_LABEL, ROOT
+from proto.access.collections import COLLECTION_LABEL, ROOT
+from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.errors import DeniedError, PreconditionError, SwarmError
-from proto.imageaccess import FULL_ACCESS, ImageAccess
+from proto.images.storenames import claimed_name
 from proto.levels import ACCESS_LEVEL, IMAGE_STORE_LEVEL
 from proto.objects import Node
-from proto.storenames import claimed_name
 
 PUBLISH = "image.publish"
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from engine.schema.exceptions import Json
 from gotext.timestamps import rfc3339
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 
 __all__ = ["Json", "collection_member", "compact", "meta"]
 

@@ -6,7 +6,7 @@ import msgspec
 from typing_extensions import override
 
 from engine.convert.stack import WireDeployment
-from proto.gitwire import WireVariable
+from proto.deployments.gitwire import WireVariable
 
 MEMORY_BYTES_MAX = 1 << 30
 """The limit of the process that converts a file."""

@@ -18,7 +18,7 @@ from worker.runtime.directory import JSON_LOG_SUFFIX
 from worker.runtime.hostfacts import cgroup_namespace_of
 from worker.runtime.spec import SHM_BYTES
 from worker.standalone.planning import limits_of
-from worker.summary import ContainerSummary
+from worker.task.summary import ContainerSummary
 
 # The members with paths, and the files below the container's directory.
 _FILES = {

@@ -8,8 +8,8 @@ from typing import TypeGuard
 
 import msgspec
 
-from engine.backend import ContainerPlace, NodeBridge
 from engine.convert.common import Json, collection_member, compact
+from engine.interfaces.backend import ContainerPlace, NodeBridge
 from gotext.timestamps import elapsed_seconds
 from proto.ids import ContainerID, NetworkID, default_hostname, endpoint_id_of
 from proto.objects import (
@@ -24,7 +24,7 @@ from proto.objects import (
 )
 from proto.objects.network import BRIDGE_NETWORK
 from worker.standalone.planning import exposed_ports_of
-from worker.summary import ContainerSummary, NetworkMembership, StateWord
+from worker.task.summary import ContainerSummary, NetworkMembership, StateWord
 
 _MINUTE, _HOUR, _DAY = 60, 3600, 86400
 

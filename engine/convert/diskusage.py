@@ -13,7 +13,7 @@ import msgspec
 
 from engine.convert.common import Json
 from engine.versions import Version
-from worker.summary import UP
+from worker.task.summary import UP
 
 Kind = Literal["container", "image", "volume", "build-cache"]
 

@@ -13,8 +13,8 @@ from gotext.timestamps import rfc3339
 from manager.control.images.access import collections_of
 from manager.store import View
 from manager.store.imagecopies import managers_of
-from proto.collections import ROOT
-from proto.imagestore import stored_digest
+from proto.access.collections import ROOT
+from proto.images.imagestore import stored_digest
 from proto.names import NAMESPACE_LABEL
 from proto.objects import ClusterImage
 from proto.objects.images import DATA

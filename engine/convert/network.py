@@ -8,15 +8,15 @@ from typing import Any
 
 import msgspec
 
-from engine.backend import ContainerPlace, NodeBridge
 from engine.convert.common import Json, collection_member, meta
 from engine.convert.wire import decoded
+from engine.interfaces.backend import ContainerPlace, NodeBridge
 from engine.schema.exceptions import IPAM_DRIVER, LOCAL_SCOPE
 from engine.schema.write import to_json
 from gotext.timestamps import rfc3339
 from overlay.bridges.options import ICC, MASQUERADE, NAME
-from proto.fixed_addresses import IPAddress
 from proto.ids import NetworkID, container_id_of, endpoint_id_of
+from proto.networking.fixed_addresses import IPAddress
 from proto.objects import (
     GWBRIDGE_NAME,
     Network,
@@ -26,7 +26,7 @@ from proto.objects import (
     SubnetConfig,
     Task,
 )
-from worker.summary import ContainerSummary
+from worker.task.summary import ContainerSummary
 
 SWARM_SCOPE = "swarm"
 _UINT64_MAX = 2**64 - 1

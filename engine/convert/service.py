@@ -25,7 +25,7 @@ from proto.objects import (
     is_job,
     ownership_of,
 )
-from proto.schedules import schedule_of
+from proto.services.schedules import schedule_of
 
 if TYPE_CHECKING:
     from manager.control import ServiceStatus

@@ -7,8 +7,8 @@ from typing import Literal
 import msgspec
 from typing_extensions import override
 
-from proto.issuer import WireCertificate
-from proto.signin import WEB_PORT_DEFAULT
+from proto.access.signin import WEB_PORT_DEFAULT
+from proto.routing.issuer import WireCertificate
 
 WEB_NODE_PATH = "/web/v1/node"
 

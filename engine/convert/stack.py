@@ -7,7 +7,7 @@ from typing import Any, Literal
 import msgspec
 from typing_extensions import override
 
-from proto.gitwire import CommitResult
+from proto.deployments.gitwire import CommitResult
 
 Spec = dict[str, Any]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from engine.convert.common import Json
 from gotext.timestamps import GO_ZERO_TIME, rfc3339
 from worker.runtime.api import ResourceUsage
-from worker.summary import ContainerSummary
+from worker.task.summary import ContainerSummary
 
 
 def stats_to_json(

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 
 import msgspec
 
+from proto.containers.selinux import selinux_label
 from proto.objects import NANOSECONDS, DeviceRequest, Mount, Privileges, StandaloneSpec, TaskSpec
-from proto.selinux import selinux_label
 from worker.runtime.api import ContainerConfig
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from engine.convert.common import Json, collection_member
 from gotext.timestamps import rfc3339
-from worker.container import ANONYMOUS_LABEL
-from worker.volumerecord import NOBODY, Volume
+from worker.task.container import ANONYMOUS_LABEL
+from worker.volume.record import NOBODY, Volume
 
 
 def is_anonymous(volume: Volume) -> bool:

@@ -15,10 +15,10 @@ from engine.fairness.lanes import Lane, Ticket
 from engine.fairness.limits import Flow, RequestCounts
 from engine.fairness.priority import WritePriority
 from engine.fairness.slots import Slots
-from engine.figures import ApiFigures
 from engine.gate.call import CALL, Call
 from engine.gate.route import Route
 from engine.gate.targets import Scope
+from engine.monitoring.figures import ApiFigures
 from engine.requests import json_response
 
 T = TypeVar("T")

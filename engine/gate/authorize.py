@@ -11,7 +11,7 @@ from engine.gate.route import Route
 from engine.gate.targets import Scope, Target
 from manager.access.actions import GRANTABLE
 from manager.access.rights import denial
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.errors import DeniedError, NotFoundError, SwarmError
 from proto.text import printable, quoted
 

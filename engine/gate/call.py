@@ -9,7 +9,7 @@ from aiohttp import web
 
 from engine.gate.policy import Access, Policy, Resource
 from engine.gate.route import Place, Route
-from engine.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of, voucher_in
+from engine.interfaces.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of, voucher_in
 
 if TYPE_CHECKING:
     from engine.gate.mandate import Mandate

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from engine.backend import CoreBackend
 from engine.gate.policy import PUBLIC, Access, AllowKnownCallers, Resource
-from engine.principal import Principal
+from engine.interfaces.backend import CoreBackend
+from engine.interfaces.principal import Principal
 from manager.access.actions import GRANTABLE, HANDLER_CHECKED, OPEN, SELF_SERVICE
 from manager.access.places import collections_of_named
 from manager.access.rights import ADMINISTRATOR, Rights
+from proto.access.collections import ROOT
 from proto.clock import Clock
-from proto.collections import ROOT
 from proto.errors import DeniedError
 
 if TYPE_CHECKING:

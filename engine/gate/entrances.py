@@ -1,4 +1,4 @@
-"""Authenticates callers on the listeners without TLS; `engine.access` does it on the API port.
+"""Authenticates callers on listeners without TLS; `engine.forwarding.access` has the API port.
 
 An entrance is a middleware that sets the principal of the request's `Call`, or raises an error.
 """
@@ -15,7 +15,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
 from engine.gate.call import CALL
-from engine.principal import PRINCIPAL_HEADER, Principal
+from engine.interfaces.principal import PRINCIPAL_HEADER, Principal
 from proto.errors import DeniedError
 from proto.text import printable
 

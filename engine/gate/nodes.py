@@ -7,7 +7,7 @@ from aiohttp import web
 from engine.gate.policy import Resource
 from engine.gate.targets import in_path
 from engine.requests import backend_of
-from proto.collections import collection_of_node
+from proto.access.collections import collection_of_node
 from proto.objects import Node
 
 SELF = "self"

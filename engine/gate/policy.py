@@ -7,7 +7,7 @@ from typing import Protocol
 
 import msgspec
 
-from engine.principal import Principal
+from engine.interfaces.principal import Principal
 
 PUBLIC = "*"
 """The collection of what every caller may see and use, such as the default bridge."""

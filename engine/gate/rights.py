@@ -8,16 +8,16 @@ from typing import TYPE_CHECKING, Any, cast
 
 from aiohttp import web
 
-from engine.backend import Backend
 from engine.gate.call import CALL, POLICY, policy_of
 from engine.gate.clusterpolicy import ClusterPolicy
+from engine.interfaces.backend import Backend
 from engine.requests import ACTING, BACKEND
 from manager.access.actions import SCHEDULE
 from manager.access.caller import Caller
 from manager.access.places import asked_collection, checked_collection, is_access_used
 from manager.access.rights import ADMINISTRATOR, Rights, denial
 from manager.store import View
-from proto.collections import COLLECTION_PARAMETER, ROOT
+from proto.access.collections import COLLECTION_PARAMETER, ROOT
 
 if TYPE_CHECKING:
     from manager.control import Control

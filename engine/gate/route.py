@@ -12,7 +12,7 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.gate.targets import Scope, Target
 from engine.requests import BODY_BYTES_MAX, json_body
 from proto.errors import InvariantViolationError

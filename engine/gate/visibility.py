@@ -9,7 +9,7 @@ from aiohttp import web
 
 from engine.gate.call import CALL, policy_of
 from engine.gate.policy import Policy, Resource
-from engine.principal import Principal
+from engine.interfaces.principal import Principal
 
 T = TypeVar("T")
 

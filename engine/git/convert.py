@@ -9,8 +9,14 @@ from manager.proxy.table import proxy_settings
 from manager.store import View
 from manager.store.backups import awaits_takeover
 from manager.store.sources import list_deployments, list_previews
-from proto.collections import ROOT
-from proto.gitwire import DEPLOYED, WEBHOOK_PATH, WireGitDeployment, WirePreview, WireSource
+from proto.access.collections import ROOT
+from proto.deployments.gitwire import (
+    DEPLOYED,
+    WEBHOOK_PATH,
+    WireGitDeployment,
+    WirePreview,
+    WireSource,
+)
 from proto.objects import GitDeployment, NodeRole, StackSource
 
 _HTTPS_PORT = 443

@@ -30,8 +30,8 @@ from manager.git.webhooks import is_signed
 from manager.store import View
 from manager.store.revisions import revisions_of
 from manager.store.sources import get_source, list_deployments
+from proto.deployments.gitwire import FollowChange, WireGitLog
 from proto.errors import NotFoundError, UnauthorizedError
-from proto.gitwire import FollowChange, WireGitLog
 from proto.objects import StackSource
 from proto.text import printable
 

@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.gate.route import Audience, Body, Consistency, Doc, Place, Route
 from engine.gate.state import view_of
 from engine.gate.targets import listed
 from engine.requests import body_decoder, flag, json_response
 from engine.routes.stacks import ANY_STACK
 from manager.store.sources import create_unfollowed_error
-from proto.gitwire import (
+from proto.deployments.gitwire import (
     SOURCES_PATH,
     WEBHOOK_BYTES_MAX,
     WEBHOOK_PATH,
@@ -26,9 +26,9 @@ from proto.gitwire import (
     WireSource,
     WireVariables,
 )
+from proto.deployments.stacks import check_stack_name
 from proto.late import LateName, call_late
 from proto.objects import StackSource
-from proto.stacks import check_stack_name
 
 if TYPE_CHECKING:
     import engine.git.sources

@@ -8,10 +8,10 @@ from engine.gate.rights import act_for_caller
 from engine.gate.state import transact
 from engine.requests import attempt_of, backend_of, body_decoder, flag, json_response
 from manager.control.stacks.variables import change_variables, read_variables
+from proto.deployments.gitwire import VariablesChange, WireVariable, WireVariables
+from proto.deployments.stacks import check_stack_name
 from proto.errors import NotImplementedYetError
-from proto.gitwire import VariablesChange, WireVariable, WireVariables
 from proto.levels import GIT_LEVEL
-from proto.stacks import check_stack_name
 
 
 def get_stack_name(request: web.Request) -> str:

@@ -20,14 +20,14 @@ from gotext.timestamps import parse_moment
 from manager.access.places import collection_of_service
 from manager.access.rights import ADMINISTRATOR
 from proto.errors import InvalidError, PreconditionError, SwarmError, UnavailableError
-from proto.history import TIERS, History, NodeStats, choose_tier
-from proto.historypaths import (
+from proto.levels import HISTORY_LEVEL
+from proto.monitoring.history import TIERS, History, NodeStats, choose_tier
+from proto.monitoring.historypaths import (
     LOCAL_PATH,
     LOCAL_STATS_PATH,
     SPAN_SECONDS_DEFAULT,
     SPAN_SECONDS_MAX,
 )
-from proto.levels import HISTORY_LEVEL
 from proto.objects import Node
 from proto.text import printable, quoted, whole_number
 from worker.history.recorder import Recorder

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from proto.history import DeploymentMark, History, Point, describe_deployment
+from proto.monitoring.history import DeploymentMark, History, Point, describe_deployment
 from proto.objects import Service, ServiceSpecVersion, UpdateState
 
 _MEANS = ("cpus", "memory_bytes", "read_rate", "write_rate", "receive_rate", "send_rate")

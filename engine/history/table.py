@@ -8,9 +8,9 @@ from engine.gate.nodes import NODE
 from engine.gate.route import Doc, Route
 from engine.gate.targets import DAEMON, listed
 from engine.routes.services import SERVICE
-from proto.history import History, NodeStats
-from proto.historypaths import LOCAL_PATH, LOCAL_STATS_PATH, NODES_PATH, SERVICES_PATH
 from proto.late import LateName, call_late
+from proto.monitoring.history import History, NodeStats
+from proto.monitoring.historypaths import LOCAL_PATH, LOCAL_STATS_PATH, NODES_PATH, SERVICES_PATH
 
 if TYPE_CHECKING:
     import engine.history.handlers

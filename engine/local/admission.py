@@ -30,7 +30,7 @@ from proto.objects import (
     StandaloneSpec,
 )
 from proto.text import printable, quoted
-from worker.addressing import (
+from worker.network.addressing import (
     BRIDGE_NAME,
     endpoint_settings,
     endpoints_of,
@@ -43,8 +43,8 @@ from worker.standalone.admission import TASK_LABEL_PREFIX, Admission
 from worker.standalone.networks import BRIDGE_ID
 from worker.standalone.planning import mounts_of
 from worker.standalone.sharing import joined_by
-from worker.summary import ContainerSummary
-from worker.volumeaccess import check_mount
+from worker.task.summary import ContainerSummary
+from worker.volume.access import check_mount
 
 _SHORT_ID_LENGTH = 12
 _LIKE_A_CONTAINER = re.compile(r"[0-9a-f]{12,64}|.*\.[0-9a-z]{25}")

@@ -11,9 +11,9 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from engine.backend import Backend
 from engine.gate.policy import Resource
 from engine.gate.rights import rights_of
+from engine.interfaces.backend import Backend
 from engine.requests import daemon_of
 from manager.access.actions import HOST_ACCESS
 from manager.access.allowlist import AllowList, Rule, require_host_access
@@ -26,13 +26,18 @@ from manager.access.containerlist import (
 )
 from manager.access.rights import Rights
 from manager.access.servicelist import CLUSTER_OBJECTS
-from proto.collections import ROOT, is_within
+from proto.access.collections import ROOT, is_within
 from proto.errors import NotFoundError
 from proto.objects import HostSettings, StandaloneSpec, TaskSpec, ownership_of
-from worker.addressing import EndpointAddresses, EndpointSettings, endpoint_settings, endpoints_of
+from worker.network.addressing import (
+    EndpointAddresses,
+    EndpointSettings,
+    endpoint_settings,
+    endpoints_of,
+)
 from worker.standalone.planning import mounts_of
 from worker.standalone.sharing import joined_by
-from worker.summary import ContainerSummary
+from worker.task.summary import ContainerSummary
 
 ENDPOINTS = AllowList(
     {EndpointSettings: ENDPOINT_FIELDS, EndpointAddresses: ENDPOINT_ADDRESS_FIELDS}

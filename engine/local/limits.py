@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from engine.backend import ContainerBackend
+from engine.interfaces.backend import ContainerBackend
 from manager.access.places import collection_of_service
 from manager.access.quotas import Allowance, Usage, allowances_of, check_allowances, usage_of_tasks
 from manager.store import View
 from manager.store.tables import MANY_PORTS
-from proto.collections import ROOT, is_within
+from proto.access.collections import ROOT, is_within
 from proto.errors import ConflictError
 from proto.objects import StandaloneSpec
 from worker.standalone.planning import ports_of

@@ -12,13 +12,13 @@ from engine.gate.policy import PUBLIC, Resource
 from engine.gate.rights import collection_for, rights_of, state_of
 from engine.requests import backend_of, container_backend_of
 from manager.access.places import is_access_used
-from proto.collections import COLLECTION_PARAMETER, parse_collection
+from proto.access.collections import COLLECTION_PARAMETER, parse_collection
 from proto.errors import ConflictError, InvalidError, NotFoundError
 from proto.objects import PREDEFINED_NETWORKS, Network, ReplicatedVolume, StandaloneSpec
 from worker.standalone.networks import BRIDGE_ID
 from worker.standalone.planning import mounts_of
-from worker.summary import ContainerSummary
-from worker.volumeaccess import name_taken
+from worker.task.summary import ContainerSummary
+from worker.volume.access import name_taken
 
 PUBLIC_NETWORK_IDS = frozenset({BRIDGE_ID, *PREDEFINED_NETWORKS})
 """Every user sees these networks, though not the containers of others on them."""

@@ -16,8 +16,8 @@ from manager.certificates.settings import private_ca
 from manager.certificates.upkeep import request_renewal
 from manager.proxy.table import route_table
 from proto.errors import PreconditionError
-from proto.issuer import HOOK_OUTPUT, WireCertificate, WirePrivateCA
-from proto.routes import parse_host
+from proto.routing.issuer import HOOK_OUTPUT, WireCertificate, WirePrivateCA
+from proto.routing.routes import parse_host
 
 
 def _time(seconds: float) -> str:

@@ -21,9 +21,9 @@ from manager.store import View
 from proto.ids import ServiceID
 from proto.levels import PROXY_PORTS_LEVEL
 from proto.objects import ProxySettings, Task
-from proto.proxywire import WireRoute, WireTraffic
-from proto.routes import Route, closed_ports, option_words
-from proto.traffic import RATE_SECONDS, Traffic
+from proto.routing.proxywire import WireRoute, WireTraffic
+from proto.routing.routes import Route, closed_ports, option_words
+from proto.routing.traffic import RATE_SECONDS, Traffic
 
 _DISABLED = "the proxy is not enabled: an administrator can run swarm proxy enable"
 _NO_PROXY = "the proxy runs on no node: an administrator sees why with swarm proxy status"

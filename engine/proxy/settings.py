@@ -19,10 +19,10 @@ from manager.control import proxy
 from manager.proxy.reach import proxy_state
 from manager.proxy.table import proxy_settings
 from manager.store import View
-from proto.collections import is_within
+from proto.access.collections import is_within
 from proto.errors import NotFoundError, RuntimeFailedError, reason_of
 from proto.objects import DomainAssignment, Node, ProxySettings
-from proto.proxywire import ProxySpec, WireDomain, WireProxy, WireProxyNode
+from proto.routing.proxywire import ProxySpec, WireDomain, WireProxy, WireProxyNode
 
 
 def _node_to_json(settings: ProxySettings, node: Node) -> WireProxyNode:

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING
 
 from aiohttp import web
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.targets import DAEMON, SWARM, listed
 from engine.requests import body_decoder
-from proto.issuer import CA_PATH, CERTIFICATES_PATH, WireCertificate, WirePrivateCA
 from proto.late import LateName, call_late
-from proto.proxywire import (
+from proto.routing.issuer import CA_PATH, CERTIFICATES_PATH, WireCertificate, WirePrivateCA
+from proto.routing.proxywire import (
     DOMAINS_PATH,
     LOG_PATH,
     PROXY_PATH,

@@ -10,10 +10,10 @@ from typing_extensions import override
 from engine.gate.call import CALL
 from engine.gate.clusterpolicy import ClusterPolicy
 from engine.gate.mandate import ImageToReview, Mandate, mandate_in
-from engine.imageaccess import access_in, image_for_container
-from engine.principal import Principal
+from engine.images.imageaccess import access_in, image_for_container
+from engine.images.storednames import follows_store
+from engine.interfaces.principal import Principal
 from engine.requests import BACKEND, CLOCK, image_backend_of, json_response
-from engine.storednames import follows_store
 from manager.access.rights import Rights
 from manager.store import View
 from proto.errors import DeniedError

@@ -21,12 +21,12 @@ from engine.gate.rights import collection_for, rights_of
 from engine.gate.route import ALL_NODES, NODE_PARAMETER, Place
 from engine.gate.targets import Scope
 from engine.gate.visibility import visibility_of
-from engine.imageaccess import access_in
+from engine.images.imageaccess import access_in
 from engine.local.lookup import refuse_replicated_mounts
 from engine.reach.receiving import REVIEW_STATUS
-from engine.relay import relayed_to
-from engine.relayresponse import passed_back
 from engine.remote.client import NodeResponse, send_request
+from engine.remote.relay import relayed_to
+from engine.remote.relayresponse import passed_back
 from engine.requests import (
     BACKEND,
     backend_of,
@@ -47,10 +47,10 @@ from proto.errors import (
     UnavailableError,
     reason_of,
 )
+from proto.images.references import parse_reference
 from proto.levels import DISK_LEVEL, REACH_LEVEL
 from proto.objects import Node, StandaloneSpec
-from proto.references import parse_reference
-from worker.addressing import endpoints_of
+from worker.network.addressing import endpoints_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

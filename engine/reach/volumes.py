@@ -22,12 +22,12 @@ from manager.access.caller import caller_of
 from manager.access.rights import ADMINISTRATOR, Rights
 from manager.control.authoring import volume_names
 from manager.store.left_data import list_data_nodes
-from proto.collections import ROOT, is_within_any
+from proto.access.collections import ROOT, is_within_any
 from proto.errors import SwarmError
 from proto.ids import NodeID
 from proto.objects import Node, NodeState, Service, ownership_of
 from proto.states import TaskState
-from worker.volumerecord import Volume
+from worker.volume.record import Volume
 
 
 class _WireVolume(msgspec.Struct, rename="pascal"):

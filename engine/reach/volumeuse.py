@@ -11,8 +11,8 @@ from aiohttp import web
 
 from engine.convert.common import Json
 from engine.convert.volume import volume_to_json
-from engine.filters import VOLUME_FILTERS, parse_filters, select_volumes
 from engine.gate.rights import rights_of
+from engine.listing.filters import VOLUME_FILTERS, parse_filters, select_volumes
 from engine.requests import backend_of
 from manager.store import View
 from manager.store.replicated import find_volume
@@ -21,7 +21,7 @@ from manager.store.volumes.usage import describe_use
 from proto.objects import LocalVolume, ReplicatedVolume, VolumeContent
 from proto.objects.replication import REPLICATED_DRIVER
 from worker.options.mounts import ANONYMOUS_LABEL
-from worker.volumerecord import LOCAL_DRIVER, Volume
+from worker.volume.record import LOCAL_DRIVER, Volume
 
 
 async def add_use(request: web.Request, listed: list[Json], silent: Sequence[str]) -> list[Json]:

@@ -8,10 +8,10 @@ from aiohttp import web
 
 from engine.gate.call import CALL
 from engine.gate.rights import rights_of
+from engine.interfaces.storedblobs import StoredBlobs
 from engine.registry.errors import coded
 from engine.registry.tokens import Claims, scope_of
 from engine.requests import BACKEND
-from engine.storedblobs import StoredBlobs
 from manager.control.registry.access import (
     destination,
     may_read,
@@ -21,10 +21,10 @@ from manager.control.registry.access import (
 from manager.store import View
 from manager.store.repositories import find_manifest, images_with_blob, repository_name
 from proto.errors import InvalidError, PreconditionError
+from proto.images.references import is_digest
+from proto.images.registry import Destination, check_repository_name
 from proto.levels import REGISTRY_LEVEL
 from proto.objects import ApiToken, ClusterImage, ImageBlob, content_id
-from proto.references import is_digest
-from proto.registry import Destination, check_repository_name
 from proto.text import printable
 
 PARENT_TOKEN: web.RequestKey[ApiToken] = web.RequestKey("parent token", ApiToken)

@@ -13,13 +13,13 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from engine.gate.call import CALL, declared
+from engine.internode.tls import HEAD_SECONDS_MAX
 from engine.registry import tokens
 from engine.registry.context import PARENT_TOKEN, READABLE_SCOPES
 from engine.registry.errors import error_response
 from engine.registry.passwords import Passwords
 from engine.requests import BACKEND, CLOCK, FRESHNESS, json_response
 from engine.shared import SHARED
-from engine.tls import HEAD_SECONDS_MAX
 from gotext.timestamps import rfc3339
 from manager.control.signin.tokens import is_token, token_for
 from manager.store.repositories import repository_name

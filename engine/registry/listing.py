@@ -29,7 +29,7 @@ from engine.shared import SHARED
 from manager.control.registry.access import readable_collections
 from manager.store.repositories import referrers
 from proto.errors import InvalidError
-from proto.oci import apply_schema
+from proto.images.oci import apply_schema
 from worker.images.blobs.verify import MANIFEST_BYTES_MAX
 from worker.images.manifests import OCI_INDEX
 

@@ -13,7 +13,7 @@ from engine.convert import registry as wire
 from engine.fairness.admission import run_in_thread
 from engine.gate.rights import rights_of
 from engine.gate.visibility import visibility_of
-from engine.lists import list_response
+from engine.listing.lists import list_response
 from engine.registry.context import view_in
 from engine.requests import RNG, attempt_of, backend_of, body_decoder, flag, json_response
 from gotext.timestamps import rfc3339
@@ -30,7 +30,7 @@ from manager.control.registry.releases import is_deployed, is_untagged
 from manager.control.registry.retention import pushed_at
 from manager.store import Transaction, View
 from manager.store.repositories import members
-from proto.collections import COLLECTION_PARAMETER, parse_collection
+from proto.access.collections import COLLECTION_PARAMETER, parse_collection
 from proto.errors import ConflictError, InvalidError, NotFoundError, SwarmError
 from proto.ids import new_id
 from proto.objects import ClusterImage, Delivery, Repository, RetentionRule, Webhook

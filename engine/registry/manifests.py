@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import msgspec
 
-from proto import oci
 from proto.errors import InvalidError
+from proto.images import oci
+from proto.images.references import is_digest
 from proto.objects import ClusterImage, ImageBlob
 from proto.objects.images import ARTIFACT, INDEX
-from proto.references import is_digest
 from proto.text import printable
 from worker.images import manifests
 from worker.images.config import digest_of, parse_config

@@ -13,15 +13,15 @@ import msgspec
 from aiohttp import web
 
 from engine.convert.signin import WireSession
-from engine.forward import FORWARDER, PAUSE_SECONDS_MAX
+from engine.forwarding.forward import FORWARDER, PAUSE_SECONDS_MAX
 from engine.gate.call import CALL
 from engine.middleware import REFUSAL
 from engine.requests import BACKEND, CLOCK, PEERS
 from manager.store import View
+from proto.access.signin import CODE_REQUIRED
 from proto.errors import TooManyRequestsError, UnauthorizedError, UnavailableError
 from proto.json_text import decode_json
 from proto.objects import ApiToken
-from proto.signin import CODE_REQUIRED
 
 REMEMBERED_MAX = 4096
 PROVIDER_PASSWORD_SECONDS = 3600.0

@@ -29,11 +29,11 @@ from manager.control.registry.contents import check_manifest
 from manager.control.registry.deletion import delete_manifest, delete_tag
 from manager.store import Transaction
 from manager.store.repositories import collections_with
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.errors import InvalidError, NotFoundError
+from proto.images.oci import Manifest
+from proto.images.registry import RecordManifest, is_tag
 from proto.objects import ClusterImage, UploadedBlob, content_id
-from proto.oci import Manifest
-from proto.registry import RecordManifest, is_tag
 from proto.text import printable
 from worker.images.blobs.verify import MANIFEST_BYTES_MAX
 

@@ -13,16 +13,16 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.convert import registry as wire
 from engine.gate.policy import Resource
 from engine.gate.rights import state_of
 from engine.gate.route import UPLOAD, Body, Consistency, Doc, Place, Route
 from engine.gate.targets import Scope, Target, created, listed, whole
 from engine.requests import body_decoder
-from proto.collections import ROOT
+from proto.access.collections import ROOT
+from proto.images.registry import REGISTRY_PATH
 from proto.late import LateName, call_late
-from proto.registry import REGISTRY_PATH
 
 if TYPE_CHECKING:
     import engine.registry.entrance

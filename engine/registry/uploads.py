@@ -12,7 +12,7 @@ import aiohttp
 import structlog
 from aiohttp import web
 
-from engine.forward import FORWARDED_BY, FORWARDER
+from engine.forwarding.forward import FORWARDED_BY, FORWARDER
 from engine.gate.call import CALL
 from engine.registry.context import as_seen, checked_digest, files_in, view_in, writable
 from engine.registry.errors import coded, error_response
@@ -25,11 +25,11 @@ from engine.uploads import upload_of
 from manager.control.registry.contents import check_quota, quota_error
 from manager.store.repositories import repository_name
 from proto.errors import InvalidError, NotFoundError, SwarmError, UnavailableError, reason_of
-from proto.managers import ManagerPeer
+from proto.images.references import is_digest
+from proto.images.registry import Destination, RecordBlob
 from proto.objects import ImageBlob
-from proto.references import is_digest
-from proto.registry import Destination, RecordBlob
-from proto.waiting import closing
+from proto.sessions.managers import ManagerPeer
+from proto.system.waiting import closing
 from worker.diskspace import check_reserve
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

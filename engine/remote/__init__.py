@@ -1,1 +1,1 @@
-"""The HTTP/1.1 client for relayed connections and tunnels between nodes."""
+"""Relayed requests, tunnels and links between nodes, and their HTTP/1.1 client."""

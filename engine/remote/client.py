@@ -19,7 +19,7 @@ from engine.remote.messages import (
 )
 from nodeport.relay.api import NodeConnection
 from proto.errors import SwarmError, UnavailableError, reason_of
-from proto.waiting import cancel_tasks
+from proto.system.waiting import cancel_tasks
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

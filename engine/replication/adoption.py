@@ -18,7 +18,7 @@ from manager.controllers.replication.nodes import DECODER
 from manager.replication import adoption
 from manager.store import Transaction
 from manager.store.replicated import is_up
-from proto.collections import parse_collection
+from proto.access.collections import parse_collection
 from proto.errors import SwarmError, reason_of
 from proto.ids import NodeID
 from proto.levels import VOLUMES_LEVEL

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from aiohttp import web
 
-from engine.nodelinks import NodeLinks, Serve, accept_leader
+from engine.remote.nodelinks import NodeLinks, Serve, accept_leader
 from engine.requests import replication_backend_of
 from proto.replication.wire import NODE_PATH
 

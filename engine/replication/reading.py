@@ -8,7 +8,7 @@ from engine.gate.policy import Resource
 from engine.gate.rights import rights_of
 from engine.gate.state import view_of
 from engine.gate.visibility import visibility_of
-from engine.lists import list_response
+from engine.listing.lists import list_response
 from engine.requests import CLOCK, json_response, replication_backend_of
 from manager.replication.describe import describe_operation, describe_volume
 from manager.replication.observations import Observations

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.targets import SWARM, listed, whole
 from engine.requests import body_decoder

@@ -9,11 +9,11 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.convert.volume import volume_to_json
-from engine.forward import FORWARDED_BY, FORWARDER
+from engine.forwarding.forward import FORWARDED_BY, FORWARDER
 from engine.gate.rights import rights_of
-from engine.journal import JOURNAL
+from engine.listing.journal import JOURNAL
 from engine.reach.inventory import refresh_names
 from engine.replication.changes import draw_id, get_store
 from engine.replication.reading import get_observations
@@ -24,13 +24,13 @@ from manager.replication import requests
 from manager.replication.describe import describe_volume
 from manager.store import Transaction, View
 from manager.store.replicated import find_volume, list_users
-from proto.choices import backup_labels_in
 from proto.errors import ConflictError, NotFoundError
 from proto.ids import ContainerID
 from proto.objects import ReplicatedVolume
 from proto.objects.replication import REPLICATED_DRIVER
 from proto.replication.options import format_settings, parse_settings
-from worker.volumerecord import Volume
+from proto.services.choices import backup_labels_in
+from worker.volume.record import Volume
 
 Users = Mapping[str, Sequence[ContainerID]]
 

@@ -6,19 +6,19 @@ import msgspec
 import structlog
 from aiohttp import web
 
-from engine.consoles import ConsoleStreams, while_connected
-from engine.detachkeys import parse_keys
-from engine.frames import MULTIPLEXED_TYPE, RAW_TYPE, frame
 from engine.gate.policy import Resource
 from engine.gate.route import Place, Route, on_any_node
 from engine.requests import STREAMS, body_bytes, container_backend_of, flag
 from engine.routes.containers import CONTAINER, check_entry, found_container
-from engine.takeover import Answered, Conversation, taken_over
-from engine.websocket import opened
+from engine.terminals.consoles import ConsoleStreams, while_connected
+from engine.terminals.detachkeys import parse_keys
+from engine.transport.frames import MULTIPLEXED_TYPE, RAW_TYPE, frame
+from engine.transport.takeover import Answered, Conversation, taken_over
+from engine.transport.websocket import opened
 from proto.errors import ConflictError, SwarmError
-from proto.logs import LogOptions
-from proto.waiting import closing
-from worker.summary import ContainerSummary
+from proto.sessions.logs import LogOptions
+from proto.system.waiting import closing
+from worker.task.summary import ContainerSummary
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -15,18 +15,18 @@ from engine.audit.merge import Line, MergedLog
 from engine.audit.record import AuditRecord, Notice, Selection, moment_of
 from engine.audit.remote import KEEPALIVE_SECONDS, NODE_PATH, remote_records
 from engine.audit.trail import AUDIT
-from engine.frames import JSON_LINES_TYPE
+from engine.consistency.leader import LeaderSession
 from engine.gate.call import CALL
 from engine.gate.policy import Resource
 from engine.gate.route import Doc, Route
 from engine.gate.targets import listed
 from engine.gate.visibility import Visibility, visibility_of
-from engine.leader import LeaderSession
 from engine.requests import PEERS, STREAMS, backend_of, flag
+from engine.transport.frames import JSON_LINES_TYPE
 from gotext.timestamps import parse_moment
 from proto.errors import InvalidError, SwarmError, UnavailableError
-from proto.managers import ManagerPeer
 from proto.objects import NANOSECONDS
+from proto.sessions.managers import ManagerPeer
 
 
 def _log_of(request: web.Request) -> AuditLog:

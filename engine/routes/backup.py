@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING
 import msgspec
 from aiohttp import web
 
-from engine.attempts import Kind
-from engine.backend import InitRequest, RestoreRequest
+from engine.consistency.attempts import Kind
 from engine.convert.wire import WireInit, decoded
 from engine.gate.route import UPLOAD, Doc, Place, Route
 from engine.gate.state import transact
 from engine.gate.targets import (
     SWARM,
 )
+from engine.interfaces.backend import InitRequest, RestoreRequest
 from engine.requests import (
     CLOCK,
     FRESHNESS,
@@ -37,9 +37,9 @@ from engine.requests import (
 )
 from engine.uploads import UPLOAD_PAUSE_SECONDS_MAX, upload_of
 from gotext.units import human_size
-from proto.backups import BACKUP_BYTES_MAX, BACKUP_KEY_BYTES, BACKUP_KEY_HEADER
 from proto.errors import InvalidError, ResourceExhaustedError, UnavailableError
 from proto.text import printable, quoted, whole_number
+from proto.volumes.backups import BACKUP_BYTES_MAX, BACKUP_KEY_BYTES, BACKUP_KEY_HEADER
 
 if TYPE_CHECKING:
     from manager.store import View

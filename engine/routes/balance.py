@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from aiohttp import web
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.fairness.admission import run_in_thread
 from engine.gate.policy import Resource
 from engine.gate.route import Consistency, Doc, Place, Route

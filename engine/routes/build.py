@@ -16,18 +16,18 @@ from engine.build.handover import RELAY_PATH, opened_builder
 from engine.build.link import Head, Operation, Outcome, Tasks, socket_pair, until_closed
 from engine.build.placement import labelled_builder
 from engine.convert.common import Json
-from engine.frames import JSON_LINES_TYPE, error_line
 from engine.gate.call import CALL, note_failure
 from engine.gate.rights import rights_of
 from engine.gate.route import UPLOAD, Doc, Route
 from engine.gate.targets import whole
 from engine.requests import STREAMS, asked_of, backend_of, json_response
-from engine.takeover import Answered, detached
+from engine.transport.frames import JSON_LINES_TYPE, error_line
+from engine.transport.takeover import Answered, detached
 from engine.uploads import upload_of
 from manager.access.actions import SCHEDULE
 from manager.access.rights import Rights
-from proto.buildwire import PIECE_BYTES
-from proto.collections import collection_of_node
+from proto.access.collections import collection_of_node
+from proto.deployments.buildwire import PIECE_BYTES
 from proto.errors import DeniedError, SwarmError, UnavailableError
 from proto.levels import ACCESS_LEVEL
 from proto.objects import Node

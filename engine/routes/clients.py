@@ -11,8 +11,9 @@ import msgspec
 import structlog
 from aiohttp import web
 
-from engine.access import CLIENTS_PATH
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
+from engine.consistency.repeats import is_gone, settle_removal
+from engine.forwarding.access import CLIENTS_PATH
 from engine.gate.call import CALL, principal_of
 from engine.gate.policy import Resource
 from engine.gate.rights import rights_of, state_of
@@ -23,8 +24,7 @@ from engine.gate.targets import (
     listed,
 )
 from engine.gate.visibility import visibility_of
-from engine.lists import list_response
-from engine.repeats import is_gone, settle_removal
+from engine.listing.lists import list_response
 from engine.requests import (
     RNG,
     asked_of,
@@ -37,7 +37,7 @@ from engine.requests import (
 from gotext.timestamps import rfc3339
 from manager.control.clients import EXPIRY_SECONDS_DEFAULT, is_trusted
 from manager.control.signin.creators import Creator
-from proto.csr import new_key_and_csr
+from proto.access.csr import new_key_and_csr
 from proto.errors import NotFoundError
 from proto.ids import new_id
 from proto.names import check_name

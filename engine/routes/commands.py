@@ -9,17 +9,14 @@ import contextlib
 import msgspec
 from aiohttp import web
 
-from engine.commands import COMMANDS, CommandRecord, CommandUser, new_command_id
 from engine.convert.common import Json
-from engine.detachkeys import parse_keys
-from engine.frames import MULTIPLEXED_TYPE, RAW_TYPE, frame
 from engine.gate.call import principal_of
 from engine.gate.policy import Resource
 from engine.gate.route import JSON, Body, Doc, Place, Route, on_any_node
 from engine.gate.targets import (
     in_path,
 )
-from engine.journal import JOURNAL
+from engine.listing.journal import JOURNAL
 from engine.requests import (
     LASTING,
     PACE,
@@ -32,9 +29,12 @@ from engine.requests import (
     to_the_end,
 )
 from engine.routes.containers import CONTAINER, check_entry, found_container, lookup_container
-from engine.takeover import Answered, Conversation, taken_over
-from engine.websocket import opened
-from proto.collections import ROOT
+from engine.terminals.commands import COMMANDS, CommandRecord, CommandUser, new_command_id
+from engine.terminals.detachkeys import parse_keys
+from engine.transport.frames import MULTIPLEXED_TYPE, RAW_TYPE, frame
+from engine.transport.takeover import Answered, Conversation, taken_over
+from engine.transport.websocket import opened
+from proto.access.collections import ROOT
 from proto.errors import ConflictError, InvalidError, NotFoundError, SwarmError
 from proto.text import printable, whole_number
 from proto.validation import texts

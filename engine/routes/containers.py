@@ -13,8 +13,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 import msgspec
 from aiohttp import web
 
-from engine.backend import Backend, ContainerBackend, VolumeBackend
-from engine.commands import COMMANDS
 from engine.convert import older
 from engine.convert.common import Json
 from engine.convert.container import container_to_json
@@ -25,7 +23,6 @@ from engine.convert.container_summary import (
     summary_to_json,
     task_endpoint_to_json,
 )
-from engine.filters import CONTAINER_FILTERS, Filters, parse_filters, select_containers
 from engine.gate.policy import Resource
 from engine.gate.rights import rights_of
 from engine.gate.route import Consistency, Place, Route, on_any_node
@@ -34,8 +31,10 @@ from engine.gate.targets import (
     listed,
 )
 from engine.gate.visibility import visibility_of
-from engine.imageaccess import visible_images
-from engine.lists import buffer_list
+from engine.images.imageaccess import visible_images
+from engine.interfaces.backend import Backend, ContainerBackend, VolumeBackend
+from engine.listing.filters import CONTAINER_FILTERS, Filters, parse_filters, select_containers
+from engine.listing.lists import buffer_list
 from engine.local.lookup import container_resource, known_container
 from engine.requests import (
     CLOCK,
@@ -45,10 +44,11 @@ from engine.requests import (
     flag,
     json_response,
 )
+from engine.terminals.commands import COMMANDS
 from proto.errors import InvalidError, NotFoundError, RuntimeFailedError, UnavailableError
 from proto.ids import ContainerID, ImageID
-from worker.addressing import main_mac
-from worker.summary import ContainerSummary
+from worker.network.addressing import main_mac
+from worker.task.summary import ContainerSummary
 
 
 async def list_all(request: web.Request) -> web.StreamResponse:

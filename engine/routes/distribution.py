@@ -19,17 +19,17 @@ from engine.gate.route import Route
 from engine.gate.targets import (
     DAEMON,
 )
-from engine.imageaccess import images_with, reading_access
+from engine.images.imageaccess import images_with, reading_access
 from engine.requests import FRESHNESS, backend_of, image_backend_of, json_response, registry_auth
 from manager.control.images.access import USE
 from manager.control.images.pinning import find_image, images_in
 from manager.store.imagecopies import cached_registries
 from manager.store.repositories import split_name
+from proto.access.imageaccess import ImageAccess
 from proto.errors import NotFoundError, SwarmError, UnavailableError, reason_of
-from proto.imageaccess import ImageAccess
-from proto.imagecache import CacheRequest
+from proto.images.imagecache import CacheRequest
+from proto.images.references import Reference, has_host, parse_tagged
 from proto.json_text import JsonError, decode_json
-from proto.references import Reference, has_host, parse_tagged
 from proto.text import printable
 from worker.images.config import digest_of
 from worker.images.manifests import checked_digest, parse_manifest

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from aiohttp import web
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.fairness.admission import run_in_thread
 from engine.gate.nodes import lookup_node, node_resource
 from engine.gate.policy import Resource
@@ -25,8 +25,8 @@ from engine.requests import CLOCK, backend_of, health_backend_of, json_response
 from engine.routes.networks import lookup_cluster_network
 from engine.routes.services import SERVICE_IN_QUERY
 from proto.address import PORT_MAX
-from proto.checks import Check
 from proto.errors import InvalidError
+from proto.monitoring.checks import Check
 from proto.objects import OVERLAY
 from proto.text import quoted, whole_number
 

@@ -9,28 +9,28 @@ from aiohttp import web
 
 from engine.convert import older
 from engine.convert.common import Json
-from engine.events import matches_event
-from engine.filters import EVENT_FILTERS, Filters, parse_filters
-from engine.frames import (
-    JSON_LINES_TYPE,
-    JSON_SEQUENCE_TYPE,
-    JSON_STREAM_TYPES,
-    accepted_type,
-    json_line,
-)
 from engine.gate.policy import Resource
 from engine.gate.route import Route
 from engine.gate.targets import (
     listed,
 )
 from engine.gate.visibility import Visibility, visibility_of
-from engine.journal import JOURNAL
+from engine.listing.events import matches_event
+from engine.listing.filters import EVENT_FILTERS, Filters, parse_filters
+from engine.listing.journal import JOURNAL
 from engine.requests import CLOCK, STREAMS, api_version_of
+from engine.transport.frames import (
+    JSON_LINES_TYPE,
+    JSON_SEQUENCE_TYPE,
+    JSON_STREAM_TYPES,
+    accepted_type,
+    json_line,
+)
 from gotext.timestamps import parse_moment
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.errors import InvalidError
 from proto.objects import NANOSECONDS
-from proto.waiting import closing
+from proto.system.waiting import closing
 
 # An event has the collections that its objects were in at the time, for the visibility filter.
 _COLLECTION_KEYS = frozenset({"Collection", "ContainerCollection"})

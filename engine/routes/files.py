@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from aiohttp import web
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
+from engine.consistency.repeats import is_gone, settle_removal, settle_update
 from engine.convert.common import Json, collection_member, meta
 from engine.convert.wire import decoded
-from engine.filters import FILE_FILTERS, parse_filters, select_files
 from engine.gate.policy import Resource
 from engine.gate.route import Body, Consistency, Place, Route
 from engine.gate.targets import (
@@ -23,8 +23,8 @@ from engine.gate.targets import (
     resource_of,
 )
 from engine.gate.visibility import visibility_of
-from engine.lists import list_response
-from engine.repeats import is_gone, settle_removal, settle_update
+from engine.listing.filters import FILE_FILTERS, parse_filters, select_files
+from engine.listing.lists import list_response
 from engine.requests import (
     attempt_of,
     backend_of,

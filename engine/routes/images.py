@@ -16,18 +16,6 @@ from engine.convert.image import (
     image_summary_to_json,
     image_to_json,
 )
-from engine.events import image_event
-from engine.filters import (
-    IMAGE_FILTERS,
-    IMAGE_PRUNE_FILTERS,
-    Filters,
-    ImageBounds,
-    flag_of,
-    parse_filters,
-    select_images,
-    until_of,
-)
-from engine.frames import json_line, stream_line
 from engine.gate.authorize import check_filter
 from engine.gate.call import CALL, declared, note_failure
 from engine.gate.policy import Resource
@@ -43,7 +31,7 @@ from engine.gate.targets import (
     whole,
 )
 from engine.gate.visibility import visibility_of
-from engine.imageaccess import (
+from engine.images.imageaccess import (
     check_store_name,
     image_lookup,
     images_with,
@@ -51,9 +39,21 @@ from engine.imageaccess import (
     visible_images,
     writing_access,
 )
-from engine.journal import JOURNAL
-from engine.lists import list_response
-from engine.reports import Removed, with_report
+from engine.images.storednames import sync_name
+from engine.listing.events import image_event
+from engine.listing.filters import (
+    IMAGE_FILTERS,
+    IMAGE_PRUNE_FILTERS,
+    Filters,
+    ImageBounds,
+    flag_of,
+    parse_filters,
+    select_images,
+    until_of,
+)
+from engine.listing.journal import JOURNAL
+from engine.listing.lists import list_response
+from engine.listing.reports import Removed, with_report
 from engine.requests import (
     CLOCK,
     STREAMS,
@@ -67,15 +67,15 @@ from engine.requests import (
     to_the_end,
 )
 from engine.routes.containers import users_of_images, visible_containers
-from engine.storednames import sync_name
-from engine.streams import with_progress
+from engine.transport.frames import json_line, stream_line
+from engine.transport.streams import with_progress
 from engine.trust.hooks import has_policies
 from engine.uploads import upload_of
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.errors import InvalidError, NotImplementedYetError, SwarmError
 from proto.ids import ImageID
-from proto.references import Reference, parse_reference, parse_tagged
-from proto.waiting import closing
+from proto.images.references import Reference, parse_reference, parse_tagged
+from proto.system.waiting import closing
 from worker.images.api import Deletion, Image, PushedManifest
 from worker.images.content import ProgressSink
 from worker.images.removal import ImageUse, Uses

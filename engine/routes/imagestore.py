@@ -13,7 +13,7 @@ import msgspec
 import structlog
 from aiohttp import web
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.convert.imagestore import WireStoredImage, stored_images
 from engine.fairness.admission import run_in_thread
 from engine.gate.call import principal_of
@@ -23,8 +23,9 @@ from engine.gate.rights import collection_for, rights_of, state_of
 from engine.gate.route import Audience, Consistency, Doc, Place, Route
 from engine.gate.targets import created, in_path, listed, whole
 from engine.gate.visibility import visibility_of
-from engine.imageaccess import access_in, images_with, reading_access
-from engine.lists import list_response
+from engine.images.imageaccess import access_in, images_with, reading_access
+from engine.interfaces.storedblobs import SENDS, SENDS_MAX
+from engine.listing.lists import list_response
 from engine.requests import (
     FRESHNESS,
     STREAMS,
@@ -36,10 +37,10 @@ from engine.requests import (
     image_backend_of,
     json_response,
 )
-from engine.storedblobs import SENDS, SENDS_MAX
 from manager.access.actions import SCHEDULE
 from manager.store.repositories import blob_in
-from proto.collections import COLLECTION_PARAMETER, ROOT, collection_of_node
+from proto.access.collections import COLLECTION_PARAMETER, ROOT, collection_of_node
+from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.errors import (
     CorruptError,
     DeniedError,
@@ -52,11 +53,10 @@ from proto.errors import (
     with_message,
 )
 from proto.ids import NodeID
-from proto.imageaccess import FULL_ACCESS, ImageAccess
-from proto.imagestore import Publication, StoreChange
+from proto.images.imagestore import Publication, StoreChange
+from proto.images.references import is_digest
+from proto.images.storenames import STORE_PATH, store_name
 from proto.objects import CachedImage, NodeRole
-from proto.references import is_digest
-from proto.storenames import STORE_PATH, store_name
 from proto.text import printable
 
 # ruff: noqa: PLC0415 -- A cluster that does not use the store loads none of its code.

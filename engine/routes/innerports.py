@@ -10,15 +10,15 @@ import contextlib
 
 from aiohttp import web
 
-from engine.consoles import while_connected
-from engine.frames import RAW_TYPE
 from engine.gate.route import Doc, Place, Route, on_any_node
 from engine.requests import PACE, STREAMS, body_bytes, container_backend_of
 from engine.routes.containers import ENTERED, found_container
-from engine.takeover import Answered, taken_over
+from engine.terminals.consoles import while_connected
+from engine.transport.frames import RAW_TYPE
+from engine.transport.takeover import Answered, taken_over
 from proto.address import PORT_MAX
 from proto.errors import InvalidError
-from proto.pacing import Pace
+from proto.system.pacing import Pace
 from proto.text import whole_number
 
 _READ_BYTES = 1 << 16

@@ -12,14 +12,13 @@ from engine.convert.image import image_config_of
 from engine.convert.pathstatus import header_of
 from engine.convert.stats import stats_to_json
 from engine.convert.wire import decoded
-from engine.directsocket import direct_answer
 from engine.gate.policy import Resource
 from engine.gate.route import JSON, Body, Place, Route, on_any_node
 from engine.gate.targets import (
     in_query,
 )
-from engine.imageaccess import check_store_name, images_with, writing_access
-from engine.journal import JOURNAL
+from engine.images.imageaccess import check_store_name, images_with, writing_access
+from engine.listing.journal import JOURNAL
 from engine.local.lookup import known_container
 from engine.requests import (
     CLOCK,
@@ -31,16 +30,17 @@ from engine.requests import (
     to_the_end,
 )
 from engine.routes.containers import CONTAINER, ENTERED, found_container, lookup_container
+from engine.transport.directsocket import direct_answer
 from engine.uploads import upload_reader
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.errors import ConflictError, InvalidError
 from proto.objects import StandaloneSpec
+from proto.system.waiting import closing
 from proto.text import well_formed
-from proto.waiting import closing
 from worker.images.api import Image
 from worker.standalone.files import ContainerFiles
 from worker.standalone.planning import committed
-from worker.summary import ContainerSummary
+from worker.task.summary import ContainerSummary
 
 _STAT_HEADER = "X-Docker-Container-Path-Stat"
 _INTERVAL_SECONDS = 1.0

@@ -13,9 +13,9 @@ import msgspec
 from aiohttp import web
 from typing_extensions import override
 
-from engine.access import JOIN_BYTES_MAX, STAND_IN_PATH, WITHDRAW_PATH
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.convert.wire import decoded
+from engine.forwarding.access import JOIN_BYTES_MAX, STAND_IN_PATH, WITHDRAW_PATH
 from engine.gate.nodes import lookup_node
 from engine.gate.route import Audience, Body, Doc, Place, Route
 from engine.gate.targets import (
@@ -23,13 +23,13 @@ from engine.gate.targets import (
     created,
     in_query,
 )
-from engine.peers import Joined
+from engine.interfaces.peers import Joined
 from engine.requests import PEERS, backend_of, json_body, json_response, once_per_request
 from nodeport.claims import node_address
 from proto.errors import UnavailableError
 from proto.ids import NodeID, TaskID
-from proto.managers import ManagerPeer
 from proto.objects import NodeAvailability, NodeRole
+from proto.sessions.managers import ManagerPeer
 
 CSR_BYTES_MAX = 8 * 1024
 

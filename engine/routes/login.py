@@ -11,12 +11,12 @@ from engine.gate.route import JSON, Route
 from engine.gate.targets import (
     DAEMON,
 )
-from engine.imageaccess import reading_access
+from engine.images.imageaccess import reading_access
 from engine.requests import json_body, json_response, struct_of
 from engine.routes.distribution import CONNECT_SECONDS_MAX, REGISTRY_SECONDS_MAX
 from proto.errors import InvalidError, UnavailableError
+from proto.images.references import DEFAULT_DOMAIN, host_of, parse_reference
 from proto.objects import RegistryAuth
-from proto.references import DEFAULT_DOMAIN, host_of, parse_reference
 
 _CREDENTIALS_BYTES_MAX = 16 * 1024
 

@@ -14,22 +14,22 @@ import msgspec
 import structlog
 from aiohttp import web
 
-from engine.backend import ContainerBackend
-from engine.frames import MULTIPLEXED_TYPE, RAW_TYPE, details_of, frame, log_line
 from engine.gate.route import Consistency, Doc, Place, Route
+from engine.interfaces.backend import ContainerBackend
 from engine.requests import STREAMS, backend_of, container_backend_of, flag
 from engine.routes.containers import CONTAINER, found_container
 from engine.routes.services import SERVICE
 from engine.routes.stacks import STACK
 from engine.routes.tasks import TASK
+from engine.transport.frames import MULTIPLEXED_TYPE, RAW_TYPE, details_of, frame, log_line
 from gotext.timestamps import parse_moment
 from manager.store.watch import Created, Deleted, Resync
 from proto.errors import InvalidError, NotFoundError, NotImplementedYetError, SwarmError
 from proto.ids import ServiceID, TaskID
-from proto.logs import LogOptions, LogRecord
 from proto.objects import Service, Task
+from proto.sessions.logs import LogOptions, LogRecord
+from proto.system.waiting import closing, merge
 from proto.text import printable, whole_number
-from proto.waiting import closing, merge
 from worker.runtime.api import NO_LOG
 
 Lines = AsyncIterator[tuple[Task | None, LogRecord]]

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from aiohttp import web
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
+from engine.consistency.repeats import is_gone, settle_removal
 from engine.convert import older
 from engine.convert.common import Json
 from engine.convert.network import (
@@ -23,13 +24,14 @@ from engine.convert.network import (
     service_place_to_json,
     status_to_json,
 )
-from engine.filters import (
-    NETWORK_FILTERS,
-    NETWORK_PRUNE_FILTERS,
-    Filters,
-    parse_filters,
-    select_networks,
-    until_of,
+from engine.forwarding.ownnetworks import (
+    creates_own,
+    is_alone,
+    is_own,
+    network_spec_in,
+    prunes_own,
+    removes_own,
+    standalone_of,
 )
 from engine.gate.policy import PUBLIC, Resource
 from engine.gate.rights import rights_of
@@ -43,8 +45,17 @@ from engine.gate.targets import (
     whole,
 )
 from engine.gate.visibility import visibility_of
-from engine.journal import JOURNAL
-from engine.lists import list_response
+from engine.listing.filters import (
+    NETWORK_FILTERS,
+    NETWORK_PRUNE_FILTERS,
+    Filters,
+    parse_filters,
+    select_networks,
+    until_of,
+)
+from engine.listing.journal import JOURNAL
+from engine.listing.lists import list_response
+from engine.listing.reports import Removed, with_report
 from engine.local.lookup import (
     PUBLIC_NETWORK_IDS,
     known_container,
@@ -53,17 +64,6 @@ from engine.local.lookup import (
     network_resource,
     new_collection,
 )
-from engine.ownnetworks import (
-    creates_own,
-    is_alone,
-    is_own,
-    network_spec_in,
-    prunes_own,
-    removes_own,
-    standalone_of,
-)
-from engine.repeats import is_gone, settle_removal
-from engine.reports import Removed, with_report
 from engine.requests import (
     CALLER,
     CLOCK,
@@ -88,7 +88,7 @@ from engine.routes.containers import (
 from engine.schema.exceptions import LOCAL_SCOPE
 from manager.control.networks import check_network_spec, note_on
 from overlay.parents import MODES
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.errors import (
     ConflictError,
     DeniedError,
@@ -100,10 +100,10 @@ from proto.ids import NetworkID
 from proto.names import check_own_network_name
 from proto.objects import GWBRIDGE_NAME, NODE_NETWORKS, OVERLAY, PREDEFINED_NETWORKS, Network
 from proto.states import TaskState
-from worker.addressing import BRIDGE_NAME, endpoints_of, place_request
+from worker.network.addressing import BRIDGE_NAME, endpoints_of, place_request
 from worker.standalone.netchecks import warning_of
 from worker.standalone.networks import BRIDGE_ID
-from worker.summary import ContainerSummary
+from worker.task.summary import ContainerSummary
 
 if TYPE_CHECKING:
     from manager.control import Control

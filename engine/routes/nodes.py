@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 from aiohttp import web
 
-from engine.attempts import Kind
 from engine.audit.trail import changed_fields
+from engine.consistency.attempts import Kind
+from engine.consistency.repeats import is_gone, settle_removal, settle_update
 from engine.convert.node import node_spec_of, node_to_json
-from engine.filters import NODE_FILTERS, parse_filters, select_nodes
 from engine.gate.nodes import NODE, node_ref, node_resource
 from engine.gate.route import Body, Consistency, Place, Route
 from engine.gate.targets import (
@@ -19,8 +19,8 @@ from engine.gate.targets import (
     task_resource,
 )
 from engine.gate.visibility import visibility_of
-from engine.lists import list_response
-from engine.repeats import is_gone, settle_removal, settle_update
+from engine.listing.filters import NODE_FILTERS, parse_filters, select_nodes
+from engine.listing.lists import list_response
 from engine.requests import (
     attempt_of,
     backend_of,

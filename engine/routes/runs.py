@@ -18,14 +18,8 @@ from aiohttp import web
 
 from engine.convert import older
 from engine.convert.common import Json
+from engine.convert.names import new_name
 from engine.convert.wire import decoded, decoded_fields
-from engine.filters import (
-    CONTAINER_PRUNE_FILTERS,
-    Filters,
-    matches_labels,
-    parse_filters,
-    until_of,
-)
 from engine.gate.call import CALL
 from engine.gate.policy import Resource
 from engine.gate.rights import require_this_node, rights_of
@@ -34,11 +28,18 @@ from engine.gate.targets import (
     created,
     whole,
 )
-from engine.imageaccess import access_in, image_for_container
-from engine.journal import JOURNAL
+from engine.images.imageaccess import access_in, image_for_container
+from engine.images.storednames import sync_name
+from engine.listing.filters import (
+    CONTAINER_PRUNE_FILTERS,
+    Filters,
+    matches_labels,
+    parse_filters,
+    until_of,
+)
+from engine.listing.journal import JOURNAL
+from engine.listing.reports import Removed, with_report
 from engine.local.lookup import has_access_control, new_collection, refuse_replicated_mounts
-from engine.names import new_name
-from engine.reports import Removed, with_report
 from engine.requests import (
     CLOCK,
     RNG,
@@ -59,10 +60,9 @@ from engine.routes.containers import (
     found_container,
     lookup_container,
 )
-from engine.storednames import sync_name
 from engine.trust.hooks import has_policies
 from gotext.logtag import check_log_option
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.errors import ConflictError, InvalidError, NotFoundError
 from proto.ids import ContainerID
 from proto.objects import HostSettings, Ownership, StandaloneSpec
@@ -73,7 +73,7 @@ from worker.standalone.admission import Admission
 from worker.standalone.containers import WaitCondition
 from worker.standalone.planning import bind_warnings_of
 from worker.standalone.sharing import joined_by, warnings_of
-from worker.summary import ContainerSummary
+from worker.task.summary import ContainerSummary
 
 _FIELDS = (
     *CONTAINER_FIELDS,

@@ -11,9 +11,11 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from aiohttp import web
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
+from engine.consistency.repeats import is_gone, settle_removal, settle_update
 from engine.convert import older
 from engine.convert.common import Json
+from engine.convert.names import new_name
 from engine.convert.service import (
     has_replicas,
     service_spec_of,
@@ -23,7 +25,6 @@ from engine.convert.service import (
     without_default_isolation,
 )
 from engine.fairness.admission import run_in_thread
-from engine.filters import SERVICE_FILTERS, parse_filters, select_services
 from engine.gate.call import CALL
 from engine.gate.nodes import node_resource
 from engine.gate.policy import Resource
@@ -37,9 +38,8 @@ from engine.gate.targets import (
     resource_of,
 )
 from engine.gate.visibility import visibility_of
-from engine.lists import WRITTEN, list_response
-from engine.names import new_name
-from engine.repeats import is_gone, settle_removal, settle_update
+from engine.listing.filters import SERVICE_FILTERS, parse_filters, select_services
+from engine.listing.lists import WRITTEN, list_response
 from engine.requests import (
     RNG,
     api_version_of,
@@ -60,13 +60,13 @@ from manager.allocator.kept_ports import REMEDY, KeptPorts
 from manager.control import AuthSource, UpdateOrder, warnings_about
 from manager.control.images.pinning import source_notes
 from manager.proxy.traefik import relies_on_traefik, traefik_warnings
-from proto.autoscaling import scaling_rule
 from proto.errors import InvalidError, NameConflictError, NotFoundError, SequenceConflictError
 from proto.ids import ServiceID
-from proto.imagestore import stored_digest
+from proto.images.imagestore import stored_digest
+from proto.images.references import with_tag
 from proto.levels import STACK_LEVEL
 from proto.objects import RegistryAuth, ReplicatedMode, Service, ServiceSpec, with_ownership
-from proto.references import with_tag
+from proto.services.autoscaling import scaling_rule
 from proto.text import printable, whole_number
 
 if TYPE_CHECKING:

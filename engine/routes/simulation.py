@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from aiohttp import web
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.fairness.admission import run_in_thread
 from engine.gate.nodes import lookup_node
 from engine.gate.policy import Resource
@@ -26,7 +26,7 @@ from engine.routes.services import SERVICE_IN_QUERY
 from manager.store import View
 from proto.errors import InvalidError, ResourceExhaustedError
 from proto.ids import NodeID, ServiceID
-from proto.pacing import Breaks
+from proto.system.pacing import Breaks
 from proto.text import quoted, whole_number
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from aiohttp import web
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.convert.service import service_spec_to_json
 from engine.convert.stack import (
     WireDeployment,
@@ -37,11 +37,11 @@ from engine.schema.write import to_json
 from engine.trust.hooks import with_review
 from gotext.timestamps import rfc3339
 from manager.store.sources import CREDENTIAL_KIND
+from proto.deployments.gitwire import CommitResult
+from proto.deployments.stacks import DEPLOYMENT_BYTES_MAX, check_stack_name
 from proto.errors import InvalidError
-from proto.gitwire import CommitResult
 from proto.names import NAMESPACE_LABEL
 from proto.objects import ServiceSpec, StackRevision
-from proto.stacks import DEPLOYMENT_BYTES_MAX, check_stack_name
 from proto.text import printable, whole_number
 
 if TYPE_CHECKING:

@@ -7,9 +7,9 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from engine.attempts import Kind
 from engine.audit.trail import changed_fields
-from engine.backend import InitRequest, JoinRequest
+from engine.consistency.attempts import Kind
+from engine.consistency.repeats import settle_update
 from engine.convert.swarm import (
     cluster_spec_from,
     cluster_to_json,
@@ -24,7 +24,7 @@ from engine.gate.targets import (
     SWARM,
 )
 from engine.gate.visibility import visibility_of
-from engine.repeats import settle_update
+from engine.interfaces.backend import InitRequest, JoinRequest
 from engine.requests import (
     attempt_of,
     backend_of,

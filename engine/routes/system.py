@@ -10,7 +10,6 @@ from typing import get_args
 import msgspec
 from aiohttp import web
 
-from engine.backend import Backend, NodeInfo
 from engine.convert import older
 from engine.convert.common import Json
 from engine.convert.diskusage import (
@@ -34,7 +33,8 @@ from engine.gate.targets import (
     listed,
 )
 from engine.gate.visibility import visibility_of
-from engine.imageaccess import visible_images
+from engine.images.imageaccess import visible_images
+from engine.interfaces.backend import Backend, NodeInfo
 from engine.requests import (
     CLOCK,
     STREAMS,
@@ -52,7 +52,7 @@ from proto.ids import ContainerID
 from proto.objects import NodeRole
 from worker.files import tree
 from worker.images.api import Image
-from worker.volumerecord import Volume
+from worker.volume.record import Volume
 
 
 async def ping(request: web.Request) -> web.StreamResponse:

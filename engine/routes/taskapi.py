@@ -8,12 +8,12 @@ from http import HTTPStatus
 
 from aiohttp import web
 
-from engine.frames import RAW_TYPE
 from engine.gate.call import CALL
 from engine.gate.route import Audience, Doc, Route
 from engine.gate.targets import SWARM
 from engine.requests import STREAMS, relay_backend_of
-from engine.takeover import Answered, detached
+from engine.transport.frames import RAW_TYPE
+from engine.transport.takeover import Answered, detached
 from proto.errors import DeniedError
 from proto.ids import NodeID, TaskID
 

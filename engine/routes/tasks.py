@@ -10,13 +10,6 @@ import msgspec
 from aiohttp import web
 
 from engine.convert.task import create_task_converter, shown_desired_state, task_to_json
-from engine.filters import (
-    TASK_FILTERS,
-    Filters,
-    TaskFacts,
-    parse_filters,
-    select_tasks,
-)
 from engine.gate.authorize import check_filter
 from engine.gate.nodes import NODE
 from engine.gate.policy import Resource
@@ -27,7 +20,14 @@ from engine.gate.targets import (
 )
 from engine.gate.targets import task_resource as task_resource  # noqa: PLC0414 -- exported
 from engine.gate.visibility import visibility_of
-from engine.lists import list_response
+from engine.listing.filters import (
+    TASK_FILTERS,
+    Filters,
+    TaskFacts,
+    parse_filters,
+    select_tasks,
+)
+from engine.listing.lists import list_response
 from engine.requests import backend_of, json_response
 from engine.routes.hidden_nodes import omit_hidden_nodes
 from engine.routes.nodes import hidden_nodes

@@ -20,14 +20,6 @@ from disk import jobthread
 from engine.convert.common import Json
 from engine.convert.volume import is_anonymous, volume_to_json
 from engine.fairness.admission import run_in_thread
-from engine.filters import (
-    VOLUME_FILTERS,
-    VOLUME_PRUNE_FILTERS,
-    Filters,
-    flag_of,
-    parse_filters,
-    select_volumes,
-)
 from engine.gate.call import CALL
 from engine.gate.policy import Resource
 from engine.gate.rights import require_this_node, rights_of, state_of
@@ -40,9 +32,17 @@ from engine.gate.targets import (
     whole,
 )
 from engine.gate.visibility import visibility_of
-from engine.journal import JOURNAL
+from engine.listing.filters import (
+    VOLUME_FILTERS,
+    VOLUME_PRUNE_FILTERS,
+    Filters,
+    flag_of,
+    parse_filters,
+    select_volumes,
+)
+from engine.listing.journal import JOURNAL
+from engine.listing.reports import Removed, with_report
 from engine.local.lookup import container_resource, knows, new_collection
-from engine.reports import Removed, with_report
 from engine.requests import (
     CLOCK,
     api_version_of,
@@ -58,8 +58,7 @@ from engine.requests import (
 from manager.access.backupcommands import require_backup_commands
 from manager.access.places import asked_collection
 from manager.store import View
-from proto.choices import backup_labels_in
-from proto.collections import COLLECTION_LABEL, COLLECTION_PARAMETER, ROOT
+from proto.access.collections import COLLECTION_LABEL, COLLECTION_PARAMETER, ROOT
 from proto.errors import (
     InUseError,
     InvalidError,
@@ -69,15 +68,16 @@ from proto.errors import (
 )
 from proto.objects import ReplicatedVolume
 from proto.objects.replication import REPLICATED_DRIVER
+from proto.services.choices import backup_labels_in
 from proto.validation.fields import Field, check_fields
 from proto.validation.mounts import check_backup_labels, check_volume_driver, check_volume_options
-from proto.volumereports import NODE_PATH
-from worker.container import ANONYMOUS_LABEL
+from proto.volumes.volumereports import NODE_PATH
 from worker.files import tree
-from worker.volumeaccess import may_mount, name_taken
-from worker.volumeplugins import plugin_names
-from worker.volumerecord import LOCAL_DRIVER, Volume
-from worker.volumes import DATA, VolumeStore
+from worker.task.container import ANONYMOUS_LABEL
+from worker.volume.access import may_mount, name_taken
+from worker.volume.plugins import plugin_names
+from worker.volume.record import LOCAL_DRIVER, Volume
+from worker.volume.store import DATA, VolumeStore
 
 # ruff: noqa: PLC0415 -- A cluster without users or replicated volumes loads none of their code.
 
@@ -401,7 +401,7 @@ def _delete(volumes: VolumeStore, removed: Iterable[Path]) -> int:
 
 
 async def _serve_leader(request: web.Request) -> web.StreamResponse:
-    from engine.nodelinks import accept_leader
+    from engine.remote.nodelinks import accept_leader
 
     return await accept_leader(request, volume_backend_of(request).volume_links.serve)
 

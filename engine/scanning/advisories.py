@@ -16,8 +16,8 @@ from engine.uploads import upload_of
 from manager.scanning.convert import database_status
 from manager.scanning.state import ARCHIVES_MAX
 from proto.errors import InvalidError
-from proto.scanchanges import ScanChange, SetSchedule
-from proto.scanning import ScheduleSpec
+from proto.images.scanchanges import ScanChange, SetSchedule
+from proto.images.scanning import ScheduleSpec
 from proto.text import printable, whole_number
 
 

@@ -16,12 +16,12 @@ from manager.access.rights import Rights
 from manager.scanning.convert import repository_of, wire_dismissal
 from manager.scanning.state import check_dismissal, dismissal_id
 from manager.store import View
-from proto.collections import COLLECTION_PARAMETER, ancestors
+from proto.access.collections import COLLECTION_PARAMETER, ancestors
 from proto.errors import InvalidError, NotFoundError
+from proto.images.references import parse_reference
+from proto.images.scanchanges import Dismiss, ScanChange, Undismiss
+from proto.images.scanning import DismissalSpec
 from proto.objects import Dismissal
-from proto.references import parse_reference
-from proto.scanchanges import Dismiss, ScanChange, Undismiss
-from proto.scanning import DismissalSpec
 from proto.text import quoted
 
 _DISMISS = "vuln.dismiss"

@@ -12,7 +12,7 @@ from aiohttp import web
 from engine.gate.rights import rights_of
 from engine.gate.targets import resource_of
 from engine.gate.visibility import visibility_of
-from engine.imageaccess import images_with, reading_access
+from engine.images.imageaccess import images_with, reading_access
 from engine.requests import CLOCK, flag, image_backend_of, registry_auth
 from engine.routes.imagestore import file_pieces
 from engine.scanning.subjects import LIST, image_subjects
@@ -25,9 +25,9 @@ from manager.scanning.subjects import Selection, Subject
 from manager.store import View
 from manager.store.repositories import split_name
 from proto.errors import InvalidError, NotFoundError, SwarmError, with_message
+from proto.images.references import has_host
+from proto.images.scanning import SEVERITIES, UNKNOWN
 from proto.objects import ScanReport
-from proto.references import has_host
-from proto.scanning import SEVERITIES, UNKNOWN
 from proto.text import printable, quoted
 
 _SCAN = "image.scan"

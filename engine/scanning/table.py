@@ -12,8 +12,7 @@ from engine.gate.route import UPLOAD, Audience, Body, Consistency, Doc, Route
 from engine.gate.targets import created, listed, whole
 from engine.requests import body_decoder, container_backend_of, json_response
 from proto.errors import DeniedError
-from proto.late import LateName, call_late
-from proto.scanning import (
+from proto.images.scanning import (
     SCANS_PATH,
     DatabaseStatus,
     DismissalSpec,
@@ -22,7 +21,8 @@ from proto.scanning import (
     VulnList,
     WireDismissal,
 )
-from proto.storenames import STORE_PATH
+from proto.images.storenames import STORE_PATH
+from proto.late import LateName, call_late
 
 if TYPE_CHECKING:
     import engine.scanning.advisories

@@ -14,13 +14,13 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from engine.access import checked_caller, read_small_body, serve_caller, shown_identity
 from engine.convert.signin import WireSession
-from engine.forward import FORWARDED_BY, OBJECT_ID, REPEAT
+from engine.forwarding.access import checked_caller, read_small_body, serve_caller, shown_identity
+from engine.forwarding.forward import FORWARDED_BY, OBJECT_ID, REPEAT
 from engine.gate.call import CALL
 from engine.gate.entrances import source_of
 from engine.gate.route import Audience, Place
-from engine.principal import PRINCIPAL_HEADER, Principal
+from engine.interfaces.principal import PRINCIPAL_HEADER, Principal
 from engine.requests import BACKEND, CLOCK, RNG, flag, json_response
 from engine.signin import browser
 from engine.ui.files import PAGES

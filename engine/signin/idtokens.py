@@ -15,10 +15,10 @@ from joserfc import jwk, jws
 from joserfc.errors import JoseError
 
 from manager.control.signin.external import ExternalUser, Omission
+from proto.access.signin import GOOGLE_ISSUER
 from proto.errors import UnauthorizedError
 from proto.json_text import JsonError, decode_json
 from proto.objects import IdentityProvider
-from proto.signin import GOOGLE_ISSUER
 
 CLOCK_SKEW_SECONDS = 60.0
 KEYS_MAX = 32

@@ -11,18 +11,18 @@ from msgspec.structs import replace
 
 from engine.credentials.throttle import network_of
 from engine.gate.table import add_routes
-from engine.listening import listen_on
-from engine.peers import Peers
-from engine.servernames import ServerNames
+from engine.interfaces.peers import Peers
+from engine.internode.tls import PortOptions, TlsListener, serve_tls
 from engine.signin.entrance import add_web_headers, admit
-from engine.tls import PortOptions, TlsListener, serve_tls
+from engine.transport.listening import listen_on
+from engine.transport.servernames import ServerNames
 from engine.ui.files import PAGES
 from engine.webstate import WebState
 from pki.identity import Credentials
 from proto.address import ip_of, join_port
 from proto.errors import InUseError, SwarmError, reason_of
 from proto.objects import WebSettings
-from proto.proxy import HostCertificate
+from proto.routing.proxy import HostCertificate
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

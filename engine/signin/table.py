@@ -12,7 +12,7 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.convert import signin as wire
 from engine.gate.route import Audience, Body, Consistency, Doc, Place, Route
 from engine.gate.targets import Lookup, Scope, Target, created, listed, whole

@@ -9,11 +9,11 @@ from aiohttp import web
 
 from engine.convert.imagestore import WirePrunedNames, WireRetention
 from engine.convert.registry import WireRule
-from engine.filters import parse_filters, until_of
+from engine.listing.filters import parse_filters, until_of
 from engine.requests import CLOCK, backend_of, body_bytes, body_decoder, daemon_of, json_response
 from engine.routes.imagestore import calling_node
 from proto.errors import DeniedError, InvalidError, RuntimeFailedError, reason_of
-from proto.imagestore import CANDIDATES_MAX, RemovalCandidate
+from proto.images.imagestore import CANDIDATES_MAX, RemovalCandidate
 from proto.objects import RetentionRule
 
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.convert.imagestore import WirePrunedNames, WireRetention
 from engine.gate.route import Audience, Body, Consistency, Doc, Place, Route
 from engine.gate.targets import DAEMON, whole
 from engine.requests import body_decoder
-from proto.diskusage import DISK_PATH, DiskUsage
+from proto.images.storenames import RETENTION_PATH, STORE_PATH
 from proto.late import LateName, call_late
-from proto.storenames import RETENTION_PATH, STORE_PATH
+from proto.monitoring.diskusage import DISK_PATH, DiskUsage
 
 if TYPE_CHECKING:
     import engine.space.handlers

@@ -26,9 +26,9 @@ from manager.store import View
 from manager.store.bucket import pending_images, progress_of, storage_of
 from manager.store.imagecopies import is_available, managers_of
 from manager.store.levels import check_storable
-from proto.bucket import BucketChange, BucketReport
-from proto.checks import some_of
 from proto.errors import InvalidError
+from proto.images.bucket import BucketChange, BucketReport
+from proto.monitoring.checks import some_of
 from proto.objects import StorageSettings
 
 

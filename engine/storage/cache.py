@@ -23,9 +23,9 @@ from gotext.timestamps import rfc3339
 from manager.control.storage import cache as rules
 from manager.store import View
 from proto.errors import InvalidError, NotFoundError, NotLeaderError
-from proto.imagecache import CacheAnswer, CacheChange, CacheRequest
+from proto.images.imagecache import CacheAnswer, CacheChange, CacheRequest
+from proto.images.references import parse_reference
 from proto.objects import CachedImage, NodeRole
-from proto.references import parse_reference
 
 
 async def inspect(request: web.Request) -> web.StreamResponse:

@@ -9,15 +9,15 @@ from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.convert.storage import WireCache, WireStorage
 from engine.gate.route import Audience, Body, Consistency, Doc, Place, Route
 from engine.gate.targets import whole
 from engine.requests import body_decoder
-from proto.bucket import BucketChange
-from proto.imagecache import CacheChange
+from proto.images.bucket import BucketChange
+from proto.images.imagecache import CacheChange
+from proto.images.storenames import CACHE_PATH, STORAGE_PATH, STORE_PATH
 from proto.late import LateName, call_late
-from proto.storenames import CACHE_PATH, STORAGE_PATH, STORE_PATH
 
 if TYPE_CHECKING:
     import engine.storage.bucket

@@ -13,15 +13,15 @@ from aiohttp.typedefs import Handler
 from aiohttp.web_protocol import RequestHandler
 from typing_extensions import override
 
+from engine.forwarding.quorum import RECHECK_SECONDS, STREAM_SECONDS_MAX, confirm_quorum
 from engine.gate.call import CALL
 from engine.gate.entrances import ENTRANCE, reject_voucher
-from engine.handedon import HandedOn
-from engine.idle import IdleGuard
-from engine.principal import Principal
-from engine.quorum import RECHECK_SECONDS, STREAM_SECONDS_MAX, confirm_quorum
+from engine.interfaces.principal import Principal
 from engine.requests import BACKEND, PEERS
 from engine.server import HEAD_SECONDS_MAX, KEEPALIVE_SECONDS_MAX, LINE_BYTES_MAX
-from engine.serverlog import SERVER_LOGGER
+from engine.transport.handedon import HandedOn
+from engine.transport.idle import IdleGuard
+from engine.transport.serverlog import SERVER_LOGGER
 from manager.access.resolve import task_account
 from manager.store import View
 from proto.errors import DeniedError, SwarmError, TooManyRequestsError, UnavailableError

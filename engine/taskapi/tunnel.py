@@ -2,7 +2,8 @@
 
 The worker asks for the tunnel with one HTTP request, and then copies bytes. A client may end its
 own direction and wait for the rest of a command's output. asyncio's TLS cannot pass that on, so TLS
-runs on memory buffers here. Its closing message ends one direction, as `engine.tlsbridge` expects.
+runs on memory buffers here. Its closing message ends one direction, as `engine.transport.tlsbridge`
+expects.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ import msgspec
 
 from proto.errors import DeniedError, SwarmError, UnavailableError
 from proto.ids import TaskID
-from proto.waiting import cancel_tasks
+from proto.system.waiting import cancel_tasks
 
 SILENT_SECONDS_MAX = 15
 """After this time without an acknowledgement from a manager's machine, the tunnel is closed."""

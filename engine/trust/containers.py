@@ -15,8 +15,8 @@ from weakref import WeakKeyDictionary
 import structlog
 from aiohttp import web
 
-from engine.backend import Backend
-from engine.imageaccess import access_in
+from engine.images.imageaccess import access_in
+from engine.interfaces.backend import Backend
 from engine.requests import BACKEND, registry_auth
 from engine.trust import reading
 from engine.trust.hooks import inspector_of, with_review
@@ -29,7 +29,7 @@ from manager.trust.policies import policies_for
 from manager.trust.queries import Answer, Query, SignatureQuery, Signers, unreadable
 from manager.trust.review import Review, is_signed_in_store
 from proto.errors import SwarmError, reason_of
-from proto.references import Reference, parse_reference, registry_of
+from proto.images.references import Reference, parse_reference, registry_of
 from worker.images.api import Image
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

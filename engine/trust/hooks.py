@@ -9,7 +9,7 @@ from aiohttp import web
 
 from engine.gate.call import CALL
 from engine.gate.rights import state_of
-from engine.imageaccess import reading_access
+from engine.images.imageaccess import reading_access
 from engine.requests import BACKEND
 from manager.control.images.access import USE
 from proto.errors import DeniedError, InvalidError, PreconditionError

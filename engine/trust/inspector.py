@@ -9,8 +9,8 @@ from typing import TypeVar, assert_never
 
 import structlog
 
-from engine.scanner import Scanner
-from engine.storedblobs import StoredBlobs
+from engine.interfaces.scanner import Scanner
+from engine.interfaces.storedblobs import StoredBlobs
 from engine.trust import reading
 from engine.trust.reading import REGISTRY_SECONDS_MAX, Found, StoredRepository
 from manager.scanning.sources import RemoteImage, StoredImage
@@ -28,9 +28,9 @@ from manager.trust.queries import (
 )
 from manager.trust.review import Review
 from proto.errors import SwarmError
+from proto.images.trust import REVIEW_SECONDS_MAX
 from proto.signatures.keys import load_public_keys
 from proto.signatures.payloads import signed_formats
-from proto.trust import REVIEW_SECONDS_MAX
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -9,12 +9,12 @@ from engine.gate.state import transact, view_of
 from engine.requests import attempt_of, body_decoder, json_response
 from gotext.timestamps import rfc3339
 from manager.trust import policies
-from proto.collections import COLLECTION_PARAMETER, ROOT, parse_collection
+from proto.access.collections import COLLECTION_PARAMETER, ROOT, parse_collection
 from proto.errors import InvalidError, NotFoundError
+from proto.images.trust import POLICY_KINDS, PolicyChange, PolicySpec, WireKey, WirePolicy
 from proto.objects import TrustPolicy
 from proto.signatures.keys import fingerprint, load_public_keys
 from proto.text import quoted
-from proto.trust import POLICY_KINDS, PolicyChange, PolicySpec, WireKey, WirePolicy
 
 
 def _collection(request: web.Request) -> str:

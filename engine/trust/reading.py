@@ -7,18 +7,18 @@ from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple, Protocol
 
-from engine.storedblobs import StoredBlobs
+from engine.interfaces.storedblobs import StoredBlobs
 from manager.scanning.sources import RemoteImage
 from manager.store import View
 from manager.store.repositories import find_manifest, referrers
 from manager.trust.queries import unreadable
 from proto.errors import InvalidError, SwarmError
+from proto.images.oci import Descriptor
+from proto.images.references import parse_tagged
+from proto.images.trust import Format, Signature
 from proto.objects import ClusterImage, ImageBlob
-from proto.oci import Descriptor
-from proto.references import parse_tagged
 from proto.signatures import layout
 from proto.signatures.layout import MANIFEST_BYTES_MAX, SIGNATURE_BYTES_MAX, SIGNATURES_MAX
-from proto.trust import Format, Signature
 from worker.images import sources
 from worker.images.distribution.attachments import Attachments, open_attachments
 

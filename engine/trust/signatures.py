@@ -10,7 +10,7 @@ import asyncio
 from aiohttp import web
 
 from engine.gate.rights import rights_of
-from engine.imageaccess import reading_access
+from engine.images.imageaccess import reading_access
 from engine.requests import (
     BACKEND,
     CLOCK,
@@ -28,14 +28,14 @@ from manager.scanning.sources import RemoteImage
 from manager.store import View
 from manager.store.repositories import collections_with, find_manifest, split_name
 from proto.errors import InvalidError, NotFoundError, SwarmError, UnavailableError, with_message
+from proto.images.oci import OCI_INDEX, OCI_MANIFEST, Descriptor
+from proto.images.references import has_host, is_digest, parse_tagged
+from proto.images.trust import Format, NewSignatures, SignedImage
 from proto.objects import ClusterImage
-from proto.oci import OCI_INDEX, OCI_MANIFEST, Descriptor
-from proto.references import has_host, is_digest, parse_tagged
 from proto.signatures import layout
 from proto.signatures.keys import load_public_keys
 from proto.signatures.layout import MANIFEST_BYTES_MAX
 from proto.signatures.payloads import signed_formats
-from proto.trust import Format, NewSignatures, SignedImage
 from worker.images.distribution.attachments import Attachments
 from worker.images.manifests import parse_manifest
 

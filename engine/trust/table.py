@@ -7,13 +7,12 @@ from typing import TYPE_CHECKING
 
 from aiohttp import web
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.targets import DAEMON, Scope, Target, listed, whole
 from engine.requests import body_decoder
-from proto.collections import COLLECTION_PARAMETER
-from proto.late import LateName, call_late
-from proto.trust import (
+from proto.access.collections import COLLECTION_PARAMETER
+from proto.images.trust import (
     POLICIES_PATH,
     SIGNATURES_PATH,
     NewSignatures,
@@ -22,6 +21,7 @@ from proto.trust import (
     SignedImage,
     WirePolicy,
 )
+from proto.late import LateName, call_late
 
 if TYPE_CHECKING:
     import engine.trust.policies

@@ -19,9 +19,9 @@ from engine.routes.distribution import described_image
 from engine.shared import SHARED
 from engine.ui.conversions import Conversions, in_child
 from manager.control.stacks.variables import read_variables
+from proto.deployments.stacks import check_stack_name
 from proto.errors import SwarmError, UnavailableError, reason_of
-from proto.references import has_host, parse_reference
-from proto.stacks import check_stack_name
+from proto.images.references import has_host, parse_reference
 
 RESOLVE_SECONDS_MAX = 60.0
 

@@ -10,8 +10,8 @@ from aiohttp import web
 
 from engine.gate.route import Audience, Body, Consistency, Route
 from engine.gate.targets import whole
+from proto.access.signin import UI_MISSING, UI_PATH
 from proto.errors import NotFoundError
-from proto.signin import UI_MISSING, UI_PATH
 
 STATIC = Path(__file__).with_name("static")
 CONTENT_SECURITY_POLICY = (

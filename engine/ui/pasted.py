@@ -17,8 +17,8 @@ import msgspec
 
 from engine.convert.compose import StackMemory, WireCompose, WireConverted, WireProblem
 from engine.convert.stack import WireDeployment
+from proto.deployments.gitwire import WireVariable
 from proto.errors import InvalidError
-from proto.gitwire import WireVariable
 from stack.buildkey import is_built
 from stack.conversion import Conversion
 from stack.deployment import check_size, objects_of

@@ -19,7 +19,6 @@ from aiohttp import web
 
 from engine.convert.node import node_to_json
 from engine.fairness.admission import take_turn
-from engine.frames import JSON_LINES_TYPE, json_line
 from engine.gate.nodes import node_resource
 from engine.gate.policy import Resource
 from engine.gate.rights import rights_of
@@ -27,6 +26,7 @@ from engine.gate.targets import resource_of
 from engine.gate.visibility import visibility_of
 from engine.requests import BACKEND, CLOCK, PEERS, STREAMS, backend_of
 from engine.routes.tasks import task_explainer, task_resource
+from engine.transport.frames import JSON_LINES_TYPE, json_line
 from engine.ui.rows import reservations_of, service_row, task_row
 from gotext.timestamps import parse_moment
 from manager.access.places import collection_of_service, collection_of_task, place_of
@@ -46,7 +46,7 @@ from proto.objects import (
     Task,
     spec_version_id,
 )
-from proto.waiting import closing
+from proto.system.waiting import closing
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

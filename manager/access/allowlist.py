@@ -15,8 +15,8 @@ import msgspec
 
 from manager.access.actions import HOST_ACCESS
 from manager.access.rights import Rights, denial
-from proto.choices import PRIORITY
-from proto.routes import ROUTE_LABEL
+from proto.routing.routes import ROUTE_LABEL
+from proto.services.choices import PRIORITY
 from proto.text import printable
 
 LABEL_PREFIX = "swarm."

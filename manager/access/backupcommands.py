@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from manager.access.rights import Rights
-from proto.choices import backup_commands_in
+from proto.services.choices import backup_commands_in
 
 
 def require_backup_commands(

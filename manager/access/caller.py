@@ -7,9 +7,9 @@ from collections.abc import Callable
 from manager.access.places import place_of
 from manager.access.rights import ADMINISTRATOR, Rights
 from manager.store import View
+from proto.access.volumeaccess import VolumeAccess
 from proto.ids import NodeID
 from proto.objects import Account, Collection, Grant, Group, Object
-from proto.volumeaccess import VolumeAccess
 
 
 class Caller:

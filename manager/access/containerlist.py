@@ -16,8 +16,8 @@ from manager.access.servicelist import (
     SHARED_RULES,
     sysctl_violations,
 )
-from proto.linknames import OPTION_INTERFACE
-from proto.mtu import OPTION_MTU
+from proto.networking.linknames import OPTION_INTERFACE
+from proto.networking.mtu import OPTION_MTU
 from proto.objects import HostSettings, Mount, NetworkSpec, PortBinding, StandaloneSpec
 from proto.text import printable
 

@@ -8,7 +8,7 @@ from manager.access.actions import ADMIN_ONLY, OPEN, RESTRICTED_ACTIONS, SELF_SE
 from manager.access.places import own_collection
 from manager.access.resolve import actions_of, grants_of, rights_of_account, role_of
 from manager.store import View
-from proto.collections import is_within
+from proto.access.collections import is_within
 from proto.objects import Account, Grant
 
 

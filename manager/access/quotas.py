@@ -13,8 +13,7 @@ from typing import NamedTuple, assert_never
 from manager.access.places import collection_of_service
 from manager.store import View
 from manager.store.sources import find_preview_in, find_preview_of
-from proto.autoscaling import scaling_rule
-from proto.collections import ROOT, ancestors, is_within
+from proto.access.collections import ROOT, ancestors, is_within
 from proto.errors import DeniedError
 from proto.objects import (
     GlobalJobMode,
@@ -26,6 +25,7 @@ from proto.objects import (
     Service,
     ServiceSpec,
 )
+from proto.services.autoscaling import scaling_rule
 from scheduler.filters import may_use_node
 
 

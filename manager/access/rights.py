@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from manager.access.actions import FILTERED, OPEN, SCHEDULE, SELF_SERVICE
-from proto.collections import ROOT, ancestors, collection_of_node, outermost
+from proto.access.collections import ROOT, ancestors, collection_of_node, outermost
 from proto.errors import DeniedError
 from proto.objects import Node
 from proto.text import printable

@@ -17,7 +17,7 @@ from manager.access.allowlist import (
     allowed,
     label_violations,
 )
-from proto.capabilities import DEFAULT, kernel_name
+from proto.containers.capabilities import DEFAULT, kernel_name
 from proto.objects import (
     OVERLAY,
     ConfigReference,

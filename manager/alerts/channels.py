@@ -11,8 +11,8 @@ from manager.control.access.lookup import refuse_full
 from manager.control.admission import note_use
 from manager.control.registry.targets import TARGETS_MAX, parse_url
 from manager.store import Transaction, View
-from proto.alertwire import SettingsChange, check_channel_name
 from proto.errors import InvalidError, NotFoundError
+from proto.monitoring.alertwire import SettingsChange, check_channel_name
 from proto.objects import AlertChannel, AlertSettings
 from proto.objects.alerts import ALERT_SETTINGS_ID
 from proto.text import quoted

@@ -6,7 +6,7 @@ from enum import Enum, auto
 
 import msgspec
 
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.objects.alerts import WARNING
 
 HOLD_SECONDS = 30.0

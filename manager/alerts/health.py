@@ -11,7 +11,6 @@ from manager.orchestrator.plan import Slot, is_wanted, number_of, slot_of
 from manager.proxy.reach import obstacle
 from manager.proxy.table import claims_of, proxy_settings
 from manager.store import View
-from proto.choices import is_stopped
 from proto.ids import NodeID, ServiceID
 from proto.objects import (
     Node,
@@ -24,8 +23,9 @@ from proto.objects import (
     is_job,
 )
 from proto.objects.absence import DOWN_REASONS
-from proto.restarts import STABLE_SECONDS
-from proto.routes import Route, closed_ports, read_routes
+from proto.routing.routes import Route, closed_ports, read_routes
+from proto.services.choices import is_stopped
+from proto.services.restarts import STABLE_SECONDS
 from proto.states import TaskState
 
 FAILED_STATES = frozenset({TaskState.FAILED, TaskState.REJECTED})

@@ -11,7 +11,7 @@ import msgspec
 from gotext.durations import human_duration
 from gotext.timestamps import rfc3339
 from manager.alerts.notices import Notice
-from proto.alertwire import WireAlert
+from proto.monitoring.alertwire import WireAlert
 from proto.objects import Alert, AlertChannel, Cluster
 from proto.objects.alerts import CRITICAL, WARNING
 from proto.text import printable

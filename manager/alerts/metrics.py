@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from manager.alerts.silences import find_silence_end
 from manager.store import View
-from proto.metrics import Family, Sample
+from proto.monitoring.metrics import Family, Sample
 from proto.objects import Alert, AlertSilence
 
 

@@ -12,7 +12,7 @@ import msgspec
 
 from manager.alerts.rules.lapses import CHANNEL_RULE
 from manager.alerts.silences import find_silence_end
-from proto.collections import ROOT, is_within
+from proto.access.collections import ROOT, is_within
 from proto.objects import Alert, AlertChannel, AlertSilence
 from proto.storedtimes import discard_future
 

@@ -10,7 +10,7 @@ from manager.access.caller import rights_in
 from manager.access.places import place_of
 from manager.control.access.lookup import refuse_full
 from manager.store import Transaction, View
-from proto.collections import ROOT, is_within
+from proto.access.collections import ROOT, is_within
 from proto.errors import InvalidError, NotFoundError
 from proto.objects import Alert, AlertSilence, Node, Service
 from proto.storedtimes import is_future

@@ -9,8 +9,8 @@ from typing import NamedTuple
 from manager.alerts.health import Health, find_unhealthy, is_stopped_on_purpose
 from manager.dispatcher.mesh import is_serving
 from manager.store import View
-from proto.checks import Check
 from proto.ids import NodeID, ServiceID
+from proto.monitoring.checks import Check
 from proto.objects import Alert
 
 

@@ -15,7 +15,7 @@ import msgspec
 
 from manager.alerts.conditions import Condition, Cover
 from manager.alerts.silences import find_silence_end
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.ids import new_id
 from proto.objects import Alert, AlertSilence
 from proto.objects.alerts import CRITICAL

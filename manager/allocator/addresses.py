@@ -18,8 +18,8 @@ import msgspec
 from manager.allocator.fixed import holder_of, kept_addresses
 from manager.store import View
 from proto.errors import ConflictError, InvalidError, ResourceExhaustedError
-from proto.fixed_addresses import IPAddress
 from proto.ids import NetworkID, ServiceID
+from proto.networking.fixed_addresses import IPAddress
 from proto.objects import Network, NetworkAddresses, RetiringService, SubnetConfig
 
 _HASH_BYTES = 8

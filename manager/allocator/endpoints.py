@@ -11,8 +11,8 @@ from manager.allocator.fixed import check_chosen, check_rules, chosen_addresses
 from manager.allocator.ports import allocate_ports
 from manager.store import View
 from proto.errors import InvalidError, NotFoundError
-from proto.fixed_addresses import fixed_addresses
 from proto.ids import NetworkID, ServiceID
+from proto.networking.fixed_addresses import fixed_addresses
 from proto.objects import (
     BRIDGE_NETWORK,
     GWBRIDGE_NAME,

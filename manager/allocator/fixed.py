@@ -10,8 +10,8 @@ import ipaddress
 
 from manager.store import View
 from proto.errors import ConflictError, InvalidError
-from proto.fixed_addresses import IPAddress, fixed_addresses, has_fixed_address
 from proto.ids import NetworkID, ServiceID
+from proto.networking.fixed_addresses import IPAddress, fixed_addresses, has_fixed_address
 from proto.objects import (
     Network,
     ReplicatedMode,

@@ -20,6 +20,7 @@ from manager.store import Transaction, View
 from proto.errors import ResourceExhaustedError
 from proto.ids import NetworkID
 from proto.levels import GROWTH_LEVEL
+from proto.networking.subnets import completed_subnet
 from proto.objects import (
     OVERLAY,
     EndpointMode,
@@ -30,7 +31,6 @@ from proto.objects import (
     ServiceSpec,
     SubnetConfig,
 )
-from proto.subnets import completed_subnet
 from scheduler.place import eligible
 
 SUBNETS_MAX = 64

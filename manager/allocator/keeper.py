@@ -18,9 +18,9 @@ from manager.allocator.networks import create_network
 from manager.store import Store, Transaction, View
 from proto.errors import ConflictError, ResourceExhaustedError, SwarmError
 from proto.ids import NetworkID, NodeID, new_id
-from proto.networks import mesh_network
+from proto.networking.networks import mesh_network
 from proto.objects import DATA_PATH_PORT, INGRESS_NAME, Cluster, Network, NetworkSpec, Node
-from proto.pacing import rest_after
+from proto.system.pacing import rest_after
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

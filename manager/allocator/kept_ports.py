@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from proto.checks import Check, some_of
-from proto.choices import PUBLISH_ADDRESS
 from proto.ids import NodeID, ServiceID
+from proto.monitoring.checks import Check, some_of
 from proto.objects import Listener, Node, PortMode, Service, Task, are_addresses_apart
+from proto.services.choices import PUBLISH_ADDRESS
 from proto.states import TaskState
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from manager.allocator.subnets import allocate_subnets, allocate_vni
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.errors import ConflictError, UnavailableError
 from proto.ids import NetworkID
 from proto.objects import Network, NetworkSpec

@@ -20,9 +20,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from manager.allocator.collisions import IPNetwork, occupied_network, overlap
 from manager.store import View
 from proto.errors import ConflictError, InvalidError, ResourceExhaustedError
-from proto.networks import mesh_network
+from proto.networking.networks import mesh_network
+from proto.networking.subnets import completed_subnet
 from proto.objects import Cluster, Network, NetworkSpec, Node, NodeState, SubnetConfig
-from proto.subnets import completed_subnet
 from proto.text import printable
 
 IPAddress = ipaddress.IPv4Address | ipaddress.IPv6Address

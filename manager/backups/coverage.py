@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from manager.backups.sets import find_schedule, list_services, read_policy
 from manager.store import View
 from manager.store.volumes.usage import describe_anonymous_data
-from proto.backuplabels import ENABLED
 from proto.objects import BackupJob, BackupSet, Mount, Node, Service
 from proto.objects.backups import CLUSTER_SET_ID
 from proto.objects.replication import is_replicated_driver
 from proto.states import TaskState
+from proto.volumes.backuplabels import ENABLED
 
 
 def list_included(view: View) -> list[str]:

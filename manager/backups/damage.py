@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from gotext.timestamps import rfc3339
 from manager.backups.retention import find_last_good
-from proto.checks import some_of
+from proto.monitoring.checks import some_of
 from proto.objects import BackupEntry, BackupSet
 
 _WHOLE, _SAMPLED, _UNVERIFIED, _DAMAGED = "whole", "sampled", "unverified", "damaged"

@@ -27,7 +27,7 @@ from proto.objects.backups import (
     RESTORE,
     VERIFY,
 )
-from proto.schedules import Schedule
+from proto.services.schedules import Schedule
 from proto.storedtimes import discard_future, has_elapsed
 
 RUNNING_MAX = 4

@@ -5,7 +5,7 @@ from __future__ import annotations
 from manager.backups.problems import find_set_problems
 from manager.backups.retention import find_last_good
 from manager.store import View
-from proto.metrics import Family, Sample
+from proto.monitoring.metrics import Family, Sample
 from proto.objects import BackupSet
 
 

@@ -14,10 +14,10 @@ from manager.backups.sets import find_schedule, list_services, list_sets_on, rea
 from manager.store import View
 from manager.store.backups import get_target
 from manager.store.replicated import list_kept_names
-from proto.backuplabels import PAUSE, STOP, parse_schedule
 from proto.ids import ServiceID
 from proto.levels import VOLUMES_LEVEL
 from proto.objects import BackupEntry, BackupSet, Node
+from proto.volumes.backuplabels import PAUSE, STOP, parse_schedule
 
 TOGETHER_MAX = 64
 """How many volumes are read at one moment."""

@@ -11,9 +11,9 @@ from manager.store.replicated import find_volume, is_up
 from manager.store.volumes import rows
 from manager.store.volumes.bindings import bind_slot
 from manager.store.volumes.slots import BoundVolume, find_bound_nodes, list_current_users
-from proto.checks import some_of
 from proto.ids import NodeID
 from proto.levels import VOLUMES_LEVEL
+from proto.monitoring.checks import some_of
 from proto.objects import BackupSet, LocalVolume, VolumeContent, VolumeUser
 
 

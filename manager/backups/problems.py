@@ -16,9 +16,9 @@ from manager.backups.sets import find_schedule
 from manager.doctor.lapses import BACKUP_GRACE_SECONDS
 from manager.store import View
 from manager.store.backups import awaits_takeover, get_target
-from proto.checks import Check, some_of
 from proto.ids import NodeID
 from proto.levels import BACKUPS_LEVEL, RESTORES_LEVEL
+from proto.monitoring.checks import Check, some_of
 from proto.objects import BackupSet
 from proto.objects.backups import CLUSTER_SET_ID
 

@@ -27,8 +27,7 @@ from manager.store.replicated import store_volume
 from manager.store.volume_homes import is_excluded
 from manager.store.volumes.slots import list_current_users
 from manager.store.volumes.upgrade import convert_homes
-from proto.backupwire import RecoveryPlan
-from proto.collections import SYSTEM, is_within_any
+from proto.access.collections import SYSTEM, is_within_any
 from proto.errors import InvalidError, NotFoundError, PreconditionError, with_message
 from proto.ids import NodeID
 from proto.levels import FEATURE_LEVEL, VOLUMES_LEVEL
@@ -46,6 +45,7 @@ from proto.objects import (
     ownership_of,
 )
 from proto.objects.backups import CLUSTER_SET_ID
+from proto.volumes.backupwire import RecoveryPlan
 
 _RECORDED_FIELDS = ("entries", "record", "directory", "config_file", "key_file", "stored_bytes")
 

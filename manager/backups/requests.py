@@ -28,13 +28,13 @@ from manager.control.replicated import is_lost
 from manager.store import Transaction, View
 from manager.store.replicated import find_volume, is_up
 from manager.store.volumes.slots import find_bound_nodes
-from proto.backupwire import VolumeChoice
 from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
 from proto.ids import new_id
 from proto.names import check_volume_name
 from proto.objects import BackupEntry, BackupJob, BackupSet, Node, NodeState
 from proto.objects.backups import BACKUP, QUEUED, REMOVE, RESTORE, VERIFY
 from proto.text import quoted
+from proto.volumes.backupwire import VolumeChoice
 
 
 def list_visible(view: View, rights: Rights, name: str = "") -> list[BackupSet]:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from proto.backuplabels import KEPT_MAX, Retention
 from proto.objects import BackupEntry
 from proto.storedtimes import find_jump, is_future
+from proto.volumes.backuplabels import KEPT_MAX, Retention
 
 _DAMAGED_SECONDS_MAX = 30 * 86_400.0
 """How long a damaged backup is kept at most; restic frees no space while there is one."""

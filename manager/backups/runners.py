@@ -16,8 +16,7 @@ from manager.backups.users import find_mount_paths
 from manager.store import View
 from manager.store.interruptions.successors import list_templates
 from manager.store.volumes.rows import is_template
-from proto.choices import BACKUP_CHECK_LABEL
-from proto.collections import is_within
+from proto.access.collections import is_within
 from proto.ids import TaskID
 from proto.objects import (
     BackupSet,
@@ -30,6 +29,7 @@ from proto.objects import (
     is_job,
     ownership_of,
 )
+from proto.services.choices import BACKUP_CHECK_LABEL
 
 
 class Runner(NamedTuple):

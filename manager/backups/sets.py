@@ -12,13 +12,13 @@ from manager.store.backups import get_target
 from manager.store.replicated import find_volume, list_kept_names
 from manager.store.volumes.rows import list_templates
 from manager.store.volumes.slots import list_bound_users, list_current_users
-from proto.backuplabels import ENABLED, BackupPolicy, parse_policy, parse_schedule
 from proto.errors import InvalidError
 from proto.ids import NodeID, new_id
-from proto.labellevels import limit_labels
 from proto.objects import BackupSet, Node, Service
 from proto.objects.backups import CLUSTER_SET_ID
-from proto.schedules import Schedule
+from proto.services.schedules import Schedule
+from proto.volumes.backuplabels import ENABLED, BackupPolicy, parse_policy, parse_schedule
+from proto.volumes.labellevels import limit_labels
 from worker.backups.messages import VolumeFacts
 
 USERS_MAX = 100

@@ -14,11 +14,11 @@ from manager.backups.sets import create_set
 from manager.backups.tasks import remove_helper
 from manager.store import Transaction, View
 from manager.store.backups import awaits_takeover, get_keys, get_target
-from proto.backups import BACKUP_KEY_BYTES
 from proto.errors import ConflictError, InvalidError, PreconditionError
 from proto.ids import new_id
 from proto.objects import BackupJob, BackupKeys, BackupSet, BackupTarget
 from proto.objects.backups import CLUSTER_SET_ID, PRUNE, QUEUED
+from proto.volumes.backups import BACKUP_KEY_BYTES
 
 MARKER_FORMAT = 1
 

@@ -12,10 +12,10 @@ import re
 from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
-from proto.backupwire import TargetAccess
 from proto.errors import InvalidError
 from proto.objects import BackupTarget
 from proto.objects.storage import Bucket
+from proto.volumes.backupwire import TargetAccess
 
 S3, SFTP, DIRECTORY = "s3", "sftp", "directory"
 URL_CHARACTERS_MAX = 1024

@@ -10,7 +10,7 @@ from gotext.durations import format_duration
 from manager.backups.jobs import RUNNING_MAX, choose_runnable, list_needs, list_open
 from manager.store import Transaction, View
 from manager.store.backups import get_target
-from proto.collections import is_within_any
+from proto.access.collections import is_within_any
 from proto.errors import InvalidError, PreconditionError
 from proto.levels import RESTORES_LEVEL
 from proto.objects import BackupJob

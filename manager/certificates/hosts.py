@@ -17,7 +17,6 @@ from manager.certificates.supplied import Supplied, read_supplied
 from manager.proxy.reach import proxy_state
 from manager.proxy.table import RouteTable, content_of, proxy_settings
 from manager.store import View
-from proto.issuer import ACME, CLUSTER, LETS_ENCRYPT, SUPPLIED
 from proto.objects import Secret
 from proto.objects.certificates import (
     AcmeAccount,
@@ -25,8 +24,9 @@ from proto.objects.certificates import (
     ManagedCertificate,
     certificate_id,
 )
-from proto.proxy import HostCertificate
-from proto.routes import RouteOptions
+from proto.routing.issuer import ACME, CLUSTER, LETS_ENCRYPT, SUPPLIED
+from proto.routing.proxy import HostCertificate
+from proto.routing.routes import RouteOptions
 
 KINDS = (ManagedCertificate, AcmeAccount, IssuerSettings, Secret)
 """The rows on which the results depend, besides those of the route table."""

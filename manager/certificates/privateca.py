@@ -12,8 +12,8 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from manager.certificates.schedule import with_renewal
 from pki.chain import key_to_pem, load_certificates, load_signing_key, new_key, to_pem
-from proto.issuer import CLUSTER
 from proto.objects.certificates import ManagedCertificate, PrivateCA, certificate_id
+from proto.routing.issuer import CLUSTER
 
 ROOT_SECONDS = 20 * 365 * 86_400
 CERTIFICATE_SECONDS = 90 * 86_400

@@ -7,9 +7,9 @@ from collections.abc import Collection
 from manager.certificates.hosts import CertificateStatus, certificate_statuses
 from manager.proxy.table import route_table
 from manager.store import View
-from proto.checks import Check, Grade, or_else_ok, some_of
-from proto.issuer import SUPPLIED
-from proto.metrics import Family, Sample
+from proto.monitoring.checks import Check, Grade, or_else_ok, some_of
+from proto.monitoring.metrics import Family, Sample
+from proto.routing.issuer import SUPPLIED
 
 EXPIRY_WARNING_SECONDS = 21 * 86_400
 """The doctor warns this long before a user's certificate expires, or a third of its lifetime."""

@@ -14,7 +14,6 @@ from manager.store import Transaction, View
 from pki.chain import key_to_pem, load_certificates, new_key, to_pem
 from proto.address import ip_of, join_port, split_port
 from proto.errors import InvalidError
-from proto.issuer import ACME, LETS_ENCRYPT, DnsChange, IssuerChange, IssuerInfo
 from proto.objects.certificates import (
     ACME_ACCOUNT_ID,
     ISSUER_SETTINGS_ID,
@@ -24,7 +23,8 @@ from proto.objects.certificates import (
     IssuerSettings,
     PrivateCA,
 )
-from proto.routes import ISSUERS, parse_host
+from proto.routing.issuer import ACME, LETS_ENCRYPT, DnsChange, IssuerChange, IssuerInfo
+from proto.routing.routes import ISSUERS, parse_host
 from proto.text import quoted
 
 T = TypeVar("T")

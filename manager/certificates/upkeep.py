@@ -13,8 +13,8 @@ from manager.certificates.settings import acme_account, issuer_settings
 from manager.proxy.table import proxy_settings
 from manager.store import Transaction, View
 from proto.errors import NotFoundError, PreconditionError, TooManyRequestsError
-from proto.issuer import ACME, CLUSTER, SUPPLIED
 from proto.objects.certificates import AcmeAccount, ManagedCertificate, certificate_id
+from proto.routing.issuer import ACME, CLUSTER, SUPPLIED
 from proto.storedtimes import is_future
 
 SETTLE_SECONDS = 2.0

@@ -12,8 +12,8 @@ from manager.certificates.settings import private_ca
 from manager.proxy.table import RouteTable
 from manager.store import View
 from pki.chain import load_certificates, to_pem
-from proto.issuer import CLUSTER
-from proto.proxy import HostCertificate
+from proto.routing.issuer import CLUSTER
+from proto.routing.proxy import HostCertificate
 
 
 def web_certificate(view: View) -> HostCertificate | None:

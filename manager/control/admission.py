@@ -26,7 +26,7 @@ from manager.access.rights import Rights
 from manager.store import View
 from manager.store.revisions import forget_removed_stack
 from manager.store.sources import has_previews
-from proto.collections import COLLECTION_LABEL, ROOT, ancestors, is_within
+from proto.access.collections import COLLECTION_LABEL, ROOT, ancestors, is_within
 from proto.errors import InvariantViolationError, NameConflictError, PreconditionError
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (

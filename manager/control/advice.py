@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from manager.proxy.overlap import has_gap
-from proto.labelhints import warn_of_labels
+from proto.containers.selinux import LABEL_WARNING, selinux_label
 from proto.objects import NANOSECONDS, ServiceSpec
-from proto.routes import ROUTE_LABEL, route_labels
-from proto.selinux import LABEL_WARNING, selinux_label
+from proto.routing.routes import ROUTE_LABEL, route_labels
+from proto.services.labelhints import warn_of_labels
 from proto.text import quoted
 
 

@@ -26,8 +26,7 @@ from manager.control.file_references import with_file_ids
 from manager.control.images.access import check_image_use
 from manager.control.service_changes import completed_spec
 from manager.store import View
-from proto.choices import UPDATE_ON_PUSH, UPDATE_POLL
-from proto.collections import API_ACCOUNT_LABEL, ROOT
+from proto.access.collections import API_ACCOUNT_LABEL, ROOT
 from proto.errors import InvalidError, NotFoundError
 from proto.objects import (
     PREDEFINED_NETWORKS,
@@ -45,6 +44,7 @@ from proto.objects import (
     ownership_of,
     with_ownership,
 )
+from proto.services.choices import UPDATE_ON_PUSH, UPDATE_POLL
 from proto.text import quoted
 from scheduler.equivalence import normalize_template
 

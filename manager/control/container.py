@@ -12,12 +12,15 @@ from functools import cached_property
 
 from gotext import template
 from gotext.placeholders import task_fields
-from proto import capabilities
-from proto.choices import VOLUME_STAY, VOLUME_WRITERS
+from proto.access.taskapi import check_api_labels
+from proto.containers import capabilities
+from proto.containers.healthchecks import check_health
+from proto.containers.hostaccess import host_access_of
+from proto.containers.signals import is_signal
+from proto.containers.ulimits import check_ulimit
 from proto.errors import InvalidError
-from proto.healthchecks import check_health
-from proto.hostaccess import host_access_of
 from proto.ids import ID_LENGTH, NodeID, ServiceID, TaskID
+from proto.images.references import is_hex_id, parse_reference
 from proto.names import check_hostname, check_volume_name, clean_target
 from proto.objects import (
     ContainerSpec,
@@ -28,10 +31,7 @@ from proto.objects import (
     ServiceSpec,
     Task,
 )
-from proto.references import is_hex_id, parse_reference
-from proto.signals import is_signal
-from proto.taskapi import check_api_labels
-from proto.ulimits import check_ulimit
+from proto.services.choices import VOLUME_STAY, VOLUME_WRITERS
 from proto.validation.mounts import PROPAGATIONS, check_backup_labels
 
 OOM_SCORE_MAX = 1_000

@@ -16,7 +16,6 @@ from manager.control.service_changes import updated
 from manager.control.services import write_update
 from manager.store import Transaction, View
 from manager.store.history import file_versions_of, is_in_use
-from proto.choices import VERSIONS_KEPT
 from proto.errors import PreconditionError
 from proto.ids import ServiceID
 from proto.names import NAMESPACE_LABEL
@@ -29,6 +28,7 @@ from proto.objects import (
     is_job,
     with_contents,
 )
+from proto.services.choices import VERSIONS_KEPT
 
 F = TypeVar("F", Secret, Config)
 

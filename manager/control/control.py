@@ -28,7 +28,7 @@ from pki.identity import CredentialsSource
 from proto.clock import Clock
 from proto.ids import NodeID, ServiceID
 from proto.objects import Alert, Config, Secret
-from proto.traffic import Traffic, TrafficLog
+from proto.routing.traffic import Traffic, TrafficLog
 
 if TYPE_CHECKING:
     from manager.control.images.control import ImageControl

@@ -20,11 +20,11 @@ from manager.store import Transaction, View
 from manager.store.left_data import leave_data
 from manager.store.revisions import forget_removed_stack
 from manager.store.sources import add_deployment, cancel_deployment, find_preview_of, get_source
-from proto.collections import is_within
-from proto.gitwire import CANCELLED, DISPLACED
+from proto.access.collections import is_within
+from proto.deployments.gitwire import CANCELLED, DISPLACED
 from proto.names import NAMESPACE_LABEL
 from proto.objects import NetworkSpec, Quota, Service, StackSource
-from proto.routes import read_routes
+from proto.routing.routes import read_routes
 
 replace = msgspec.structs.replace
 

@@ -12,7 +12,7 @@ from manager.store.left_data import list_data_nodes
 from manager.store.missing_images import refuse_missing_image
 from manager.store.replicated import list_local_names
 from manager.store.volume_homes import follow_constraints, homing_for, is_bound, is_excluded
-from proto.collections import SYSTEM, collection_of_node
+from proto.access.collections import SYSTEM, collection_of_node
 from proto.objects import Node, Service, is_global, ownership_of
 from proto.states import TaskState
 from scheduler import has_eligible, volumes_on_nodes

@@ -12,9 +12,9 @@ from manager.access.places import default_node_collections
 from manager.store import View
 from manager.store.left_data import list_data_nodes
 from manager.store.replicated import list_local_names
-from proto.checks import some_of
-from proto.collections import SHARED, SYSTEM, collection_of_node
+from proto.access.collections import SHARED, SYSTEM, collection_of_node
 from proto.errors import PreconditionError
+from proto.monitoring.checks import some_of
 from proto.objects import (
     LocalVolume,
     Node,

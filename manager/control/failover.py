@@ -10,7 +10,7 @@ from manager.store import View
 from manager.store.replicated import list_local_names, list_mounted, supports_replication
 from manager.store.volume_groups import find_linked
 from proto.objects import Service, is_job
-from proto.restarts import is_moved
+from proto.services.restarts import is_moved
 from scheduler.place import suits
 
 

@@ -7,7 +7,7 @@ import msgspec
 from gotext.logtag import check_log_option
 from nodeport.claims import PORTS_MAX
 from proto.errors import InvalidError
-from proto.linknames import OPTION_INTERFACE, link_name_fault
+from proto.networking.linknames import OPTION_INTERFACE, link_name_fault
 from proto.objects import (
     ConfigReference,
     NetworkAttachmentConfig,

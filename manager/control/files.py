@@ -33,7 +33,6 @@ from manager.store import (
 )
 from manager.store.history import list_needed_specs
 from manager.store.revisions import forget_removed_stack
-from proto.choices import VERSIONS_KEPT
 from proto.errors import InvalidError, NotImplementedYetError, PreconditionError
 from proto.ids import new_id
 from proto.names import NAMESPACE_LABEL
@@ -45,6 +44,7 @@ from proto.objects import (
     Secret,
     contents_of,
 )
+from proto.services.choices import VERSIONS_KEPT
 
 F = TypeVar("F", Secret, Config)
 

@@ -16,7 +16,6 @@ from manager.allocator.endpoints import with_network_ids
 from manager.control.service_changes import is_repeated, returned
 from manager.store import View
 from manager.store.history import history_of, lasting_contents
-from proto.assignments import may_share_auth
 from proto.errors import PreconditionError
 from proto.objects import (
     EndpointSpec,
@@ -33,6 +32,7 @@ from proto.objects import (
     is_job,
     with_contents,
 )
+from proto.sessions.assignments import may_share_auth
 from proto.states import TaskState
 from scheduler import Difference, difference_of
 

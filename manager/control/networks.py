@@ -28,7 +28,7 @@ from proto.errors import (
     PreconditionError,
 )
 from proto.ids import NetworkID, new_id
-from proto.mtu import OPTION_MTU, check_mtu
+from proto.networking.mtu import OPTION_MTU, check_mtu
 from proto.objects import (
     GWBRIDGE_NAME,
     NODE_NETWORKS,

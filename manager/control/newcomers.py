@@ -16,11 +16,11 @@ from msgspec.structs import replace
 
 from manager.control.services import ServiceControl
 from manager.store import Store, Transaction
-from proto.choices import JOINED_MOVES
 from proto.clock import Clock
 from proto.errors import SwarmError
 from proto.ids import NodeID
 from proto.objects import Cluster, Node, NodeAvailability, NodeState
+from proto.services.choices import JOINED_MOVES
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

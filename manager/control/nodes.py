@@ -31,7 +31,7 @@ from proto.objects import (
     RemovedNode,
     Service,
 )
-from proto.pacing import Breaks
+from proto.system.pacing import Breaks
 from scheduler import NodeAnswer
 
 ObserveManagers = Callable[[], Mapping[NodeID, ManagerStatus]]

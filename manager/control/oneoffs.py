@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from manager.store import Transaction, View
 from manager.store.completion import has_completed
-from proto.choices import SCHEDULE
-from proto.dependencies import Condition, dependencies_of
 from proto.objects import RestartCondition, Service, ServiceSpec, is_job
-from proto.updates import UPDATE_GATE_FAILED, UPDATE_HELD_TOO_LONG
+from proto.services.choices import SCHEDULE
+from proto.services.dependencies import Condition, dependencies_of
+from proto.services.updates import UPDATE_GATE_FAILED, UPDATE_HELD_TOO_LONG
 from scheduler import Difference, difference_of, differs_in_contents
 
 

@@ -14,10 +14,10 @@ import structlog
 
 from manager.access.places import default_node_collections
 from manager.store import Store, Transaction, View
-from proto.collections import collection_of_node
+from proto.access.collections import collection_of_node
 from proto.errors import SwarmError
 from proto.objects import AccessSettings, Account, Node
-from proto.pacing import rest_after
+from proto.system.pacing import rest_after
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -9,9 +9,9 @@ import msgspec
 from manager.control.references import find_node, find_service
 from manager.store import View
 from manager.store.occupancy import priority_in, residents_in, usage_in
-from proto.choices import is_packed
 from proto.ids import NodeID
 from proto.objects import Node, Service, is_global
+from proto.services.choices import is_packed
 from scheduler import Fleet, NodeAnswer, TaskGroup, Usage, explain, find_evictions, group_of
 
 _HAS_ITS_TASK = "it already has its task"

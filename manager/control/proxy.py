@@ -13,11 +13,11 @@ from manager.proxy.table import proxy_settings, route_table
 from manager.store import Transaction
 from proto.address import PORT_MAX
 from proto.errors import InvalidError, NotFoundError, PreconditionError
-from proto.issuer import IssuerChange
 from proto.objects import DisabledProxy, DomainAssignment, ProxySettings
 from proto.objects.proxy import PROXY_SETTINGS_ID
-from proto.proxywire import ProxySpec
-from proto.routes import ALLOWED_MAX, parse_host, parse_network
+from proto.routing.issuer import IssuerChange
+from proto.routing.proxywire import ProxySpec
+from proto.routing.routes import ALLOWED_MAX, parse_host, parse_network
 from proto.text import quoted
 
 DOMAINS_MAX = 10_000

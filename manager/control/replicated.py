@@ -29,11 +29,10 @@ from manager.store.replicated import (
     list_users,
     store_volume,
 )
-from proto.choices import backup_labels_in
-from proto.collections import is_within
+from proto.access.collections import is_within
+from proto.access.volumeaccess import VolumeAccess
 from proto.errors import ConflictError, InvalidError, PreconditionError
 from proto.ids import ID_LENGTH, base36
-from proto.labellevels import require_label_level
 from proto.names import NAMESPACE_LABEL, check_volume_name
 from proto.objects import (
     Mount,
@@ -51,7 +50,8 @@ from proto.objects import (
 from proto.objects.replication import NO_NODE, REMOVED, REPLICATED_DRIVER, RESTORE
 from proto.replication import snapshots
 from proto.replication.options import parse_settings
-from proto.volumeaccess import VolumeAccess
+from proto.services.choices import backup_labels_in
+from proto.volumes.labellevels import require_label_level
 
 VOLUMES_MAX = 500
 """How many replicated volumes a cluster may have."""

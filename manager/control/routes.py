@@ -21,7 +21,7 @@ from proto.ids import ServiceID
 from proto.levels import RESPONSE_OPTIONS_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import Config, File, Service, ServiceSpec, ownership_of
-from proto.routes import PAGE_BYTES_MAX, Route, read_routes, route_labels
+from proto.routing.routes import PAGE_BYTES_MAX, Route, read_routes, route_labels
 from proto.text import quoted
 
 _NO_ID = ServiceID("")

@@ -33,9 +33,9 @@ from manager.store import View
 from manager.store.completion import has_completed
 from manager.store.history import lasting_contents, present_version
 from manager.store.left_data import left_data_for
-from proto.assignments import may_share_auth
 from proto.errors import NotImplementedYetError, PreconditionError
 from proto.ids import ServiceID
+from proto.images.references import registry_of
 from proto.levels import HOMING_LEVEL
 from proto.objects import (
     GlobalJobMode,
@@ -56,11 +56,11 @@ from proto.objects import (
     spec_version_id,
     with_contents,
 )
-from proto.references import registry_of
-from proto.restarts import is_replaced, restart_delay_seconds
-from proto.schedules import is_in_progress
+from proto.services.restarts import is_replaced, restart_delay_seconds
+from proto.services.schedules import is_in_progress
+from proto.services.updates import UPDATE_FAILED
+from proto.sessions.assignments import may_share_auth
 from proto.states import TaskState
-from proto.updates import UPDATE_FAILED
 from scheduler import Difference, difference_of, differs_in_contents, eligible, must_be_replaced
 
 _FAILED = frozenset({TaskState.FAILED, TaskState.REJECTED})

@@ -33,10 +33,9 @@ from manager.store.left_data import has_volumes, leave_data
 from manager.store.privileges import refuse_disallowed
 from manager.store.retiring import end_conflicting
 from manager.store.revisions import forget_removed_stack
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.errors import InvalidError
 from proto.ids import ServiceID, new_id
-from proto.labellevels import require_label_level
 from proto.levels import SERVING_LEVEL
 from proto.objects import (
     Node,
@@ -50,7 +49,8 @@ from proto.objects import (
     with_ownership,
 )
 from proto.objects.replication import REPLICATED_DRIVER
-from proto.pacing import Breaks
+from proto.system.pacing import Breaks
+from proto.volumes.labellevels import require_label_level
 from scheduler import NodeAnswer
 
 if TYPE_CHECKING:

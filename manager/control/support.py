@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from proto.containers.logdrivers import LOG_DRIVERS
 from proto.errors import NotImplementedYetError
-from proto.logdrivers import LOG_DRIVERS
 from proto.objects import (
     ClusterSpec,
     ContainerSpec,

@@ -8,7 +8,7 @@ import msgspec
 
 from proto.errors import PreconditionError
 from proto.objects import Service, UpdateState
-from proto.updates import UPDATE_RESUMED
+from proto.services.updates import UPDATE_RESUMED
 
 
 class UpdateOrder(StrEnum):

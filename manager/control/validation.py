@@ -14,20 +14,9 @@ import msgspec
 from manager.control.container import check_container
 from manager.control.fields import check_service_fields
 from proto.address import PORT_MAX
-from proto.autoscaling import AUTOSCALE, scaling_rule
-from proto.choices import (
-    DRAIN_ORDER,
-    JOINED_MOVES,
-    OUTAGE_WAIT,
-    OVERLAP,
-    PREEMPTION,
-    STRATEGY,
-    check_choices,
-    is_stopped,
-)
+from proto.containers.hostaccess import policy_of
+from proto.containers.logdrivers import LOG_DRIVERS, log_settings_of
 from proto.errors import InvalidError, SequenceConflictError
-from proto.hostaccess import policy_of
-from proto.logdrivers import LOG_DRIVERS, log_settings_of
 from proto.names import check_name
 from proto.objects import (
     NANOSECONDS,
@@ -50,7 +39,18 @@ from proto.objects import (
     UpdateConfig,
     is_job,
 )
-from proto.schedules import schedule_of
+from proto.services.autoscaling import AUTOSCALE, scaling_rule
+from proto.services.choices import (
+    DRAIN_ORDER,
+    JOINED_MOVES,
+    OUTAGE_WAIT,
+    OVERLAP,
+    PREEMPTION,
+    STRATEGY,
+    check_choices,
+    is_stopped,
+)
+from proto.services.schedules import schedule_of
 from scheduler import parse_constraint
 
 NANO_CPUS_MIN = 1_000_000

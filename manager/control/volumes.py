@@ -12,11 +12,11 @@ from manager.store.volumes.candidates import find_hidden_volume
 from manager.store.volumes.resolve import ServiceVolumes, name_usable_node
 from manager.store.volumes.sharing import list_nodes, list_peers, list_shareable
 from manager.store.volumes.usage import format_last_use
-from proto.checks import some_of
-from proto.choices import VOLUME_WRITERS
 from proto.ids import NodeID
 from proto.levels import VOLUMES_LEVEL
+from proto.monitoring.checks import some_of
 from proto.objects import LocalVolume, ReplicatedMode, Service, ServiceSpec, VolumeContent, is_job
+from proto.services.choices import VOLUME_WRITERS
 from proto.states import TaskState
 from scheduler import Difference, difference_of, must_be_replaced, suits
 

@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from manager.store import View
     from manager.trust.review import Review
     from proto.clock import Clock
-    from proto.logs import LogOptions, LogRecord
     from proto.objects import Object, Task
+    from proto.sessions.logs import LogOptions, LogRecord
 
 
 class Services(Protocol):

@@ -16,11 +16,11 @@ if TYPE_CHECKING:
     from manager.store import Store
     from nodeport.remotes import Remotes
     from pki.identity import Credentials
-    from proto.checks import Check
     from proto.ids import ClusterID, ImageID, NodeID
-    from proto.managers import ManagerPeer
+    from proto.monitoring.checks import Check
     from proto.objects import Alert
-    from proto.routefailures import RouteFailures
+    from proto.routing.routefailures import RouteFailures
+    from proto.sessions.managers import ManagerPeer
     from raft.node import RaftNode
     from worker.build.settings import BuilderSettings
     from worker.images.removal import ImageUse

@@ -10,7 +10,7 @@ from manager.controllers.context import Context, Controller
 from manager.controllers.supervisor import Supervisor
 from manager.store import Store, View
 from proto.objects import Object
-from proto.waiting import until_first
+from proto.system.waiting import until_first
 
 RECHECK_SECONDS = 0.5
 

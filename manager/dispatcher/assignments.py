@@ -19,12 +19,12 @@ import msgspec
 from manager.store.retiring import find_reachable
 from manager.store.tables import View
 from manager.store.watch import Change
-from proto.assignments import Assignment, AssignmentChanges, CompleteAssignments
 from proto.ids import NodeID, ServiceID, TaskID
-from proto.labellevels import limit_mount_labels
+from proto.networking.ports import with_allocated_numbers
 from proto.objects import PortConfig, Service, ServiceSpec, Task, spec_version_id
-from proto.ports import with_allocated_numbers
+from proto.sessions.assignments import Assignment, AssignmentChanges, CompleteAssignments
 from proto.states import TaskState
+from proto.volumes.labellevels import limit_mount_labels
 from scheduler import Difference, difference_of
 
 # Source: swarmkit manager/dispatcher/dispatcher.go (modificationBatchLimit).

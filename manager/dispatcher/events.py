@@ -20,14 +20,14 @@ from manager.dispatcher.draining import LateNodes
 from manager.dispatcher.statuses import IgnoredBurst
 from manager.store.tables import View
 from manager.store.watch import Event as StoreEvent
-from proto.assignments import AgentState, Outgoing, SessionInfo, StatusUpdate
-from proto.connections import TaskRequest
 from proto.errors import SwarmError
-from proto.examination import Examination, ExaminationAnswer
-from proto.hosting import Greeting, Ticket
 from proto.ids import NodeID, TaskID
-from proto.managers import ManagerPeer
+from proto.networking.examination import Examination, ExaminationAnswer
 from proto.objects import AttachmentRequest, NodeDescription
+from proto.sessions.assignments import AgentState, Outgoing, SessionInfo, StatusUpdate
+from proto.sessions.connections import TaskRequest
+from proto.sessions.hosting import Greeting, Ticket
+from proto.sessions.managers import ManagerPeer
 
 SessionID = NewType("SessionID", str)
 CallID = NewType("CallID", int)

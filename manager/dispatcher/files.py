@@ -11,9 +11,9 @@ import msgspec
 
 from manager.dispatcher.assignments import is_visible
 from manager.store.tables import View
-from proto.assignments import FileContent, FileUpdate, may_share_auth, registry_auth_id
 from proto.ids import NodeID
 from proto.objects import File, RegistryAuth, Service, TaskSpec, file_version_id, spec_version_id
+from proto.sessions.assignments import FileContent, FileUpdate, may_share_auth, registry_auth_id
 from proto.states import TaskState
 
 UPDATE_BYTES_MAX = 1024 * 1024

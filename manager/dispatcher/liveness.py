@@ -17,7 +17,7 @@ import msgspec
 from nodeport.allowance import Rate
 from proto.ids import NodeID
 from proto.objects import NANOSECONDS, ClusterSpec
-from proto.spread import return_seconds, spread_seconds
+from proto.sessions.spread import return_seconds, spread_seconds
 
 BUCKET_SECONDS = 1 / 16
 

@@ -73,22 +73,12 @@ from manager.proxy.reports import note_report
 from manager.store.store import Store
 from manager.store.watch import Watch
 from nodeport.claims import checked_text
-from proto.assignments import (
-    AgentState,
-    AssignmentChanges,
-    Numbered,
-    Outgoing,
-    SessionInfo,
-    StatusUpdate,
-)
 from proto.clock import Clock
-from proto.connections import TaskRequest
 from proto.errors import RedirectedError, RuntimeFailedError, SwarmError, UnavailableError
-from proto.examination import RESULTS, Examination, ExaminationAnswer, ExaminationResult
-from proto.hosting import Greeting, Ticket
 from proto.ids import NodeID, TaskID
-from proto.managers import ManagerPeer
-from proto.metrics import Histogram
+from proto.monitoring.metrics import Histogram
+from proto.monitoring.usage import REPORTED_MAX, LatestUsage, TaskUsage
+from proto.networking.examination import RESULTS, Examination, ExaminationAnswer, ExaminationResult
 from proto.objects import (
     AttachmentRequest,
     Cluster,
@@ -100,11 +90,21 @@ from proto.objects import (
     Service,
     Task,
 )
-from proto.pacing import Breaks
-from proto.proxy import RouteCounters
+from proto.routing.proxy import RouteCounters
+from proto.sessions.assignments import (
+    AgentState,
+    AssignmentChanges,
+    Numbered,
+    Outgoing,
+    SessionInfo,
+    StatusUpdate,
+)
+from proto.sessions.connections import TaskRequest
+from proto.sessions.hosting import Greeting, Ticket
+from proto.sessions.managers import ManagerPeer
 from proto.states import TaskState
-from proto.usage import REPORTED_MAX, LatestUsage, TaskUsage
-from proto.waiting import until_first
+from proto.system.pacing import Breaks
+from proto.system.waiting import until_first
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

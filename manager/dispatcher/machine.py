@@ -109,9 +109,6 @@ from manager.store.watch import Change, Resync
 from nodeport.allowance import Allowance, Rate
 from nodeport.claims import checked_attachments, checked_instance
 from proto.aliases import module_getattr
-from proto.assignments import SessionInfo
-from proto.choices import DRAIN_TIMEOUT
-from proto.connections import TaskRequest
 from proto.errors import (
     DeniedError,
     DuplicateNodeError,
@@ -120,13 +117,16 @@ from proto.errors import (
     SwarmError,
     UnavailableError,
 )
-from proto.examination import ExaminationRequest
 from proto.ids import NodeID, ServiceID, TaskID, new_id
 from proto.levels import ABSENCE_LEVEL
-from proto.managers import ManagerPeer
+from proto.networking.examination import ExaminationRequest
 from proto.objects import Cluster, Node, NodeRole, NodeState, Task, root_certificates_pem
 from proto.objects.absence import DOWN_REASONS
-from proto.spread import cut_seconds, return_seconds, spread_seconds
+from proto.services.choices import DRAIN_TIMEOUT
+from proto.sessions.assignments import SessionInfo
+from proto.sessions.connections import TaskRequest
+from proto.sessions.managers import ManagerPeer
+from proto.sessions.spread import cut_seconds, return_seconds, spread_seconds
 from proto.states import TaskState
 
 REVIEW_SECONDS = 1.0

@@ -19,11 +19,11 @@ import msgspec
 from manager.dispatcher.versioned_map import VersionedMap
 from manager.store.retiring import find_reachable, list_reachable
 from manager.store.tables import View
-from proto.choices import PUBLISH_ADDRESS, client_source
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.levels import PORT_RANGES_LEVEL
-from proto.networks import RANGE_PORTS_MIN, MeshPort, NetworkUpdate, Shortening
+from proto.networking.networks import RANGE_PORTS_MIN, MeshPort, NetworkUpdate, Shortening
 from proto.objects import Node, NodeState, PortMode, Service, Task
+from proto.services.choices import PUBLISH_ADDRESS, client_source
 from proto.states import TaskState
 
 PortKey = tuple[int, str]

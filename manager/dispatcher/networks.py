@@ -29,11 +29,10 @@ from manager.proxy.reach import is_proxy_node
 from manager.store.retiring import as_service, find_reachable, list_reachable
 from manager.store.tables import View
 from manager.store.watch import Change
-from proto.choices import has_affinity
 from proto.ids import NetworkID, NodeID
-from proto.mtu import mtu_of
-from proto.networkchanges import PEERS, PORTS, WEIGHTS
-from proto.networks import (
+from proto.networking.mtu import mtu_of
+from proto.networking.networkchanges import PEERS, PORTS, WEIGHTS
+from proto.networking.networks import (
     Endpoint,
     NetworkUpdate,
     OverlayNetwork,
@@ -62,7 +61,8 @@ from proto.objects import (
     WebSettings,
     spec_version_id,
 )
-from proto.proxy import ProxyAccess
+from proto.routing.proxy import ProxyAccess
+from proto.services.choices import has_affinity
 from proto.states import TaskState
 
 if TYPE_CHECKING:

@@ -19,11 +19,11 @@ import msgspec
 from manager.dispatcher.detector import Expired, FailureDetector
 from manager.dispatcher.events import ClusterFacts, HeldNodes, NodeFailures, Write
 from manager.store.tables import View
-from proto.choices import OUTAGE_WAIT
 from proto.ids import NodeID
 from proto.levels import OUTAGES_LEVEL
 from proto.objects import Node, NodeAvailability, NodeState
-from proto.spread import return_seconds
+from proto.services.choices import OUTAGE_WAIT
+from proto.sessions.spread import return_seconds
 
 NODES_MIN = 2
 """So many nodes, and half of those besides the leader, make an outage."""

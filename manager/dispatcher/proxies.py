@@ -31,7 +31,7 @@ from manager.proxy.table import (
 from manager.store.tables import View
 from manager.store.watch import Change
 from proto.ids import NodeID, ServiceID, TaskID, container_id_of
-from proto.networks import proxy_address
+from proto.networking.networks import proxy_address
 from proto.objects import (
     DATA_PATH_PORT,
     Node,
@@ -44,7 +44,7 @@ from proto.objects import (
     WebSettings,
     spec_version_id,
 )
-from proto.proxy import (
+from proto.routing.proxy import (
     HostCertificate,
     ProxyAccess,
     ProxyConfig,
@@ -54,7 +54,7 @@ from proto.proxy import (
     Server,
     Target,
 )
-from proto.routes import route_labels
+from proto.routing.routes import route_labels
 from proto.states import TaskState
 
 V = TypeVar("V")

@@ -13,9 +13,9 @@ from enum import Enum, auto
 import msgspec
 
 from manager.dispatcher.draining import NAMED_MAX, LateNodes
-from proto.choices import DRAIN_TIMEOUT
 from proto.ids import NodeID, TaskID
 from proto.objects import NANOSECONDS, ServiceSpec, Task
+from proto.services.choices import DRAIN_TIMEOUT
 
 AWAY_SECONDS = 30.0
 """How long a task waits for a proxy without a session, unless its service sets a drain timeout."""

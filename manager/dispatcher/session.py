@@ -20,13 +20,13 @@ from manager.dispatcher.overload.stretch import SessionStretch
 from manager.dispatcher.proxy_drains import Confirmation
 from manager.store.tables import View
 from pki.identity import MANAGER_ROLE
-from proto.assignments import FileUpdate, Numbered, Outgoing, SessionInfo
-from proto.connections import TaskRequest
-from proto.examination import ExaminationRequest
 from proto.ids import NodeID, TaskID
-from proto.networks import NetworkUpdate, split
+from proto.networking.examination import ExaminationRequest
+from proto.networking.networks import NetworkUpdate, split
 from proto.objects import Node, NodeRole
-from proto.resuming import changes_since
+from proto.sessions.assignments import FileUpdate, Numbered, Outgoing, SessionInfo
+from proto.sessions.connections import TaskRequest
+from proto.sessions.resuming import changes_since
 
 
 class Session:

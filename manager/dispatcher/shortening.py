@@ -1,6 +1,6 @@
 """Leaves out of a complete update of networks what a reconnecting node has. Pure.
 
-`proto.networkchanges` has the method, and the node's end.
+`proto.networking.networkchanges` has the method, and the node's end.
 """
 
 from __future__ import annotations
@@ -10,8 +10,16 @@ from typing import Any
 
 import msgspec
 
-from proto.networkchanges import PEERS, PORTS, WEIGHTS, Buckets, Item, unweighted, weights_of
-from proto.networks import Endpoint, NetworkUpdate, ServiceAddress, Shortening
+from proto.networking.networkchanges import (
+    PEERS,
+    PORTS,
+    WEIGHTS,
+    Buckets,
+    Item,
+    unweighted,
+    weights_of,
+)
+from proto.networking.networks import Endpoint, NetworkUpdate, ServiceAddress, Shortening
 
 
 class BucketCache:

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from nodeport.allowance import Allowance, Rate
-from proto.delays import MEMORY_SECONDS, RecentDelays, extra_seconds, faded
 from proto.ids import NodeID
 from proto.objects import Node
+from proto.sessions.delays import MEMORY_SECONDS, RecentDelays, extra_seconds, faded
 
 DELAY_SECONDS_MIN = 1.0
 """Shorter delays are ignored, so that a quiet cluster keeps its fixed timeout."""

@@ -14,10 +14,10 @@ from manager.store.left_data import note_volume_use
 from manager.store.transaction import Transaction
 from nodeport.claims import checked_status
 from nodeport.throttle import KEYS_MAX, Throttle
-from proto.assignments import StatusUpdate
 from proto.errors import InvalidError
 from proto.ids import NodeID, TaskID
 from proto.objects import TaskStatus
+from proto.sessions.assignments import StatusUpdate
 from proto.states import Actor, TaskState, is_transition
 
 COST_CHARACTERS = 256

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from manager.store.tables import View
-from proto.connections import ConnectionRequest, TaskRequest
 from proto.ids import NodeID, TaskID
+from proto.sessions.connections import ConnectionRequest, TaskRequest
 
 SUBSCRIPTIONS_MAX = 20_000
 

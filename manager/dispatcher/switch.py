@@ -18,15 +18,15 @@ from nodeport.sessions.describing import (
     DESCRIBE_SECONDS,
     keep_described,
 )
-from proto.assignments import AgentState, FileUpdate, Orders, SessionInfo, StatusUpdate
-from proto.connections import TaskRequest
 from proto.errors import SwarmError, UnavailableError
-from proto.examination import ExaminationAnswer, ExaminationRequest
 from proto.ids import NodeID, TaskID
-from proto.networks import NetworkUpdate
+from proto.monitoring.usage import TaskUsage
+from proto.networking.examination import ExaminationAnswer, ExaminationRequest
+from proto.networking.networks import NetworkUpdate
 from proto.objects import AttachmentRequest, Node, NodeDescription
-from proto.proxy import RouteCounters
-from proto.usage import TaskUsage
+from proto.routing.proxy import RouteCounters
+from proto.sessions.assignments import AgentState, FileUpdate, Orders, SessionInfo, StatusUpdate
+from proto.sessions.connections import TaskRequest
 
 if TYPE_CHECKING:
     from manager.dispatcher.loop import Dispatcher, OpenSession

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from manager.store import View
-from proto.checks import Check
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.levels import ALERTS_LEVEL
+from proto.monitoring.checks import Check
 from proto.objects import AlertChannel, AlertSettings
 
 

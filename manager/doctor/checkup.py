@@ -17,12 +17,12 @@ from manager.doctor.networks import Examine, NetworkDoctor, seconds_ahead
 from manager.doctor.proxies import proxy_checks
 from manager.store import View
 from nodeport.claims import checked_text
-from proto.checks import Check, or_else_ok
 from proto.clock import Clock
 from proto.errors import NotLeaderError, SwarmError, reason_of
-from proto.examination import MachineExamination, MachineReport
 from proto.ids import NodeID
 from proto.levels import MACHINE_CHECKS_LEVEL
+from proto.monitoring.checks import Check, or_else_ok
+from proto.networking.examination import MachineExamination, MachineReport
 from proto.objects import OVERLAY, Node, PrivateCA
 
 CHECKS_MAX = 64

@@ -9,11 +9,11 @@ from manager.doctor.findings import CLOCK_SECONDS_MAX, TIME_SERVICE
 from manager.store import View
 from manager.store.levels import holding_back
 from pki.chain import load_certificates
-from proto.checks import Check, or_else_ok, some_of
-from proto.delays import MEMORY_SECONDS
 from proto.ids import NodeID
 from proto.levels import FEATURE_LEVEL
+from proto.monitoring.checks import Check, or_else_ok, some_of
 from proto.objects import OVERLAY, Cluster, ClusterSpec, Node, NodeRole
+from proto.sessions.delays import MEMORY_SECONDS
 
 MANAGERS_MAX = 7
 """More managers make each write slower, and hardly anything safer."""

@@ -14,9 +14,9 @@ from typing import assert_never
 import msgspec
 
 from manager.doctor.sizes import Direction
-from proto.examination import KernelDifference, NetworkReport, Reception
 from proto.ids import NetworkID, NodeID
-from proto.networks import tunnel_ports
+from proto.networking.examination import KernelDifference, NetworkReport, Reception
+from proto.networking.networks import tunnel_ports
 
 CLOCK_SECONDS_MAX = 1.0
 """By how much clocks may differ. Certificates bear some minutes, but logs get out of order."""

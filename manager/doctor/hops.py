@@ -13,8 +13,8 @@ from typing import assert_never
 import msgspec
 
 from manager.doctor.findings import HEALING, Finding, described
-from proto.examination import ProgramPort, TracedContainer, TraceReport
 from proto.ids import ContainerID, NodeID
+from proto.networking.examination import ProgramPort, TracedContainer, TraceReport
 
 ADDRESSES_MAX = 5
 """How many addresses of a name are written out."""

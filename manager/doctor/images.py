@@ -9,7 +9,7 @@ from manager.store import View
 from manager.store.bucket import location_of, progress_of, storage_of
 from manager.store.imagecopies import copies_of, is_available, managers_of
 from manager.store.imagehistory import is_only_in_history
-from proto.checks import Check, or_else_ok, some_of
+from proto.monitoring.checks import Check, or_else_ok, some_of
 from proto.objects import CachedImage, ClusterImage, StorageSettings
 
 

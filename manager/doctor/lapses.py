@@ -14,8 +14,8 @@ from gotext.durations import human_duration
 from manager.doctor.cluster import names_of
 from manager.store import Transaction, View
 from manager.store.backups import get_target
-from proto.checks import Check, some_of
 from proto.levels import ALERTS_LEVEL
+from proto.monitoring.checks import Check, some_of
 from proto.objects import NANOSECONDS, BackupStatus, Node, NodeState
 from proto.objects.alerts import BACKUP_STATUS_ID
 from proto.storedtimes import is_future

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from proto.checks import Check, some_of
+from proto.monitoring.checks import Check, some_of
 from proto.names import clean_target
 from proto.objects import Mount, ServiceSpec
 

@@ -21,7 +21,8 @@ from manager.doctor.tracing import Tracer
 from manager.store import View
 from proto.clock import Clock
 from proto.errors import NotLeaderError, SwarmError
-from proto.examination import (
+from proto.ids import NetworkID, NodeID, new_id
+from proto.networking.examination import (
     DIFFERENCES_MAX,
     Examination,
     ExaminationResult,
@@ -29,7 +30,6 @@ from proto.examination import (
     NetworkReport,
     NetworkReports,
 )
-from proto.ids import NetworkID, NodeID, new_id
 from proto.objects import DATA_PATH_PORT, Network, Node, NodeState, PortMode
 from proto.states import TaskState
 

@@ -6,7 +6,7 @@ from manager.doctor.cluster import names_of
 from manager.proxy import reach
 from manager.proxy.table import route_table
 from manager.store import View
-from proto.checks import Check, Grade, Topic, or_else_ok, some_of
+from proto.monitoring.checks import Check, Grade, Topic, or_else_ok, some_of
 from proto.objects import Node, ProxySettings
 
 _TOPIC: Topic = "proxy"

@@ -12,7 +12,9 @@ from manager.doctor.findings import Finding
 from manager.doctor.hops import Holder, Hop, Trip, has_broken_tunnel, hops_of
 from manager.store import View
 from proto.errors import ConflictError, NotLeaderError, SwarmError
-from proto.examination import (
+from proto.ids import NetworkID, NodeID, container_id_of, new_id
+from proto.names import task_name
+from proto.networking.examination import (
     Examination,
     ExaminationResult,
     ListenersExamination,
@@ -21,8 +23,6 @@ from proto.examination import (
     TraceExamination,
     TraceReport,
 )
-from proto.ids import NetworkID, NodeID, container_id_of, new_id
-from proto.names import task_name
 from proto.objects import OVERLAY, AttachedContainer, Network, NetworkAddresses, Service, Task
 from proto.states import TaskState
 

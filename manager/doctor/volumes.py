@@ -10,7 +10,7 @@ from manager.store.volumes import rows
 from manager.store.volumes.resolve import ServiceVolumes
 from manager.store.volumes.sharing import list_nodes, list_shareable
 from manager.store.volumes.usage import describe_anonymous_data
-from proto.checks import Check, some_of
+from proto.monitoring.checks import Check, some_of
 from proto.objects import LocalVolume, VolumeContent, ownership_of
 
 

@@ -13,10 +13,10 @@ from manager.control.proxy import DOMAINS_MAX
 from manager.proxy.domains import assignment_of
 from manager.store import Transaction
 from manager.store.sources import list_previews
-from proto.collections import ROOT, parent_of, parse_collection
+from proto.access.collections import ROOT, parent_of, parse_collection
+from proto.access.subjects import COLLECTIONS_MAX, GRANTS_MAX
 from proto.ids import new_id
 from proto.objects import Account, Collection, DomainAssignment, Grant, StackSource
-from proto.subjects import COLLECTIONS_MAX, GRANTS_MAX
 
 ROLE = "restricted-control"
 

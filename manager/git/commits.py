@@ -11,11 +11,11 @@ from manager.git.results import add_changes
 from manager.store import Transaction, View
 from manager.store.backups import awaits_takeover
 from manager.store.sources import get_source
+from proto.deployments.gitwire import DEPLOYED, RUNNING, CommitResult
 from proto.errors import DeniedError, PreconditionError
-from proto.gitwire import DEPLOYED, RUNNING, CommitResult
 from proto.levels import SERVING_LEVEL
 from proto.objects import GitDeployment, Service, StackSource
-from proto.routes import read_routes
+from proto.routing.routes import read_routes
 
 SHORT_COMMIT = 12
 replace = msgspec.structs.replace

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from manager.control.stacks.request import Deployment
-from proto.collections import API_ACCOUNT_LABEL
+from proto.access.collections import API_ACCOUNT_LABEL
 from proto.objects import ServiceSpec
-from proto.routes import read_routes
+from proto.routing.routes import read_routes
 from proto.text import printable
 
 

@@ -13,8 +13,8 @@ from manager.git.specs import format_ref
 from manager.store import View
 from manager.store.revisions import revisions_of
 from manager.store.sources import get_source
+from proto.deployments.gitwire import CommitJob, CommitResult
 from proto.errors import DeniedError, PreconditionError
-from proto.gitwire import CommitJob, CommitResult
 from proto.objects import GitCredentials, StackSource
 
 

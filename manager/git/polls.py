@@ -14,7 +14,7 @@ from manager.git.specs import BRANCHES, format_ref
 from manager.store import Transaction
 from manager.store.backups import awaits_takeover
 from manager.store.sources import get_source
-from proto.gitwire import FORCE, REDEPLOY
+from proto.deployments.gitwire import FORCE, REDEPLOY
 from proto.objects import StackSource
 
 replace = msgspec.structs.replace

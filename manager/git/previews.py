@@ -26,12 +26,12 @@ from manager.git import accounts
 from manager.git.deployments import SOURCES_MAX, delete_source, start_if_due, wake
 from manager.store import Transaction, View
 from manager.store.sources import cancel_deployment, get_source, list_deployments, list_previews
-from proto.collections import ROOT
+from proto.access.collections import ROOT
+from proto.deployments.gitwire import FOLLOW, RUNNING
 from proto.errors import NameConflictError, PreconditionError, SwarmError
-from proto.gitwire import FOLLOW, RUNNING
+from proto.images.storenames import name_preview_images
 from proto.objects import DomainAssignment, ExpiredName, Quota, SourceSpec, StackSource
-from proto.routes import read_routes
-from proto.storenames import name_preview_images
+from proto.routing.routes import read_routes
 
 WAITING_MAX = 100
 """How many branches without a preview are named."""

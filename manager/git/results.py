@@ -6,8 +6,8 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from proto.choices import PUBLISH_ADDRESS
 from proto.objects import GitDeployment, Service
+from proto.services.choices import PUBLISH_ADDRESS
 
 _ENTRIES_MAX = 50
 _ENTRY_CHARACTERS_MAX = 500

@@ -24,9 +24,9 @@ from manager.store.sources import (
     get_source,
     list_previews,
 )
-from proto.collections import ROOT, parse_collection
+from proto.access.collections import ROOT, parse_collection
+from proto.deployments.gitwire import FOLLOW, FORCE, REDEPLOY, FollowChange
 from proto.errors import InvalidError, PreconditionError
-from proto.gitwire import FOLLOW, FORCE, REDEPLOY, FollowChange
 from proto.objects import GitCredentials, SourceSpec, StackSource
 from proto.text import quoted
 

@@ -10,16 +10,16 @@ import re
 import msgspec
 
 from proto.address import PORT_MAX
-from proto.errors import InvalidError
-from proto.gitwire import (
+from proto.deployments.gitwire import (
     INTERVAL_SECONDS_MAX,
     INTERVAL_SECONDS_MIN,
     PREVIEW_SECONDS_MAX,
     PREVIEWS_MAX,
     FollowChange,
 )
+from proto.errors import InvalidError
 from proto.objects import SourceSpec
-from proto.routes import parse_host
+from proto.routing.routes import parse_host
 from proto.text import quoted
 from worker.build.gitremote import REMOTE
 

@@ -6,11 +6,11 @@ import msgspec
 
 from manager.store import Transaction, View
 from manager.store.backups import awaits_takeover
-from proto.choices import UPDATE_POLL
-from proto.imagestore import stored_digest
+from proto.images.imagestore import stored_digest
+from proto.images.references import parse_reference
 from proto.levels import GIT_LEVEL
 from proto.objects import PolledTag, Service
-from proto.references import parse_reference
+from proto.services.choices import UPDATE_POLL
 
 POLL_SECONDS_MIN = 5.0
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import hmac
 from collections.abc import Mapping
 
-from proto.gitwire import SIGNATURE_HEADERS
+from proto.deployments.gitwire import SIGNATURE_HEADERS
 
 
 def is_signed(secret: str, headers: Mapping[str, str], body: bytes) -> bool:

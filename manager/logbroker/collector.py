@@ -18,11 +18,11 @@ import structlog
 
 from manager.logbroker.position import LogPosition
 from manager.store.tables import View
-from proto.connections import TaskRequest
 from proto.errors import DeniedError, NotFoundError, RuntimeFailedError, UnavailableError
 from proto.ids import NodeID, TaskID, new_id
-from proto.logs import LogOptions, LogRecord, LogRequest
 from proto.objects import Task
+from proto.sessions.connections import TaskRequest
+from proto.sessions.logs import LogOptions, LogRecord, LogRequest
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -14,11 +14,11 @@ from collections.abc import Callable
 from manager.logbroker.collector import START_SECONDS_MAX, Subscriber
 from manager.store.tables import View
 from nodeport.relay.api import CONNECTIONS_MAX, NodeConnection
-from proto.connections import ConnectionRequest
 from proto.errors import NotFoundError, PreconditionError, UnavailableError
 from proto.ids import NodeID, TaskID, new_id
 from proto.levels import IMAGE_STORE_LEVEL
 from proto.objects import NodeState, Task
+from proto.sessions.connections import ConnectionRequest
 
 IDLE_MAX = 8
 """How many connections of one node may wait for a client."""

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from proto.logs import LogOptions, LogRecord
+from proto.sessions.logs import LogOptions, LogRecord
 
 
 class LogPosition:

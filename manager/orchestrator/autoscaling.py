@@ -21,9 +21,9 @@ from collections.abc import Sequence
 
 import msgspec
 
-from proto.autoscaling import ScalingRule
+from proto.monitoring.usage import TaskUsage
 from proto.objects import NANOSECONDS, ResourceRequirements
-from proto.usage import TaskUsage
+from proto.services.autoscaling import ScalingRule
 
 TOLERANCE = 0.1
 """By which part the use may differ from what the rule wants until it matters."""

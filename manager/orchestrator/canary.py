@@ -15,9 +15,9 @@ import msgspec
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import Slot
 from proto.objects import Service, Task, UpdateState, UpdateStatus
+from proto.services.updates import UPDATE_IN_PROGRESS, UPDATE_PAUSED_AS_ASKED
+from proto.services.updatesteps import UpdateStep, update_steps
 from proto.states import TaskState
-from proto.updates import UPDATE_IN_PROGRESS, UPDATE_PAUSED_AS_ASKED
-from proto.updatesteps import UpdateStep, update_steps
 
 
 def present_step(service: Service) -> UpdateStep | None:

@@ -1,6 +1,7 @@
 """Decides whether a service has to wait for another one before its first tasks start. Pure.
 
-A service waits (`proto/dependencies.py`) until the first of its tasks has been given to a node.
+A service waits (`proto/services/dependencies.py`) until the first of its tasks has been given to a
+node.
 After that, restarts and further replicas do not wait, but for two cases in which the other service
 has to have a condition, and not only comes first:
 
@@ -39,8 +40,7 @@ from manager.store.completion import (
     has_completed,
     list_present_versions,
 )
-from proto.collections import ROOT
-from proto.dependencies import ORDER_SECONDS_MAX, Condition, dependencies_of
+from proto.access.collections import ROOT
 from proto.ids import NodeID, ServiceID
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
@@ -56,8 +56,9 @@ from proto.objects import (
     ownership_of,
     spec_version_id,
 )
+from proto.services.dependencies import ORDER_SECONDS_MAX, Condition, dependencies_of
+from proto.services.updates import UPDATE_GATE_FAILED
 from proto.states import TaskState
-from proto.updates import UPDATE_GATE_FAILED
 from scheduler import has_eligible
 
 _VERBS = {Condition.HEALTHY: "be healthy", Condition.COMPLETED: "complete"}

@@ -34,7 +34,6 @@ from manager.orchestrator.quiet import Partition, Versions, leftovers, partition
 from manager.orchestrator.rules import ModeRules
 from manager.orchestrator.times import Times
 from manager.store.replicated import VolumePin
-from proto.choices import DRAIN_DELAY
 from proto.errors import InvariantViolationError
 from proto.ids import NodeID, TaskID, new_id
 from proto.objects import (
@@ -46,7 +45,8 @@ from proto.objects import (
     Task,
     TaskStatus,
 )
-from proto.restarts import attempts_after, policy_of_job
+from proto.services.choices import DRAIN_DELAY
+from proto.services.restarts import attempts_after, policy_of_job
 from proto.states import DESIRED_STATES, Actor, TaskState, check_transition
 from scheduler import Difference, Resident, Residents
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
-from proto.choices import MAX_ERROR_RISE
 from proto.objects import Service, Task, UpdateState, UpdateStatus
-from proto.routes import closed_ports
+from proto.routing.routes import closed_ports
+from proto.routing.traffic import KEPT_SECONDS, Traffic, TrafficLog
+from proto.services.choices import MAX_ERROR_RISE
 from proto.states import TaskState
-from proto.traffic import KEPT_SECONDS, Traffic, TrafficLog
 
 ERRORS_MIN = 3
 """Fewer failed requests say nothing about a version."""

@@ -14,7 +14,7 @@ from manager.store import Store, Transaction
 from proto.clock import Clock
 from proto.errors import SwarmError
 from proto.objects import ProxySettings, Service
-from proto.traffic import TrafficLog
+from proto.routing.traffic import TrafficLog
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

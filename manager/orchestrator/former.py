@@ -17,7 +17,6 @@ import msgspec
 from manager.store.history import lasting_contents
 from manager.store.tables import View
 from manager.store.transaction import Transaction
-from proto.choices import has_swap
 from proto.ids import ServiceID
 from proto.objects import (
     Service,
@@ -28,6 +27,7 @@ from proto.objects import (
     spec_version_id,
     with_contents,
 )
+from proto.services.choices import has_swap
 from proto.states import TaskState
 from scheduler import Difference, difference_of, differs_in_contents
 

@@ -22,8 +22,8 @@ from manager.orchestrator.serving import (
 from manager.orchestrator.update import config_of, is_dirty, is_paused, is_start_first
 from proto.objects import NANOSECONDS, NODE_NETWORKS, NetworkAddresses, ServiceSpec, Task
 from proto.objects.replication import is_replicated_driver
+from proto.services.updates import UPDATE_FAILED
 from proto.states import TaskState
-from proto.updates import UPDATE_FAILED
 from scheduler import Usage
 
 

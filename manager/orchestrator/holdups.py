@@ -20,9 +20,9 @@ from math import inf
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
 from manager.orchestrator.serving import is_preflight
-from proto.choices import DRAIN_TIMEOUT, UPDATE_TIMEOUT
 from proto.objects import NANOSECONDS, Task
-from proto.spread import return_seconds
+from proto.services.choices import DRAIN_TIMEOUT, UPDATE_TIMEOUT
+from proto.sessions.spread import return_seconds
 from proto.states import TaskState
 
 REPORTS_SECONDS = 30.0

@@ -21,11 +21,11 @@ from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import ServiceState, Slot, slot_of
 from manager.orchestrator.quiet import Partition, Versions, partition
 from manager.orchestrator.rules import ModeRules
-from proto.fixed_addresses import has_fixed_address
 from proto.ids import NodeID, TaskID
+from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import Node, ReplicatedMode, Task
+from proto.services.updatesteps import update_steps
 from proto.states import TaskState
-from proto.updatesteps import update_steps
 
 OPEN_MAX = 200
 """How many open slots one pass of a sweep has."""

@@ -5,7 +5,7 @@ The durations end when the leader sees the committed change, so they include the
 
 from __future__ import annotations
 
-from proto.metrics import Histogram
+from proto.monitoring.metrics import Histogram
 from proto.objects import Task
 from proto.states import TaskState
 

@@ -27,9 +27,9 @@ from manager.orchestrator.homes import is_bound
 from manager.orchestrator.plan import Slot, is_wanted, number_of, slot_of
 from manager.orchestrator.slots import version_after
 from manager.orchestrator.update import config_of, has_lone_volume, is_active, is_dirty, is_paused
-from proto.fixed_addresses import has_fixed_address
+from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import NANOSECONDS, Rebalance, Task
-from proto.restarts import (
+from proto.services.restarts import (
     is_ended_by_itself,
     is_moved,
     is_replaced,

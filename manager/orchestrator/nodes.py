@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from manager.proxy.reach import supports_proxy
-from proto.choices import DRAIN_ORDER
 from proto.ids import NodeID, ServiceID
 from proto.objects import Node, NodeAvailability, NodeState
+from proto.services.choices import DRAIN_ORDER
 from scheduler import Fleet
 
 

@@ -15,9 +15,9 @@ from manager.orchestrator.plan import Slot, has_had_node, is_over, is_wanted, sl
 from manager.orchestrator.swap import swap
 from manager.orchestrator.update import is_dirty
 from proto.objects import Task, UpdateState
-from proto.restarts import is_replaced
+from proto.services.restarts import is_replaced
+from proto.services.updates import UPDATE_RESUMED
 from proto.states import TaskState
-from proto.updates import UPDATE_RESUMED
 
 LOST_RUN_SECONDS = 300.0
 """How long a run is not repeated elsewhere after its node was marked down."""

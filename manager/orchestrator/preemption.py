@@ -20,10 +20,10 @@ from collections.abc import Mapping, Sequence
 
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import is_wanted, slot_of
-from proto.choices import PRIORITY
 from proto.ids import NodeID
 from proto.names import task_name
 from proto.objects import Node, Task, ownership_of
+from proto.services.choices import PRIORITY
 from proto.states import TaskState
 from scheduler import (
     RESIDENTS_MAX,

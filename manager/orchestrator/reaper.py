@@ -21,7 +21,7 @@ from manager.orchestrator.runs import Window, windows_of
 from manager.orchestrator.serving import find_incumbent
 from manager.orchestrator.update import is_active, is_failure
 from proto.objects import Task, is_job
-from proto.restarts import STABLE_SECONDS
+from proto.services.restarts import STABLE_SECONDS
 from proto.states import TaskState
 
 _FAILED = frozenset({TaskState.FAILED, TaskState.REJECTED})

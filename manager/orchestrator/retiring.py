@@ -21,7 +21,7 @@ from manager.store.volumes.holders import list_removed_holders
 from proto.ids import TaskID
 from proto.names import NAMESPACE_LABEL
 from proto.objects import BackupJob, ReplicatedMode, RetiringService, Service, Task, is_job
-from proto.routes import closed_ports
+from proto.routing.routes import closed_ports
 from proto.states import TaskState
 from scheduler import Needs, NodeChoice, Usage, confirm, group_of, needs_of
 

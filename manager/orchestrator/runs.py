@@ -1,10 +1,11 @@
 """The runs of jobs: which slots each has, and when a job with a schedule begins the next.
 
-A plain job runs once for each version of its spec. A job with a schedule (`proto/schedules.py`) has
-no tasks until a run is due. Then the service gets another version number with the same spec, which
-tells the tasks of the run from those before it; the runs themselves are in the service's
-`job_schedule`. Each leader decides from that and the date alone: nothing is run twice or forgotten
-when the leader changes, and of all that was due while no manager was there the last is made up for.
+A plain job runs once for each version of its spec. A job with a schedule
+(`proto/services/schedules.py`) has no tasks until a run is due. Then the service gets another
+version number with the same spec, which tells the tasks of the run from those before it; the runs
+themselves are in the service's `job_schedule`. Each leader decides from that and the date alone:
+nothing is run twice or forgotten when the leader changes, and of all that was due while no manager
+was there the last is made up for.
 
 All functions are pure.
 """
@@ -19,7 +20,6 @@ import msgspec
 
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import NO_NODE, Slot, is_over, is_wanted, number_of, slot_of
-from proto.choices import OVERLAP, STARTING_DEADLINE
 from proto.objects import (
     JobRun,
     JobSchedule,
@@ -30,8 +30,9 @@ from proto.objects import (
     ServiceSpec,
     Task,
 )
-from proto.restarts import is_replaced, policy_of_job
-from proto.schedules import schedule_of
+from proto.services.choices import OVERLAP, STARTING_DEADLINE
+from proto.services.restarts import is_replaced, policy_of_job
+from proto.services.schedules import schedule_of
 from proto.states import TaskState
 from scheduler import eligible
 

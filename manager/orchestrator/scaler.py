@@ -1,7 +1,7 @@
 """The shell of the autoscaler: on the leader, it measures services and stores their replicas.
 
-What tasks use is in the leader's memory alone (`proto.usage`), and only a changed number of
-replicas is written.
+What tasks use is in the leader's memory alone (`proto.monitoring.usage`), and only a changed number
+of replicas is written.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ import structlog
 
 from manager.orchestrator.autoscaling import ScalingWindow, Verdict, share_of
 from manager.store import Store, Transaction, View
-from proto.autoscaling import scaling_rule
 from proto.clock import Clock
 from proto.errors import InvalidError, SwarmError
 from proto.ids import ServiceID
+from proto.monitoring.usage import MEASURED_SECONDS, LatestUsage
 from proto.objects import ReplicatedMode, Service, ServiceSpec, Task
+from proto.routing.traffic import RATE_SECONDS
+from proto.services.autoscaling import scaling_rule
 from proto.states import TaskState
-from proto.traffic import RATE_SECONDS
-from proto.usage import MEASURED_SECONDS, LatestUsage
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

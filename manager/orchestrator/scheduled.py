@@ -9,7 +9,7 @@ from manager.store.tables import View
 from manager.store.transaction import Transaction
 from proto.ids import ServiceID
 from proto.objects import Service, is_job
-from proto.schedules import schedule_of
+from proto.services.schedules import schedule_of
 
 
 def has_due_run(view: View, service_id: ServiceID, nodes: Nodes, now: float) -> bool:

@@ -17,9 +17,9 @@ from manager.orchestrator.plan import is_wanted, slot_of
 from manager.proxy.overlap import starts_first
 from manager.store.history import has_served
 from proto.objects import Task, UpdateState
-from proto.restarts import is_ended_by_itself, is_replaced
+from proto.services.restarts import is_ended_by_itself, is_replaced
+from proto.services.updates import UPDATE_FAILED
 from proto.states import TaskState
-from proto.updates import UPDATE_FAILED
 from scheduler import Difference, difference_of
 
 

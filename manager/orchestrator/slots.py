@@ -30,7 +30,7 @@ from manager.orchestrator.update import (
     is_start_first,
 )
 from proto.objects import Task
-from proto.restarts import is_ended_by_itself, is_replaced, restart_delay_seconds
+from proto.services.restarts import is_ended_by_itself, is_replaced, restart_delay_seconds
 from proto.states import TaskState
 from scheduler import Difference
 

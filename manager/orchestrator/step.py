@@ -41,12 +41,12 @@ from manager.orchestrator.times import Times
 from manager.store import View
 from manager.store.left_data import has_volumes
 from manager.store.replicated import PLUGIN, VolumePin
-from proto.choices import is_packed
 from proto.errors import ConflictError, InvalidError, NotFoundError, ResourceExhaustedError
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.levels import SERVING_LEVEL, VOLUMES_LEVEL
 from proto.objects import NetworkAddresses, Node, RetiringService, ServiceSpec, Task
-from proto.routes import route_labels
+from proto.routing.routes import route_labels
+from proto.services.choices import is_packed
 from proto.states import Actor, TaskState
 from scheduler import (
     Decision,

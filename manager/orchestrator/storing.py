@@ -23,7 +23,6 @@ from manager.store.privileges import refuse_disallowed
 from manager.store.retiring import end_conflicting, forget_retired
 from manager.store.tables import View
 from manager.store.transaction import Transaction
-from proto.dependencies import DEPENDS_ON
 from proto.errors import (
     ConflictError,
     InvalidError,
@@ -40,6 +39,7 @@ from proto.objects import (
     Task,
     spec_version_id,
 )
+from proto.services.dependencies import DEPENDS_ON
 
 T = TypeVar("T")
 

@@ -44,7 +44,6 @@ from manager.orchestrator.serving import (
     needs_tentative_successor,
 )
 from manager.proxy.overlap import starts_first
-from proto.choices import UPDATE_TIMEOUT, VOLUME_WRITERS, has_canary
 from proto.objects import (
     NANOSECONDS,
     RestartCondition,
@@ -54,15 +53,16 @@ from proto.objects import (
     UpdateState,
     UpdateStatus,
 )
-from proto.restarts import is_replaced, restart_delay_seconds
-from proto.states import TaskState
-from proto.updates import (
+from proto.services.choices import UPDATE_TIMEOUT, VOLUME_WRITERS, has_canary
+from proto.services.restarts import is_replaced, restart_delay_seconds
+from proto.services.updates import (
     UPDATE_GATE_FAILED,
     UPDATE_HELD_TOO_LONG,
     UPDATE_IN_PROGRESS,
     UPDATE_LEFT_PENDING,
     UPDATE_RESUMED,
 )
+from proto.states import TaskState
 from scheduler import must_be_replaced
 from scheduler.filters import names_replicated_driver
 

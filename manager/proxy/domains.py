@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from manager.store import View
-from proto.collections import ROOT, is_within
+from proto.access.collections import ROOT, is_within
 from proto.objects import DomainAssignment, Ownership
 
 

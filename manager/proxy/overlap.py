@@ -6,9 +6,9 @@ update. So a routed service without update settings overlaps its tasks, where th
 
 from __future__ import annotations
 
-from proto.fixed_addresses import has_fixed_address
+from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import ReplicatedMode, Resources, ServiceSpec, UpdateConfig
-from proto.routes import route_labels
+from proto.routing.routes import route_labels
 
 
 def starts_first(spec: ServiceSpec, config: UpdateConfig | None) -> bool:

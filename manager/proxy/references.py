@@ -8,13 +8,13 @@ from __future__ import annotations
 from typing import TypeVar
 
 from manager.store import View
-from proto.collections import is_within
+from proto.access.collections import is_within
 from proto.errors import InvalidError
-from proto.forwardauth import parse_auth_address
 from proto.names import NAMESPACE_LABEL
 from proto.objects import Config, Secret, Service, ServiceSpec, ownership_of
-from proto.proxy import Backend
-from proto.routes import read_routes
+from proto.routing.forwardauth import parse_auth_address
+from proto.routing.proxy import Backend
+from proto.routing.routes import read_routes
 
 F = TypeVar("F", Secret, Config)
 

@@ -7,13 +7,13 @@ from collections.abc import Sequence
 
 from manager.proxy.table import proxy_settings
 from manager.store import View
-from proto.forwardauth import AUTH_ROUTE_PREFIX
 from proto.ids import NodeID
+from proto.monitoring.usage import REPORTED_MAX
 from proto.objects import Task
-from proto.proxy import RouteCounters
-from proto.routes import read_routes
-from proto.traffic import Source, Traffic, TrafficLog
-from proto.usage import REPORTED_MAX
+from proto.routing.forwardauth import AUTH_ROUTE_PREFIX
+from proto.routing.proxy import RouteCounters
+from proto.routing.routes import read_routes
+from proto.routing.traffic import Source, Traffic, TrafficLog
 
 
 def note_report(

@@ -30,8 +30,8 @@ from proto.objects import (
     ownership_of,
 )
 from proto.objects.proxy import PROXY_SETTINGS_ID
-from proto.proxy import Backend, ProxyRoute
-from proto.routes import (
+from proto.routing.proxy import Backend, ProxyRoute
+from proto.routing.routes import (
     PAGE_BYTES_MAX,
     WEIGHT_DEFAULT,
     Route,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from manager.proxy.table import proxy_settings
 from manager.store import View
 from proto.objects import ServiceSpec
-from proto.routes import ROUTE_LABEL, route_labels
+from proto.routing.routes import ROUTE_LABEL, route_labels
 
 _WEB_PORTS = frozenset((80, 443))
 

@@ -18,7 +18,7 @@ from manager.replication.placement import is_awaited
 from manager.store import Transaction, View
 from manager.store.backups import move_backup_set
 from manager.store.replicated import find_volume
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError
 from proto.ids import NodeID
 from proto.objects import Node, ReplicatedVolume, VolumeOperation, VolumeOrigin

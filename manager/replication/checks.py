@@ -11,10 +11,10 @@ from manager.replication import local, moves
 from manager.replication.observations import Observations
 from manager.store import Transaction, View
 from manager.store.interruptions.successors import find_next_version, list_needed
-from proto.assignments import Assignment
-from proto.labellevels import limit_mount_labels
 from proto.objects import VolumeOperation, spec_version_id
 from proto.objects.replication import MIGRATE, RUNNING
+from proto.sessions.assignments import Assignment
+from proto.volumes.labellevels import limit_mount_labels
 from worker.replication.messages import CheckTask
 
 

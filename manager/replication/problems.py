@@ -12,7 +12,7 @@ from manager.replication.placement import is_awaited
 from manager.replication.takeover import plan_takeover
 from manager.store import View
 from manager.store.replicated import is_up
-from proto.checks import Check
+from proto.monitoring.checks import Check
 from proto.names import is_volume_name
 from proto.objects import NodeRole, ReplicatedVolume, VolumeProblem, VolumeSettings
 from proto.replication.leases import LEASE_SECONDS

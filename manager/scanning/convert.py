@@ -11,9 +11,9 @@ from manager.scanning.verdict import applicable
 from manager.store import View
 from manager.store.repositories import split_name
 from proto.errors import InvalidError
+from proto.images.references import parse_reference
+from proto.images.scanning import DatabaseStatus, WireDismissal
 from proto.objects import Dismissal
-from proto.references import parse_reference
-from proto.scanning import DatabaseStatus, WireDismissal
 
 
 def _time(seconds: float | None) -> str:

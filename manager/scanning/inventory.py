@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from proto.scanning import Gap
+from proto.images.scanning import Gap
 from proto.text import printable
 
 INVENTORY_FORMAT = 1

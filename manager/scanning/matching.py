@@ -20,7 +20,7 @@ from manager.scanning.inventory import (
     Package,
     some_of,
 )
-from proto.scanning import SEVERITIES, UNKNOWN, Finding, Gap
+from proto.images.scanning import SEVERITIES, UNKNOWN, Finding, Gap
 
 _DEBIAN_RELEASE = re.compile(r"[+~]deb([0-9]+)u")
 _NUMBERED = re.compile(r"v?[0-9]")

@@ -10,7 +10,7 @@ from manager.scanning.inventory import ImageInventory, replace
 from manager.scanning.matching import Matched, Matcher
 from manager.scanning.subjects import Selection, Subject
 from manager.scanning.verdict import dismissal_of, worst_first
-from proto.scanning import (
+from proto.images.scanning import (
     SEVERITIES,
     Affected,
     Finding,

@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 from manager.store import View
 from manager.store.repositories import subject_of_tag
-from proto.imagestore import stored_digest
+from proto.images.imagestore import stored_digest
+from proto.images.platform import architecture_of, os_of
 from proto.objects import ClusterImage, Service, Task, spec_version_id
 from proto.objects.images import INDEX
-from proto.platform import architecture_of, os_of
 from proto.states import TaskState
 
 

@@ -7,7 +7,7 @@ from functools import lru_cache
 
 from cvss import CVSS2, CVSS3, CVSS4, CVSSError
 
-from proto.scanning import SEVERITIES, UNKNOWN
+from proto.images.scanning import SEVERITIES, UNKNOWN
 
 _WORDS = {
     **{word: word for word in SEVERITIES if word != UNKNOWN},

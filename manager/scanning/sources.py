@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from manager.scanning.running import Running
-from proto.imageaccess import FULL_ACCESS, ImageAccess
+from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.objects import RegistryAuth
 
 

@@ -12,10 +12,7 @@ import msgspec
 
 from manager.store import Transaction, View
 from proto.errors import InvalidError, NotFoundError, PreconditionError, ResourceExhaustedError
-from proto.levels import REGISTRY_LEVEL, SCAN_DETAILS_LEVEL
-from proto.objects import Dismissal, ScanReport, VulnDatabase
-from proto.objects.scanning import VULN_DATABASE_ID
-from proto.scanchanges import (
+from proto.images.scanchanges import (
     Dismiss,
     RecordDatabase,
     RecordFailure,
@@ -24,6 +21,9 @@ from proto.scanchanges import (
     SetSchedule,
     Undismiss,
 )
+from proto.levels import REGISTRY_LEVEL, SCAN_DETAILS_LEVEL
+from proto.objects import Dismissal, ScanReport, VulnDatabase
+from proto.objects.scanning import VULN_DATABASE_ID
 from proto.storedtimes import find_due_time
 from proto.text import printable, quoted
 

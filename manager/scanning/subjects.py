@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from proto.scanning import UNKNOWN, WireDismissal
+from proto.images.scanning import UNKNOWN, WireDismissal
 
 
 class Subject(msgspec.Struct, frozen=True, kw_only=True):

@@ -6,9 +6,9 @@ from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
 
-from proto.collections import is_within
+from proto.access.collections import is_within
+from proto.images.scanning import SEVERITIES, UNKNOWN, Finding, Gap, PlatformScan, WireDismissal
 from proto.objects import Dismissal
-from proto.scanning import SEVERITIES, UNKNOWN, Finding, Gap, PlatformScan, WireDismissal
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):

@@ -2,7 +2,7 @@
 
 The body is a nonce and one AES-256-GCM message: a `_BackupBody`. Its key is drawn by the client for
 this one backup. So the state never leaves a manager in the clear, and no manager learns the
-passphrase or the private key that protects the file (`cli/backupfile.py`).
+passphrase or the private key that protects the file (`cli/files/backupfile.py`).
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from manager.store.store import Store
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from pki.identity import Credentials
-from proto.backups import BACKUP_BYTES_MAX, NONCE_BYTES
 from proto.errors import CorruptError, InvalidError, ResourceExhaustedError
 from proto.objects import Cluster, Node
+from proto.volumes.backups import BACKUP_BYTES_MAX, NONCE_BYTES
 
 VERSION_GAP = 1_000_000_000
 """How far the versions of a restored cluster begin after that of its backup.

@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 from manager.store.imagecopies import is_durable, managers_of
 from manager.store.tables import View
+from proto.images.references import hex_of
 from proto.objects import ClusterImage, StorageSettings
-from proto.references import hex_of
 
 STORAGE_ID = "storage"
 _BLOB_KEY = re.compile(r"sha256/([0-9a-f]{64})\.([1-9][0-9]{0,17})")

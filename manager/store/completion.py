@@ -5,7 +5,7 @@ from __future__ import annotations
 from manager.store.tables import View
 from manager.store.taskslots import Slot, is_wanted, number_of, slot_of
 from proto.objects import ReplicatedJobMode, ReplicatedMode, RunOutcome, Service, Task
-from proto.restarts import is_ended_by_itself, is_replaced
+from proto.services.restarts import is_ended_by_itself, is_replaced
 from proto.states import TaskState
 from scheduler import Difference, difference_of
 

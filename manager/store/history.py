@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from manager.store.completion import list_present_versions
 from manager.store.tables import View
-from proto.choices import SPECS_KEPT
 from proto.ids import ServiceID
 from proto.objects import (
     NANOSECONDS,
@@ -23,6 +22,7 @@ from proto.objects import (
     file_version_id,
     spec_version_id,
 )
+from proto.services.choices import SPECS_KEPT
 from proto.states import TaskState
 
 

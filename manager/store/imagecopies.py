@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from manager.store.tables import View
 from proto.ids import NodeID
-from proto.imagestore import CopyReport
+from proto.images.imagestore import CopyReport
 from proto.objects import CacheSettings, ClusterImage, NodeRole
 
 REPORTED_MAX = 100

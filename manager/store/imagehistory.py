@@ -8,7 +8,7 @@ from manager.store.imagecopies import is_available, managers_of
 from manager.store.tables import TABLES, View
 from manager.store.transaction import Transaction
 from proto.errors import ConflictError
-from proto.imagestore import stored_digest
+from proto.images.imagestore import stored_digest
 from proto.objects import ClusterImage, Service, ServiceSpecVersion, StackRevision
 from proto.states import TaskState
 

@@ -31,7 +31,7 @@ from proto.objects import (
     is_job,
     spec_version_id,
 )
-from proto.restarts import is_replaced
+from proto.services.restarts import is_replaced
 from proto.states import TaskState
 from scheduler import volumes_on_nodes
 

@@ -6,7 +6,7 @@ from manager.store.imagecopies import is_available, managers_of
 from manager.store.repositories import members
 from manager.store.tables import View
 from proto.errors import PreconditionError
-from proto.imagestore import stored_digest
+from proto.images.imagestore import stored_digest
 from proto.objects import ServiceSpec
 from scheduler import Difference, difference_of
 

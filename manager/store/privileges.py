@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from manager.store.tables import View
+from proto.containers.hostaccess import host_access_of, policy_of
 from proto.errors import PreconditionError
-from proto.hostaccess import host_access_of, policy_of
 from proto.objects import ServiceSpec
 
 

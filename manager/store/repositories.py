@@ -12,10 +12,10 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from manager.store.tables import View
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.errors import InvalidError
+from proto.images.references import has_host, is_digest, is_loopback, parse_reference
 from proto.objects import ClusterImage, ImageBlob, ImageTag, content_id
-from proto.references import has_host, is_digest, is_loopback, parse_reference
 
 _HTTPS_PORT = 443
 _ATTACHED_TAG = re.compile(r"sha256-([0-9a-f]{64})(\.[a-z]+)?")

@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING
 
 from manager.store.replicated import is_up
 from manager.store.tables import View
-from proto.choices import VOLUME_WRITERS
-from proto.dependencies import Condition, dependencies_of
-from proto.fixed_addresses import has_fixed_address
 from proto.ids import ServiceID
 from proto.levels import SERVING_LEVEL
 from proto.names import NAMESPACE_LABEL
+from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import RetiringService, Service, ServiceSpec, is_job, ownership_of
-from proto.routes import read_routes
+from proto.routing.routes import read_routes
+from proto.services.choices import VOLUME_WRITERS
+from proto.services.dependencies import Condition, dependencies_of
 from proto.states import TaskState
 
 if TYPE_CHECKING:

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from manager.store.tables import View
+from proto.deployments.gitwire import CANCELLED, RETRY, RUNNING
 from proto.errors import NotFoundError
-from proto.gitwire import CANCELLED, RETRY, RUNNING
 from proto.names import NAMESPACE_LABEL
 from proto.objects import GitDeployment, ServiceSpec, StackSource, ownership_of
 

@@ -17,14 +17,12 @@ from typing import Any, Generic, Protocol, TypeVar, cast
 import immutables
 import msgspec
 
-from proto.autoscaling import AUTOSCALE
-from proto.choices import UPDATE_ON_PUSH, UPDATE_POLL
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.errors import InvariantViolationError, UnavailableError
-from proto.fixed_addresses import has_fixed_address
-from proto.imagestore import stored_digest
+from proto.images.imagestore import stored_digest
 from proto.levels import FIRST_LEVEL
 from proto.names import NAMESPACE_LABEL
+from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import (
     AccessSettings,
     Account,
@@ -95,7 +93,9 @@ from proto.objects import (
     WebSettings,
     spec_version_id,
 )
-from proto.routes import read_routes, route_labels
+from proto.routing.routes import read_routes, route_labels
+from proto.services.autoscaling import AUTOSCALE
+from proto.services.choices import UPDATE_ON_PUSH, UPDATE_POLL
 from proto.states import TaskState
 
 T = TypeVar("T", bound=Object)

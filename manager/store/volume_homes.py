@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from proto.choices import VOLUME_STAY
 from proto.ids import NodeID
 from proto.objects import Homing, Mount, Node, TaskSpec
+from proto.services.choices import VOLUME_STAY
 from scheduler import volumes_on_nodes
 from scheduler.constraints import parse_constraint
 from scheduler.filters import constraints_of

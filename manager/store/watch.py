@@ -18,7 +18,7 @@ import msgspec
 
 from manager.store.tables import TABLES, View, table_position
 from proto.objects import Object
-from proto.waiting import Changes
+from proto.system.waiting import Changes
 
 WATCH_EVENTS_MAX = 10_000
 

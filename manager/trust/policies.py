@@ -13,14 +13,14 @@ from manager.access.caller import rights_in
 from manager.access.places import checked_collection, collection_of_service
 from manager.access.rights import Rights, denial
 from manager.store import Transaction, View
-from proto.collections import ROOT, ancestors, is_within
+from proto.access.collections import ROOT, ancestors, is_within
 from proto.errors import InvalidError, NotFoundError
+from proto.images.scanning import SEVERITIES, UNKNOWN
+from proto.images.trust import POLICY_KINDS, SEVERITY, SIGNATURE, PolicySpec
 from proto.objects import TrustPolicy
 from proto.objects.trust import policy_id
-from proto.scanning import SEVERITIES, UNKNOWN
 from proto.signatures.keys import load_public_keys, public_pem, short_fingerprint
 from proto.text import quoted
-from proto.trust import POLICY_KINDS, SEVERITY, SIGNATURE, PolicySpec
 
 KEYS_MAX = 16
 NAMES_SHOWN_MAX = 5

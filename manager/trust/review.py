@@ -31,10 +31,10 @@ from manager.trust.queries import (
     Signers,
 )
 from proto.errors import DeniedError, PreconditionError
-from proto.imagestore import stored_digest
+from proto.images.imagestore import stored_digest
+from proto.images.references import has_host, is_digest, is_hex_id, with_tag
 from proto.objects import RegistryAuth, ServiceSpec, TrustPolicy, ownership_of
 from proto.objects.images import DATA
-from proto.references import has_host, is_digest, is_hex_id, with_tag
 from proto.signatures.payloads import describe_others
 from proto.text import printable
 

@@ -15,10 +15,10 @@ import sysconfig
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from node.configtext import default_text
 from node.install.requirements import find_problems
 from node.install.units import CONFIG_FILE, MARK, PlannedFile, planned_files, planned_links
-from node.options import JSON_FILE, make_parser
+from node.settings.configtext import default_text
+from node.settings.options import JSON_FILE, make_parser
 from proto.errors import ConflictError, InvalidError, RuntimeFailedError, reason_of
 from worker.runtime.probe import CANDIDATES
 

@@ -124,7 +124,7 @@ def _python_problems() -> Iterator[Problem]:
 
 
 def _kernel_problems() -> Iterator[Problem]:
-    from proto import linux  # noqa: PLC0415 -- it cannot be loaded on other systems
+    from proto.system import linux  # noqa: PLC0415 -- it cannot be loaded on other systems
 
     calls: tuple[tuple[str, Callable[[], int]], ...] = (
         ("pidfd_open", lambda: linux.pidfd_open(os.getpid())),

@@ -14,7 +14,7 @@ from manager.controllers.table import CACHE, CERTIFICATES, REGISTRY, SCANNING, S
 from manager.store import Store
 from proto.clock import Clock
 from proto.objects import Object
-from proto.waiting import until_first
+from proto.system.waiting import until_first
 
 LOOPS: Mapping[str, tuple[type[Object], ...]] = {
     "manager.controllers.registry.loop": REGISTRY.kinds,

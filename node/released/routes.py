@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from aiohttp import web
 
 from engine.app import ROUTES
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.gate.route import Audience, Place
 from engine.routes import build
 

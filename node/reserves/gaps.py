@@ -6,10 +6,10 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 
-from node.config import DaemonConfig
-from node.limits import can_reserve_resources
+from node.host.limits import can_reserve_resources
 from node.reserves import readings
-from proto.checks import Check
+from node.settings.config import DaemonConfig
+from proto.monitoring.checks import Check
 from worker.runtime import cgroups, helpers
 
 _USE_LIMITS = "give services --limit-cpu, --limit-memory and --limit-pids"

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import structlog
 
-from node.config import DaemonConfig
 from node.reserves import policy, readings, settings
 from node.reserves.oom import OomGuard
+from node.settings.config import DaemonConfig
 from proto.clock import SystemClock
 from proto.errors import reason_of
 from worker.runtime import cgroups, helpers

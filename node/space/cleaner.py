@@ -21,7 +21,7 @@ from node.space.images import Unused, find_unused, remove_unused
 from node.space.judgement import DiskSample
 from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError, reason_of
-from proto.imagestore import CANDIDATES_MAX, RemovalCandidate
+from proto.images.imagestore import CANDIDATES_MAX, RemovalCandidate
 from proto.objects import ExpiredName
 from worker.build.supervisor import BuildSupervisor
 from worker.images.state import BUILD, StoreState

@@ -8,10 +8,10 @@ from functools import partial
 
 import msgspec
 
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.ids import ImageID
-from proto.imagestore import RemovalCandidate
-from proto.storenames import name_preview_images
+from proto.images.imagestore import RemovalCandidate
+from proto.images.storenames import name_preview_images
 from worker.images import holdings
 from worker.images.state import StoreState, without_image
 

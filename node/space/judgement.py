@@ -13,7 +13,7 @@ from itertools import pairwise
 import msgspec
 
 from gotext.units import binary_size
-from proto.diskusage import DiskItem
+from proto.monitoring.diskusage import DiskItem
 from proto.objects import DiskState, DiskStatus
 from worker import diskspace
 from worker.diskspace import reserve_bytes, reserve_inodes

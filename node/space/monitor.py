@@ -10,14 +10,14 @@ import msgspec
 import structlog
 
 from manager.controllers.supervisor import Supervisor
-from node.config import DaemonConfig
+from node.settings.config import DaemonConfig
 from node.space import judgement
 from node.space.cleaner import DiskCleaner, sample_disk
 from node.space.judgement import DiskSample, judge_disk
 from proto.clock import Clock
-from proto.diskusage import OUTSIDE, DiskItem, DiskUsage
 from proto.errors import SwarmError, reason_of
-from proto.metrics import Family, by_label, single
+from proto.monitoring.diskusage import OUTSIDE, DiskItem, DiskUsage
+from proto.monitoring.metrics import Family, by_label, single
 from proto.objects import DiskState, DiskStatus
 from worker.diskspace import DiskNote, reserve_bytes
 

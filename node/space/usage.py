@@ -12,16 +12,16 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
-from node.config import DaemonConfig
-from proto import diskusage
-from proto.diskusage import DiskItem, DiskUsage
+from node.settings.config import DaemonConfig
+from proto.monitoring import diskusage
+from proto.monitoring.diskusage import DiskItem, DiskUsage
 from proto.text import printable
 from worker.diskspace import reserve_bytes
 from worker.files import tree
 from worker.runtime.directory import ContainerDirectory
 from worker.runtime.logs import paths
-from worker.volumeholds import REPLICAS_DIRECTORY
-from worker.volumes import VolumeStore
+from worker.volume.holds import REPLICAS_DIRECTORY
+from worker.volume.store import VolumeStore
 
 _BLOCK_BYTES = 512
 _NAME_CHARACTERS_MAX = 120

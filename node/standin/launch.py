@@ -10,15 +10,15 @@ from typing import Self
 
 import structlog
 
-from engine.access import STAND_IN_PATH
-from node.identity import Identity
+from engine.forwarding.access import STAND_IN_PATH
 from node.standin import program
+from node.stored.identity import Identity
 from pki.identity import MANAGER_ROLE, Credentials, full_name
 from proto.address import api_port_address, split_port
 from proto.errors import reason_of
 from proto.ids import TaskID
-from proto.managers import ManagerPeer
 from proto.objects.absence import RESTART_SECONDS
+from proto.sessions.managers import ManagerPeer
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -20,10 +20,10 @@ from nodeport.streams import is_admitted
 from pki.identity import CredentialsSource
 from proto.errors import NotFoundError, SwarmError
 from proto.ids import ClusterID, TaskID
-from proto.logs import LogOptions, LogRecord, LogRequest
-from proto.managers import ManagerPeer
+from proto.sessions.logs import LogOptions, LogRecord, LogRequest
+from proto.sessions.managers import ManagerPeer
+from proto.system.waiting import closing, merge_batches
 from proto.v1 import logs_pb2, logs_pb2_grpc
-from proto.waiting import closing, merge_batches
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

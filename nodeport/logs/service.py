@@ -27,9 +27,9 @@ from proto.errors import (
     SwarmError,
     UnavailableError,
 )
+from proto.system.waiting import until_first
 from proto.v1 import logs_pb2 as pb
 from proto.v1 import logs_pb2_grpc
-from proto.waiting import until_first
 
 Context = aio.ServicerContext[Any, Any]
 

@@ -24,13 +24,13 @@ from nodeport.remotes import Remotes
 from nodeport.served import Subscribers
 from nodeport.streams import is_admitted
 from pki.identity import CredentialsSource
-from proto.connections import TaskRequest
 from proto.errors import SwarmError, UnavailableError
 from proto.ids import ClusterID
-from proto.managers import ManagerPeer
+from proto.sessions.connections import TaskRequest
+from proto.sessions.managers import ManagerPeer
+from proto.system.waiting import until_first
 from proto.v1 import logs_pb2 as pb
 from proto.v1 import logs_pb2_grpc
-from proto.waiting import until_first
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

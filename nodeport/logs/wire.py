@@ -8,9 +8,9 @@ from typing import TypeVar
 import msgspec
 
 from nodeport.claims import checked_record, decoded
-from proto.connections import ConnectionRequest, TaskRequest
 from proto.ids import NodeID, TaskID
-from proto.logs import LogOptions, LogRecord, LogRequest
+from proto.sessions.connections import ConnectionRequest, TaskRequest
+from proto.sessions.logs import LogOptions, LogRecord, LogRequest
 from proto.v1 import logs_pb2 as pb
 
 T = TypeVar("T")

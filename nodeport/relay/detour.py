@@ -26,10 +26,10 @@ from pki.identity import CredentialsSource
 from proto.address import split_port
 from proto.errors import NotFoundError, UnavailableError, reason_of
 from proto.ids import ClusterID, NodeID
-from proto.managers import ManagerPeer
+from proto.sessions.managers import ManagerPeer
+from proto.system.waiting import until_first
 from proto.v1 import relay_pb2 as pb
 from proto.v1 import relay_pb2_grpc
-from proto.waiting import until_first
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

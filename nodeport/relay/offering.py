@@ -20,13 +20,13 @@ from nodeport.relay.api import CONNECTIONS_MAX, Accept
 from nodeport.relay.line import carry
 from nodeport.streams import is_admitted
 from pki.identity import CredentialsSource
-from proto.connections import ConnectionRequest
 from proto.errors import NotFoundError, SwarmError, UnavailableError
 from proto.ids import ClusterID, NodeID
-from proto.managers import ManagerPeer
+from proto.sessions.connections import ConnectionRequest
+from proto.sessions.managers import ManagerPeer
+from proto.system.waiting import until_first
 from proto.v1 import relay_pb2 as pb
 from proto.v1 import relay_pb2_grpc
-from proto.waiting import until_first
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -21,10 +21,10 @@ from nodeport.relay.line import AHEAD_BYTES_MAX, carry
 from nodeport.streams import admit
 from proto.errors import ResourceExhaustedError, SwarmError, UnavailableError
 from proto.ids import NodeID
-from proto.managers import ManagerPeer
+from proto.sessions.managers import ManagerPeer
+from proto.system.waiting import until_first
 from proto.v1 import relay_pb2 as pb
 from proto.v1 import relay_pb2_grpc
-from proto.waiting import until_first
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

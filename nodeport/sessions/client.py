@@ -31,17 +31,7 @@ from nodeport.sessions.describing import keep_described
 from nodeport.sessions.turn import BUSY_SECONDS_MIN, BusyBackoff, Turn
 from nodeport.streams import is_admitted, read_spread
 from pki.identity import CredentialsSource
-from proto.assignments import (
-    AgentState,
-    AssignmentChanges,
-    Chain,
-    CompleteAssignments,
-    Orders,
-    SessionInfo,
-    StatusUpdate,
-)
 from proto.clock import Clock
-from proto.connections import TaskRequest
 from proto.errors import (
     DuplicateNodeError,
     NotLeaderError,
@@ -50,17 +40,27 @@ from proto.errors import (
     UnavailableError,
     reason_of,
 )
-from proto.examination import ExaminationAnswer, ExaminationRequest
-from proto.hosting import ANY_MANAGER, Greeting
 from proto.ids import ClusterID, NodeID, TaskID, new_id
-from proto.managers import ManagerPeer
-from proto.networkchanges import KnownNetworkState
-from proto.networks import NetworkUpdate
+from proto.monitoring.usage import TaskUsage
+from proto.networking.examination import ExaminationAnswer, ExaminationRequest
+from proto.networking.networkchanges import KnownNetworkState
+from proto.networking.networks import NetworkUpdate
 from proto.objects import AttachmentRequest, Node, NodeDescription
-from proto.proxy import RouteCounters
-from proto.resuming import KnownAssignments
-from proto.spread import EARLY_SECONDS_MAX
-from proto.usage import TaskUsage
+from proto.routing.proxy import RouteCounters
+from proto.sessions.assignments import (
+    AgentState,
+    AssignmentChanges,
+    Chain,
+    CompleteAssignments,
+    Orders,
+    SessionInfo,
+    StatusUpdate,
+)
+from proto.sessions.connections import TaskRequest
+from proto.sessions.hosting import ANY_MANAGER, Greeting
+from proto.sessions.managers import ManagerPeer
+from proto.sessions.resuming import KnownAssignments
+from proto.sessions.spread import EARLY_SECONDS_MAX
 from proto.v1 import dispatcher_pb2 as pb
 from proto.v1 import dispatcher_pb2_grpc
 

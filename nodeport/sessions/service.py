@@ -35,10 +35,10 @@ from proto.errors import (
 )
 from proto.ids import NodeID, TaskID
 from proto.objects import AttachmentRequest, NodeDescription
-from proto.spread import EARLY_PER_SECOND, spread_seconds
+from proto.sessions.spread import EARLY_PER_SECOND, spread_seconds
+from proto.system.waiting import timeout_without_pauses, until_first
 from proto.v1 import dispatcher_pb2 as pb
 from proto.v1 import dispatcher_pb2_grpc
-from proto.waiting import timeout_without_pauses, until_first
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -17,12 +17,12 @@ from nodeport.served import HostLink
 from nodeport.streams import is_admitted, write
 from pki.identity import Credentials
 from proto.errors import SwarmError, UnavailableError
-from proto.hosting import FromHost, FromLeader
 from proto.ids import ClusterID
-from proto.managers import ManagerPeer
+from proto.sessions.hosting import FromHost, FromLeader
+from proto.sessions.managers import ManagerPeer
+from proto.system.waiting import timeout_without_pauses, until_first
 from proto.v1 import dispatcher_pb2 as pb
 from proto.v1 import dispatcher_pb2_grpc
-from proto.waiting import timeout_without_pauses, until_first
 from raft.limits import MANAGER_PAUSE_SECONDS
 
 CONNECT_SECONDS_MAX = 2.0

@@ -14,7 +14,13 @@ from nodeport.logs.wire import (
     request_of,
     request_to_wire,
 )
-from proto.assignments import (
+from proto.ids import NodeID, TaskID
+from proto.monitoring.usage import TaskUsage
+from proto.networking.examination import ExaminationAnswer, ExaminationRequest
+from proto.networking.networks import NetworkUpdate
+from proto.objects import AttachmentRequest, Node, NodeDescription
+from proto.routing.proxy import RouteCounters
+from proto.sessions.assignments import (
     AgentState,
     AssignmentChanges,
     AssignmentMessage,
@@ -25,15 +31,9 @@ from proto.assignments import (
     SessionInfo,
     StatusUpdate,
 )
-from proto.connections import ConnectionRequest, TaskRequest
-from proto.examination import ExaminationAnswer, ExaminationRequest
-from proto.hosting import Greeting
-from proto.ids import NodeID, TaskID
-from proto.managers import ManagerPeer
-from proto.networks import NetworkUpdate
-from proto.objects import AttachmentRequest, Node, NodeDescription
-from proto.proxy import RouteCounters
-from proto.usage import TaskUsage
+from proto.sessions.connections import ConnectionRequest, TaskRequest
+from proto.sessions.hosting import Greeting
+from proto.sessions.managers import ManagerPeer
 from proto.v1 import dispatcher_pb2 as pb
 
 T = TypeVar("T")

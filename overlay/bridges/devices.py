@@ -23,7 +23,7 @@ from overlay.names import mac_of
 from overlay.netlink import NetlinkSocket
 from proto.errors import ConflictError, InvalidError
 from proto.ids import ContainerID, NetworkID
-from proto.mtu import MTU_IPV6_MIN
+from proto.networking.mtu import MTU_IPV6_MIN
 
 _SYSCTL = Path("/proc/sys/net")
 _IPV6 = 6

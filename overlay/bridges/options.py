@@ -17,8 +17,8 @@ from overlay.names import ipv6_of, is_link_name
 from overlay.rtnetlink import Interface, IPAddress
 from proto.errors import InvalidError
 from proto.ids import NetworkID
-from proto.linknames import LINK_NAME_LENGTH_MAX, link_name_fault
-from proto.mtu import MTU_IPV6_MIN, OPTION_MTU, mtu_of
+from proto.networking.linknames import LINK_NAME_LENGTH_MAX, link_name_fault
+from proto.networking.mtu import MTU_IPV6_MIN, OPTION_MTU, mtu_of
 from proto.objects import Network, NetworkSpec
 from proto.text import quoted
 

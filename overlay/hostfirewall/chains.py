@@ -9,7 +9,7 @@ from typing import Literal
 import msgspec
 
 from overlay.instance import Instance
-from proto.networks import tunnel_ports
+from proto.networking.networks import tunnel_ports
 
 Hook = Literal["forward", "input", "output"]
 HOOKS: tuple[Hook, ...] = ("forward", "input", "output")

@@ -20,7 +20,7 @@ from overlay.hostfirewall.chains import (
     Verdict,
 )
 from overlay.instance import Instance
-from proto.proxy import PROXY_UID
+from proto.routing.proxy import PROXY_UID
 
 _PREFIX = "SWARM-"
 _VERDICTS: dict[str, Verdict] = {

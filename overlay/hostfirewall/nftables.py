@@ -22,7 +22,7 @@ from overlay.hostfirewall.chains import (
     Verdict,
 )
 from overlay.instance import Instance, is_own_table
-from proto.proxy import PROXY_UID
+from proto.routing.proxy import PROXY_UID
 
 _PREFIX = "swarmd "
 _VERDICTS: dict[str, Verdict] = {

@@ -29,7 +29,7 @@ from overlay.ports.ranges import PortRange, merged, runs_of, written
 from overlay.ports.tables import Chain, Rule, Table, chain
 from overlay.rtnetlink import IPAddress
 from overlay.rules import IS_KEPT, MASQUERADE_MARK, TO_THE_NODE
-from proto.networks import RANGE_PORTS_MIN
+from proto.networking.networks import RANGE_PORTS_MIN
 from proto.objects import ALL_ADDRESSES, ALL_ADDRESSES6
 
 MeshRanges = Mapping[tuple[str, range], PortRoute]

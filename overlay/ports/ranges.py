@@ -17,7 +17,7 @@ import msgspec
 from overlay import rules
 from overlay.api import PortKey, PublishedPort
 from proto.errors import InvalidError
-from proto.networks import RANGE_PORTS_MIN
+from proto.networking.networks import RANGE_PORTS_MIN
 from proto.objects import ALL_ADDRESSES6, are_addresses_apart
 
 

@@ -18,7 +18,7 @@ from overlay import nf_tables
 from overlay.instance import Instance
 from overlay.names import ipv6_of
 from overlay.rtnetlink import Interface, Message
-from proto.networks import Subnet
+from proto.networking.networks import Subnet
 
 Element = tuple[str, bytes]
 """The name of a set, and a packed element: a container's address on the bridge, and clients."""

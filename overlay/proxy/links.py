@@ -22,7 +22,7 @@ from overlay.ports.tables import table_names
 from overlay.proxy import rules
 from overlay.state import NetworkState
 from proto.ids import ContainerID, NodeID
-from proto.networks import OverlayPeer, proxy_address, proxy_network, tunnel_ends
+from proto.networking.networks import OverlayPeer, proxy_address, proxy_network, tunnel_ends
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -10,8 +10,8 @@ from overlay.instance import Instance
 from overlay.ports.tables import Chain, Rule, Table, chain
 from overlay.rules import IS_KEPT, KEPT_MARK
 from proto.ids import ContainerID
-from proto.networks import OverlayPeer, proxy_address, proxy_network
-from proto.proxy import PROXY_UID, ProxyAccess
+from proto.networking.networks import OverlayPeer, proxy_address, proxy_network
+from proto.routing.proxy import PROXY_UID, ProxyAccess
 
 PLAIN_VNI, ENCRYPTED_VNI = 4094, 4093
 """The mesh has 4095, and networks have those from 4096 on."""

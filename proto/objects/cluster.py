@@ -325,7 +325,7 @@ class UpdateStatus(Stored, frozen=True):
         is_first_batch: whether the first batch of tasks is still being observed.
         late_nodes: the host names of nodes that did not confirm in time that they send no more
             clients to a task that was to be stopped.
-        step: how many steps the update has passed (`proto/updatesteps.py`).
+        step: how many steps the update has passed (`proto/services/updatesteps.py`).
         failure: why the leader has found the new version failing although its tasks run.
         rollback_cause: why the update was rolled back; "" if it was not, or by a user.
     """

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from typing_extensions import override
 
-from proto.gitwire import INTERVAL_SECONDS, PREVIEW_SECONDS, PREVIEWS, RUNNING
+from proto.deployments.gitwire import INTERVAL_SECONDS, PREVIEW_SECONDS, PREVIEWS, RUNNING
 from proto.objects.spec import Stored
 
 
@@ -33,7 +33,7 @@ def variables_id(collection: str, stack: str, *, for_previews: bool = False) -> 
 
 
 class SourceSpec(Stored, frozen=True):
-    """What a stack follows. `proto.gitwire.FollowChange` describes the fields."""
+    """What a stack follows. `proto.deployments.gitwire.FollowChange` describes the fields."""
 
     url: str = ""
     branch: str = ""
@@ -124,7 +124,7 @@ class GitDeployment(Stored, frozen=True):
     """One attempt to deploy a commit.
 
     Attributes:
-        cause, state: words of `proto.gitwire`.
+        cause, state: words of `proto.deployments.gitwire`.
         log: the end of its output, compressed; `log_offset` characters came before that.
         warnings, removed_services, left_volumes, opened_ports: see `manager.git.results`.
     """

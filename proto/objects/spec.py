@@ -477,6 +477,7 @@ class ClusterSpec(Stored, frozen=True):
     # A node is DOWN after this many heartbeats have been missing. The Engine API has no such
     # setting.
     dispatcher_heartbeats_missed_max: Annotated[int, At("")] = 3
-    # What services may have of the nodes (`proto/hostaccess.py`). Docker's clients leave it as it
+    # What services may have of the nodes (`proto/containers/hostaccess.py`).
+    # Docker's clients leave it as it
     # is, since they do not send it.
     allowed: Annotated[tuple[str, ...], At("Orchestration.Allowed")] = ()

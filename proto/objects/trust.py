@@ -30,5 +30,5 @@ class TrustPolicy(Stored, frozen=True):
 
 
 def policy_id(collection: str, kind: str) -> str:
-    """Return the ID of a collection's policy of one of `proto.trust.POLICY_KINDS`."""
+    """Return the ID of a collection's policy of one of `proto.images.trust.POLICY_KINDS`."""
     return f"{kind}:{collection}"

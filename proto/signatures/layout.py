@@ -18,13 +18,13 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from proto import oci
 from proto.errors import InvalidError
+from proto.images import oci
+from proto.images.references import hex_of, is_digest
+from proto.images.trust import Format, Signature
 from proto.json_text import JsonError, decode_json
-from proto.references import hex_of, is_digest
 from proto.signatures.keys import PublicKey, fingerprint
 from proto.signatures.payloads import IN_TOTO, SIGNATURE_PREDICATE
-from proto.trust import Format, Signature
 
 SIGNATURES_MAX = 100
 """How many signatures of an image are read, in each format."""

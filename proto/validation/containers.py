@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from proto import capabilities
+from proto.containers import capabilities
+from proto.containers.selinux import asks_for_label
 from proto.errors import InvalidError
 from proto.objects import DeviceRate, DeviceRequest, DeviceWeight
-from proto.selinux import asks_for_label
 from proto.text import quoted
 from proto.validation import texts
 from proto.validation.fields import Field

@@ -8,9 +8,9 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from proto.choices import backup_labels_in
 from proto.errors import InvalidError
 from proto.objects import Mount
+from proto.services.choices import backup_labels_in
 from proto.text import quoted
 from proto.validation.texts import FILE_NAME_BYTES_MAX, check_length, check_line, check_path
 
@@ -84,6 +84,6 @@ def check_backup_labels(labels: Mapping[str, str]) -> None:
         InvalidError: the message names the label.
     """
     if backup_labels_in(labels):
-        from proto.backuplabels import parse_policy  # noqa: PLC0415 -- few volumes have them
+        from proto.volumes.backuplabels import parse_policy  # noqa: PLC0415 -- few volumes have them
 
         parse_policy(labels)

@@ -2,7 +2,7 @@
 
 It has three parts. `CoreConfig.election_ticks` is the fixed minimum, and the only part that leases
 rely on. An operator may set a longer base. On top of that comes extra time after delays, by the
-rule of `proto.delays`, with the fixed minimum taken as one second.
+rule of `proto.sessions.delays`, with the fixed minimum taken as one second.
 
 A member observes its own pauses, and gaps in the messages of a peer that has not restarted. Answers
 to heartbeats carry a follower's own observations to the leader, and heartbeats carry the largest
@@ -11,7 +11,7 @@ one to all followers. A follower never sends back what it was told, so a delay i
 
 from __future__ import annotations
 
-from proto.delays import RecentDelays, extra_seconds
+from proto.sessions.delays import RecentDelays, extra_seconds
 from raft.core.config import CoreConfig
 
 DELAY_TIMEOUTS_MIN = 0.7

@@ -11,7 +11,7 @@ import re
 import msgspec
 from msgspec.structs import replace
 
-from proto.routes import ROUTE_LABEL, check_routes, read_routes
+from proto.routing.routes import ROUTE_LABEL, check_routes, read_routes
 from stack.loading import Manifest
 from stack.traefik.entrypoints import read_static_config
 from stack.traefik.labels import read_labels

@@ -6,7 +6,7 @@ import urllib.parse
 from collections.abc import Mapping
 
 from proto.errors import InvalidError
-from proto.routes import parse_header
+from proto.routing.routes import parse_header
 from proto.text import whole_number
 from stack.traefik.labels import is_true
 

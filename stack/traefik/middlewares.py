@@ -8,8 +8,8 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from proto.errors import InvalidError
-from proto.forwardauth import IDENTITY_PREFIXES, parse_auth_address
-from proto.routes import RATE_PERIODS, parse_network
+from proto.routing.forwardauth import IDENTITY_PREFIXES, parse_auth_address
+from proto.routing.routes import RATE_PERIODS, parse_network
 from proto.text import duration_seconds, whole_number
 from stack.traefik.headers import convert_headers
 from stack.traefik.labels import Labels, split_list

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from proto.errors import InvalidError
-from proto.routes import parse_routes
+from proto.routing.routes import parse_routes
 from proto.text import quoted, whole_number
 from stack.loading import Manifest
 from stack.traefik.entrypoints import HTTP, HTTPS, EntryPoint, StaticConfig

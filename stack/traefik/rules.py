@@ -7,7 +7,7 @@ import re
 import msgspec
 
 from proto.errors import InvalidError
-from proto.routes import parse_host
+from proto.routing.routes import parse_host
 
 ALTERNATIVES_MAX = 1000
 DEPTH_MAX = 20

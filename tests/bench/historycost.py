@@ -112,10 +112,10 @@ def _read_rss_kib():
 async def _sample(folder, parent, services, samples):
     import engine.routes.services
     import worker.agent  # noqa: F401
-    from node.memory import give_back, use_one_arena
-    from proto.assignments import Assignment
+    from node.process.memory import give_back, use_one_arena
     from proto.objects import ServiceSpec, Task
-    from worker.db import WorkerDB  # noqa: F401
+    from proto.sessions.assignments import Assignment
+    from worker.execution.db import WorkerDB  # noqa: F401
     from worker.runtime import cgroups
 
     async def measure_kib():

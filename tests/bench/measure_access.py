@@ -35,7 +35,7 @@ from signin_burst import measure_burst
 
 from engine.gate.clusterpolicy import ClusterPolicy
 from engine.gate.policy import Access, Resource
-from engine.principal import Principal
+from engine.interfaces.principal import Principal
 from lab.engine import HostEngine
 from lab.lab import Lab
 from manager.access.actions import BUILT_IN_ROLES
@@ -43,7 +43,7 @@ from manager.store import Transaction, View
 from proto.clock import SystemClock
 from proto.levels import FEATURE_LEVEL
 from proto.objects import Account, ApiToken, Cluster, Grant, Group, Membership
-from tests.bundles import Bundle
+from tests.support.bundles import Bundle
 
 ROOT = Path(__file__).parents[2]
 BEFORE_ACCESS_CONTROL = "65199a4a"

@@ -59,8 +59,8 @@ async def manage(directory, port, agents):
     from nodeport.raft.transport import Transport
     from nodeport.sessions.service import DispatcherService
     from proto.clock import SystemClock
-    from proto.managers import ManagerPeer
     from proto.objects import Cluster, Node
+    from proto.sessions.managers import ManagerPeer
     from proto.v1 import dispatcher_pb2_grpc
     from raft.keys import KeyRing
     from raft.node import RaftNode
@@ -126,7 +126,7 @@ async def manage(directory, port, agents):
 def issued(root, name, role=None):
     from manager.authority.issue import issue_certificate
     from pki.identity import MANAGER_ROLE, Credentials
-    from proto.csr import new_key_and_csr
+    from proto.access.csr import new_key_and_csr
 
     key, csr = new_key_and_csr()
     certificate = issue_certificate(
@@ -152,8 +152,8 @@ async def act(directory, port, first, count):
     from pki.identity import WORKER_ROLE
     from proto.clock import SystemClock
     from proto.errors import SwarmError
-    from proto.managers import ManagerPeer
     from proto.objects import NodeDescription
+    from proto.sessions.managers import ManagerPeer
     from worker.backoff import Backoff
 
     root = json.loads((directory / "root.json").read_text())

@@ -33,9 +33,9 @@ def measure_latency():
     from gotext.durations import parse_instant
     from lab.image import WEB_IMAGE
     from manager.alerts.conditions import HOLD_SECONDS
-    from tests.alertreceiver import MAIL_URL, URL
     from tests.integration.alerts.conftest import add_channel, run_cluster
     from tests.integration.cluster.conftest import _eventually as eventually
+    from tests.support.alertreceiver import MAIL_URL, URL
 
     delays = {"/hook": [], "mail": []}
     with run_cluster("alerts", 1, 1) as (cluster, receiver):
@@ -96,7 +96,7 @@ def build_rows(count):
 async def report_requests(traffic, view):
     """Give the leader a proxy's report every second."""
     from manager.proxy.reports import note_report
-    from proto.proxy import RouteCounters
+    from proto.routing.proxy import RouteCounters
 
     counters = [
         RouteCounters(f"web{i}.test", f"web{i}", 10, int(i % 10 == 0), 0.1) for i in range(ROUTES)
@@ -108,7 +108,7 @@ async def report_requests(traffic, view):
 
 async def measure_reports(view):
     """Return the share of a core that the reports take if no route is checked."""
-    from proto.traffic import TrafficLog
+    from proto.routing.traffic import TrafficLog
 
     traffic, cpu = TrafficLog(), time.process_time()
     traffic.failures = SimpleNamespace(add=lambda *_: None)
@@ -121,14 +121,14 @@ async def measure_reports(view):
 async def measure_rules(folder, *, has_traffic):
     """Return what the controllers add to this process."""
     import manager.certificates.reports  # noqa: F401 -- what a manager has anyway
-    import node.manager
+    import node.managers.manager
     import node.node  # noqa: F401
     from manager.controllers.context import Context
     from manager.proxy.table import route_table
     from manager.store import Transaction, View
-    from node.memory import give_back, use_one_arena
+    from node.process.memory import give_back, use_one_arena
     from proto.clock import SystemClock
-    from proto.traffic import TrafficLog
+    from proto.routing.traffic import TrafficLog
 
     async def measure_kib():
         gc.collect()

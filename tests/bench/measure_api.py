@@ -28,7 +28,7 @@ from pathlib import Path
 TOTAL = int(os.environ.get("TOTAL", "1000"))
 ROUNDS = int(os.environ.get("ROUNDS", "3"))
 API = "/v1.41"
-PEER = Path(__file__).parents[1] / "peers" / "docker_swarm"
+PEER = Path(__file__).parents[1] / "long" / "peers" / "docker_swarm"
 
 
 class Caller:
@@ -192,7 +192,7 @@ def measure(managers):
 def peer_sockets(directory, managers):
     """Run Docker's managers, and yield their sockets, the leader's first."""
     if not (directory / "up.sh").is_file():
-        from tests.peers.docker_swarm.engines import docker_engines
+        from tests.long.peers.docker_swarm.engines import docker_engines
 
         with docker_engines(managers) as engines:
             yield [str(engine.socket) for engine in engines]

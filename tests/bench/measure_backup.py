@@ -37,7 +37,7 @@ from tests.integration.backups.conftest import (
     wait_for,
 )
 from tests.integration.proxy.conftest import ProxyCluster
-from tests.labnames import own_name
+from tests.support.labnames import own_name
 from worker.files.tree import size_bytes
 
 CASES = {"large": (20, 100_000_000), "many": (100_000, 1000)}

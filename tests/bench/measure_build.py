@@ -45,9 +45,9 @@ from lab.image import make_web_archive
 from lab.lab import Lab
 from lab.processes import wait_for
 from tests.bench.measure_pull import write_rootfs
-from tests.labnames import own_name
-from tests.peers.docker_swarm.engines import IMAGE, docker_engines
-from tests.registries import serving
+from tests.long.peers.docker_swarm.engines import IMAGE, docker_engines
+from tests.support.labnames import own_name
+from tests.support.registries import serving
 
 INSIDE = "/var/lib/swarm"
 REGISTRY = "10.77.0.1:5000"

@@ -133,7 +133,13 @@ async def lateness(until):
 
 
 def update_of(version, services, tasks, *, is_complete=False):
-    from proto.networks import Endpoint, NetworkUpdate, OverlayNetwork, ServiceAddress, Subnet
+    from proto.networking.networks import (
+        Endpoint,
+        NetworkUpdate,
+        OverlayNetwork,
+        ServiceAddress,
+        Subnet,
+    )
 
     def address(net, number):
         return (f"10.{net}.{number >> 8}.{number & 255}",)

@@ -45,7 +45,7 @@ WAIT_SECONDS_MAX = 120.0
 CREATE_SECONDS_MAX = 30.0
 WRITES_BEFORE = 20
 STOP_SECONDS = 2.0
-PEER = Path(__file__).parents[1] / "peers" / "docker_swarm"
+PEER = Path(__file__).parents[1] / "long" / "peers" / "docker_swarm"
 SWARM_SPEC = {"Dispatcher": {"HeartbeatPeriod": 5 * 10**9}}
 SWARM_OPTIONS = ("--raft-tick", "1")
 

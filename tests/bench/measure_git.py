@@ -21,9 +21,9 @@ import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
-from tests.gitcluster import DOCKERFILE, run_git_lab
-from tests.gitserver import ENVIRONMENT
 from tests.integration.cluster.conftest import _eventually as eventually
+from tests.support.gitcluster import DOCKERFILE, run_git_lab
+from tests.support.gitserver import ENVIRONMENT
 
 SWARM = str(Path(sys.executable).with_name("swarm"))
 STACKS = 100

@@ -17,8 +17,8 @@ GROUPS = {
     "cryptography": "cryptography.x509 cryptography.hazmat.backends.openssl",
     "grpc_protobuf": "grpc.aio proto.v1.dispatcher_pb2",
     "structlog_msgspec": "structlog msgspec",
-    "swarm_worker": "node.main nodeport.connections engine.joinclient",
-    "swarm_manager": "node.manager nodeport.server nodeport.raft.transport",
+    "swarm_worker": "node.main nodeport.connections engine.internode.joinclient",
+    "swarm_manager": "node.managers.manager nodeport.server nodeport.raft.transport",
 }
 
 # It begins with the settings of node/start.py.

@@ -41,7 +41,7 @@ def read_version(cluster, name):
 def main():
     """Measure before and after the volumes are created."""
     from tests.integration.backups.conftest import run_cluster
-    from worker.volumes import VolumeStore
+    from worker.volume.store import VolumeStore
 
     with run_cluster("inventory", 2, 2) as cluster:
         read_version(cluster, "warm")

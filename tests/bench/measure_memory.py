@@ -107,8 +107,7 @@ async def fill(directory):
     from manager.orchestrator.nodes import Nodes
     from manager.orchestrator.step import step
     from manager.orchestrator.storing import state_of, write
-    from node.membership import ManagerMembership, NewCluster
-    from proto.assignments import StatusUpdate
+    from node.managers.membership import ManagerMembership, NewCluster
     from proto.clock import SystemClock
     from proto.ids import ServiceID, new_id
     from proto.objects import (
@@ -126,6 +125,7 @@ async def fill(directory):
         TaskStatus,
         spec_version_id,
     )
+    from proto.sessions.assignments import StatusUpdate
     from proto.states import TaskState
     from scheduler import Needs, Usage
 
@@ -217,7 +217,7 @@ def bytes_of(directory):
 
 
 async def restore(directory):
-    from node.membership import ManagerMembership
+    from node.managers.membership import ManagerMembership
     from proto.clock import SystemClock
 
     started = time.perf_counter()

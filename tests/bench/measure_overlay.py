@@ -216,7 +216,7 @@ async def measure_throughput(cluster, figures):
 async def measure_traffic(cluster, figures):
     from overlay import netns
     from overlay.api import PublishedPort
-    from proto.networks import MeshPort
+    from proto.networking.networks import MeshPort
     from tests.netns.overlay.hosts import offer, overlay
 
     one, two = cluster.hosts
@@ -289,7 +289,7 @@ def address_of(net, number):
 
 
 async def measure_programming(cluster, figures):
-    from proto.networks import Endpoint, NetworkUpdate, ServiceAddress, Subnet
+    from proto.networking.networks import Endpoint, NetworkUpdate, ServiceAddress, Subnet
     from tests.netns.overlay.hosts import overlay
 
     def endpoint(number, net=1):

@@ -2,10 +2,10 @@
 
     measure_peer.py [DIRECTORY] [--rounds 2] [--repetitions 3] [--only one,drain] [--out FILE]
 
-The steps are those of `tests/peers/docker_swarm/measure.py`, which uses only the Engine API and
-does not know which server it talks to. Each step runs against Swarm, then against Docker, once per
-round. Prints a Markdown table. Docker is Debian 13's, unless DIRECTORY has an `up.sh` that starts
-another cluster; see `README.md` beside this file.
+The steps are those of `tests/long/peers/docker_swarm/measure.py`, which uses only the Engine API
+and does not know which server it talks to. Each step runs against Swarm, then against Docker, once
+per round. Prints a Markdown table. Docker is Debian 13's, unless DIRECTORY has an `up.sh` that
+starts another cluster; see `README.md` beside this file.
 """
 
 import argparse
@@ -28,18 +28,18 @@ from lab.host import Host
 from lab.image import make_rootfs_tar
 from lab.lab import Lab
 from lab.processes import command_name, outer
-from tests import debian
 from tests.bench.measure_memory import memory_kib
 from tests.bench.measure_run import pss_kib
 from tests.bench.oneserver import measure_servers
-from tests.peers.docker_swarm.engines import docker_engines
+from tests.long.peers.docker_swarm.engines import docker_engines
+from tests.support import debian
 
 MANAGERS, WORKERS = 3, 2
 MANY = 100
 REST_SECONDS = 40.0
 FINE_POLL_SECONDS = 0.005
 SIDES = ("Swarm", "Docker")
-PEER = Path(__file__).parents[1] / "peers" / "docker_swarm"
+PEER = Path(__file__).parents[1] / "long" / "peers" / "docker_swarm"
 # The step, the name of its result, and the row's title.
 ROWS = (
     ("one", "create_to_running_s", "Start 1 replica, polled every 50 ms"),

@@ -40,8 +40,8 @@ sys.path.insert(0, str(Path(__file__).parents[2]))
 
 from tests.bench.proxylab import NODES, ProxyLab, finish, until
 from tests.bench.proxyposts import Posts
-from tests.certificates import issue
-from tests.machines.environments import conda_program
+from tests.long.machines.environments import conda_program
+from tests.support.certificates import issue
 from worker.proxy import scripts
 from worker.runtime import procfs
 

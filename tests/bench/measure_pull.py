@@ -23,9 +23,9 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).parents[2]))
 from lab.lab import Lab
 from lab.processes import wait_for
-from tests.labnames import own_name
-from tests.peers.docker_swarm.engines import docker_engines, docker_tree
-from tests.registries import serving
+from tests.long.peers.docker_swarm.engines import docker_engines, docker_tree
+from tests.support.labnames import own_name
+from tests.support.registries import serving
 
 ADDRESS = "127.0.0.1:5000"
 NAME = f"{ADDRESS}/debian:1"

@@ -26,7 +26,6 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
-from tests import needs
 from tests.integration.cluster.conftest import _eventually as eventually
 from tests.integration.registry.site import (
     MANIFEST,
@@ -35,6 +34,7 @@ from tests.integration.registry.site import (
     registry_site,
     small_image,
 )
+from tests.support import needs
 
 ROUNDS = int(os.environ.get("ROUNDS", "5"))
 MEGABYTES = int(os.environ.get("MEGABYTES", "500"))

@@ -318,7 +318,7 @@ def watched_sizes(files):
 def main():
     from lab.host import Host
     from lab.image import make_rootfs_tar
-    from tests.peers.docker_swarm.engines import docker_engines
+    from tests.long.peers.docker_swarm.engines import docker_engines
 
     found = []
     with contextlib.ExitStack() as stack:

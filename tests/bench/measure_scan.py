@@ -1,7 +1,7 @@
 """The scanner beside syft and osv-scanner: `make bench NAME=scan`.
 
 Prints one JSON line; ONLY selects among its parts. The first needs micromamba and
-mmdebstrap, and its first run downloads what `tests/peers/scanners.py` names.
+mmdebstrap, and its first run downloads what `tests/long/peers/scanners.py` names.
 
 - `peers`: the inventory of a Debian image with Python packages, by the scanner's child process and
   by syft, and its findings for ADVISORIES generated advisories beside osv-scanner's. The lists
@@ -35,13 +35,13 @@ from manager.scanning.running import running_tasks
 from manager.scanning.services import service_subjects
 from manager.store import Transaction, View
 from proto import objects
-from proto.scanning import DatabaseStatus
+from proto.images.scanning import DatabaseStatus
 from proto.states import TaskState
 from tests.integration.cluster.conftest import _eventually as eventually
 from tests.integration.registry.site import SHOP, image_of, registry_site
-from tests.peers import scanners
-from tests.peers.scanners import imported, inventory_job, new_directory, run
-from tests.scansamples import (
+from tests.long.peers import scanners
+from tests.long.peers.scanners import imported, inventory_job, new_directory, run
+from tests.support.scansamples import (
     CRITICAL,
     DEBIAN_12,
     STATUS,

@@ -21,8 +21,8 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).parents[2]))
 from lab.image import make_rootfs_tar
 from lab.lab import Lab
-from tests.labnames import own_name
-from tests.peers.docker_swarm.engines import IMAGE, docker_engines
+from tests.long.peers.docker_swarm.engines import IMAGE, docker_engines
+from tests.support.labnames import own_name
 
 SWARM = str(Path(sys.executable).with_name("swarm"))
 REST_SECONDS = 2.0

@@ -28,7 +28,7 @@ from lab.image import make_rootfs_tar
 from lab.lab import Lab
 from proto.names import NAMESPACE_LABEL
 from tests.integration.cluster.conftest import Cluster
-from tests.labnames import own_name
+from tests.support.labnames import own_name
 from tests.ui.browser import Tab, chromium
 from tests.ui.site import PASSWORD, Site
 

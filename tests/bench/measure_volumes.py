@@ -23,9 +23,9 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).parents[2]))
 
-from tests.failovers.database import Control, Database
 from tests.integration.backups.conftest import run_cluster
-from tests.restores.databases import POSTGRES_USER
+from tests.long.failovers.database import Control, Database
+from tests.long.restores.databases import POSTGRES_USER
 
 PGBENCH = ("pgbench", "--username", POSTGRES_USER)
 # The image's small limits for the log would cause a checkpoint every second.

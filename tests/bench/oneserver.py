@@ -16,10 +16,10 @@ from pathlib import Path
 
 from lab.lab import Lab
 from lab.processes import command_name, wait_for
-from tests import needs
 from tests.bench.measure_memory import memory_kib
-from tests.machines.environments import conda_program
-from tests.peers.docker_swarm.engines import IMAGE, docker_engines
+from tests.long.machines.environments import conda_program
+from tests.long.peers.docker_swarm.engines import IMAGE, docker_engines
+from tests.support import needs
 
 REST_SECONDS, IDLE_SECONDS = 40, 60
 SITE = "site.test"

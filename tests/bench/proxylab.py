@@ -17,7 +17,7 @@ from pathlib import Path
 from lab.lab import Lab
 from overlay import netns
 from tests.integration.cluster.conftest import Cluster
-from tests.labnames import own_name
+from tests.support.labnames import own_name
 
 NODES = ("m1", "m2", "m3", "w1", "w2")
 IMAGE = "app:1"

@@ -35,7 +35,7 @@ def measure_burst(seconds=8.0):
     """Return the results; each of the two phases takes `seconds`."""
     from lab.engine import HostEngine
     from lab.lab import Lab
-    from tests.labnames import own_name
+    from tests.support.labnames import own_name
 
     lab = Lab(own_name("burst"))
     try:

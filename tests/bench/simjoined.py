@@ -12,13 +12,13 @@ import time
 
 from simnodes import SIM_CPUS, SIM_MEMORY_BYTES, LightAgent, obey, sim_id
 
-from engine.joinclient import fetch_certificate
-from node.logging import configure_logging
+from engine.internode.joinclient import fetch_certificate
+from node.process.logging import configure_logging
 from nodeport.remotes import Remotes
 from nodeport.sessions.client import DispatcherClient
 from pki.identity import Credentials
+from proto.access.csr import new_key_and_csr
 from proto.clock import SystemClock
-from proto.csr import new_key_and_csr
 from proto.objects import NodeAvailability, NodeDescription, Platform, Resources
 
 

@@ -31,14 +31,14 @@ from simlateness import LoopLateness
 
 from disk import jobthread
 from manager.store.watch import Resync
-from proto.assignments import CompleteAssignments
 from proto.errors import UnavailableError
 from proto.ids import container_id_of
-from proto.networks import NetworkUpdate
+from proto.networking.networks import NetworkUpdate
 from proto.objects import Node, NodeState, Task, TaskStatus
+from proto.sessions.assignments import CompleteAssignments
 from proto.states import TaskState
 from worker.backoff import Backoff
-from worker.reporter import Reporter
+from worker.execution.reporter import Reporter
 
 READY_MAX = 50
 NODES_NICENESS = 3
@@ -204,7 +204,7 @@ class ManagerBackend:
         self.read_barrier = manager.store.read_barrier
 
     def facts(self):
-        from engine.backend import NodeInfo
+        from engine.interfaces.backend import NodeInfo
 
         return NodeInfo()
 
@@ -276,7 +276,7 @@ class ManagerHost:
 
     async def found(self):
         """Create a cluster, whose first node takes no tasks."""
-        from node.membership import ManagerMembership, NewCluster
+        from node.managers.membership import ManagerMembership, NewCluster
         from proto.objects import ClusterSpec, NodeAvailability, NodeDescription
 
         new = NewCluster(
@@ -302,9 +302,9 @@ class ManagerHost:
         """Join a cluster with what the leader's `admit` has answered."""
         import msgspec
 
-        from node.membership import ManagerMembership
+        from node.managers.membership import ManagerMembership
         from nodeport.admission import Admission
-        from proto.managers import ManagerPeer
+        from proto.sessions.managers import ManagerPeer
 
         admission = msgspec.convert(admitted["admission"], Admission)
         membership = await ManagerMembership.join(
@@ -324,8 +324,8 @@ class ManagerHost:
 
         from engine.app import make_app
         from manager.dispatcher.switch import DispatcherSwitch
-        from node.identity import Identity
-        from node.manager import Manager
+        from node.managers.manager import Manager
+        from node.stored.identity import Identity
         from nodeport.remotes import Remotes
         from pki.credentials import NodeCredentials
 
@@ -372,9 +372,9 @@ class ManagerHost:
         import msgspec
 
         from manager.authority.issue import issue_certificate
-        from node.membership import node_port_address
+        from node.managers.membership import node_port_address
         from pki.identity import MANAGER_ROLE
-        from proto.csr import new_key_and_csr
+        from proto.access.csr import new_key_and_csr
         from proto.ids import new_id
         from proto.objects import NodeAvailability, NodeRole, NodeSpec
 
@@ -490,7 +490,7 @@ class ManagerHost:
 
 
 async def manage(directory, port, admitted=None):
-    from node.logging import configure_logging
+    from node.process.logging import configure_logging
 
     configure_logging(is_debug=False)
     measure_callbacks(asyncio.get_running_loop())
@@ -630,10 +630,10 @@ class SimNode:
         from nodeport.remotes import Remotes
         from nodeport.sessions.client import DispatcherClient
         from pki.identity import WORKER_ROLE, Credentials
+        from proto.access.csr import new_key_and_csr
         from proto.clock import SystemClock
-        from proto.csr import new_key_and_csr
-        from proto.managers import ManagerPeer
         from proto.objects import NodeDescription, Platform, Resources
+        from proto.sessions.managers import ManagerPeer
         from worker.agent import Agent
         from worker.runtime.sim import SimNetwork, SimRuntime
 
@@ -691,7 +691,7 @@ async def act(directory, cluster, first, count):
     """Prepare simulated workers, and start them one after another when that is ordered."""
     import structlog
 
-    from proto.waiting import until_first
+    from proto.system.waiting import until_first
 
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(40))
     jobthread.JobThread = SameThread

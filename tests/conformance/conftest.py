@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 import msgspec
 import pytest
 
-from engine.backend import ContainerPlace, InitRequest, NodeInfo, SwarmFacts
+from engine.interfaces.backend import ContainerPlace, InitRequest, NodeInfo, SwarmFacts
 from engine.server import make_app, serve_unix
 from manager.authority.root import create_root
 from manager.control.control import Control
@@ -35,8 +35,6 @@ from proto.ids import (
     container_id_of,
     new_id,
 )
-from proto.logs import LogOptions, LogRecord
-from proto.managers import ManagerPeer
 from proto.objects import (
     Cluster,
     EngineDescription,
@@ -58,15 +56,17 @@ from proto.objects import (
     Task,
     TaskStatus,
 )
+from proto.sessions.logs import LogOptions, LogRecord
+from proto.sessions.managers import ManagerPeer
 from proto.states import TaskState
-from tests import needs
-from tests.containers import container_of
-from tests.registries import running_registry
+from tests.support import needs
+from tests.support.containers import container_of
+from tests.support.registries import running_registry
 from worker.images.removal import ImageUse
 from worker.images.store import ImageStore
 from worker.standalone.containers import Follower, StandaloneContainers
-from worker.summary import ContainerSummary
-from worker.volumes import VolumeStore
+from worker.task.summary import ContainerSummary
+from worker.volume.store import VolumeStore
 
 DEADLINE_SECONDS = 30.0
 NOT_A_MANAGER = (

@@ -17,7 +17,7 @@ from stack.loading import LoadSettings, load
 from stack.printing import to_yaml
 from stack.variables import Variables
 from tests.conformance.test_stacks import FILES, SERVICES, VARIABLES
-from tests.machines.environments import conda_program
+from tests.long.machines.environments import conda_program
 
 pytestmark = pytest.mark.skipif(
     shutil.which("micromamba") is None, reason="micromamba is needed to install Docker Compose"

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from manager.authority.root import create_root
-from tests import needs
+from tests.support import needs
 
 pytestmark = pytest.mark.integration
 

@@ -17,7 +17,7 @@ import pytest
 
 from proto.errors import NotFoundError
 from proto.objects import NodeAvailability, RegistryAuth, ReplicatedMode
-from tests.registries import PASSWORD, USER
+from tests.support.registries import PASSWORD, USER
 from worker.images import sources
 from worker.images.removal import ImageUse
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from tests.registries import PASSWORD, USER
+from tests.support.registries import PASSWORD, USER
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -11,7 +11,7 @@ import pytest
 
 from cli.main import TABLES
 from cli.program import Spec
-from tests import needs
+from tests.support import needs
 
 GROUPS = ("config", "image", "network", "node", "secret", "service", "stack", "swarm", "volume")
 # Commands and options that are not here, and why.

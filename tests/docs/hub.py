@@ -6,8 +6,8 @@ from functools import partial
 from types import SimpleNamespace
 
 from lab.switch import CLIENT_ADDRESS
-from tests.application.images import make_image
-from tests.mockregistry import MockRegistry, listener_in
+from tests.long.application.images import make_image
+from tests.support.mockregistry import MockRegistry, listener_in
 
 PORT = 5000
 DAEMON_OPTIONS = (

@@ -13,10 +13,10 @@ import subprocess
 import time
 from typing import NamedTuple
 
-from cli.commands.lab import OUTSIDE
+from cli.commands.setup.lab import OUTSIDE
 from lab.host import path_inside
 from lab.lab import Lab
-from tests.packages import ROOT
+from tests.support.packages import ROOT
 
 WITHIN_SECONDS = 120
 _PARTS = re.compile(r"^```console\n(.*?)^```|^<!-- (.*?) -->", re.MULTILINE | re.DOTALL)

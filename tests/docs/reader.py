@@ -9,7 +9,7 @@ import os
 import re
 import shlex
 
-from cli.commands.lab import OUTSIDE
+from cli.commands.setup.lab import OUTSIDE
 from tests.docs.pages import Step, follow, shell_in, steps_of, wrap_in_nsenter
 
 _EXAMPLE_NETWORK = ("192.0.2.", "10.77.0.")

@@ -3,9 +3,9 @@
 import pytest
 
 from lab.lab import Lab, known_names
-from tests import needs
 from tests.docs.pages import follow, shell_in, steps_of
-from tests.labnames import own_name, remove_leftovers
+from tests.support import needs
+from tests.support.labnames import own_name, remove_leftovers
 
 pytestmark = pytest.mark.long
 

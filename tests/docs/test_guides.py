@@ -1,6 +1,6 @@
 """A reader follows the guides, one after another in one lab. The tests build on each other.
 
-`tests/migration/test_guides.py` has those on upgrading and on moving from Docker Swarm.
+`tests/long/migration/test_guides.py` has those on upgrading and on moving from Docker Swarm.
 """
 
 import shutil
@@ -10,14 +10,14 @@ import pytest
 
 from lab.lab import Lab, known_names
 from lab.switch import CLIENT_ADDRESS
-from tests import needs
-from tests.alertreceiver import URL, run_receiver
 from tests.docs import hub
 from tests.docs.reader import Reader
-from tests.gitserver import ENVIRONMENT, run_git_server
-from tests.labnames import own_name, remove_leftovers
-from tests.machines.environments import conda_program
-from tests.packages import ROOT
+from tests.long.machines.environments import conda_program
+from tests.support import needs
+from tests.support.alertreceiver import URL, run_receiver
+from tests.support.gitserver import ENVIRONMENT, run_git_server
+from tests.support.labnames import own_name, remove_leftovers
+from tests.support.packages import ROOT
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 TOKEN = "sesame"
@@ -91,6 +91,6 @@ def test_the_chat_and_the_monitor_were_called(world):
 
 def test_each_guide_is_followed_somewhere():
     """A new guide needs a test."""
-    migration = (ROOT / "tests/migration/test_guides.py").read_text()
+    migration = (ROOT / "tests/long/migration/test_guides.py").read_text()
     guides = {path.stem for path in (ROOT / "docs/guides").iterdir()}
     assert {guide for guide in guides if f'.follow("{guide}"' not in migration} == set(GUIDES)

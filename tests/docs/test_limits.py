@@ -8,7 +8,7 @@ import re
 
 import pytest
 
-from tests.packages import ROOT
+from tests.support.packages import ROOT
 
 UNITS = {
     "KiB": 1 << 10,

@@ -5,9 +5,9 @@ from functools import partial
 import pytest
 
 from lab.lab import Lab, known_names
-from tests import needs
 from tests.docs.pages import Step, follow, shell_in, steps_of, wrap_in_nsenter
-from tests.labnames import own_name, remove_leftovers
+from tests.support import needs
+from tests.support.labnames import own_name, remove_leftovers
 
 pytestmark = pytest.mark.long
 

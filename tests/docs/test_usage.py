@@ -6,10 +6,10 @@ from importlib import import_module
 
 import pytest
 
-from cli import flags
 from cli.main import TABLES
+from cli.parsing import flags
 from proto.errors import SwarmError
-from tests.packages import ROOT
+from tests.support.packages import ROOT
 
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 _BLOCK = re.compile(r"^```(?:sh|console|)\n(.*?)^```\n|^```.*?^```\n", re.MULTILINE | re.DOTALL)

@@ -34,7 +34,7 @@ from pki.chain import leads_to_root, load_certificates
 from pki.credentials import check_fit
 from pki.identity import Credentials
 from pki.tokens import new_join_token
-from proto.csr import new_key_and_csr
+from proto.access.csr import new_key_and_csr
 from proto.errors import ConflictError, DeniedError
 from proto.ids import ClusterID
 from proto.objects import (

@@ -24,9 +24,7 @@ from manager.store.transaction import Transaction
 from nodeport.claims import checked_attachments, node_address
 from nodeport.logs.wire import lines_of
 from nodeport.sessions import wire
-from proto.assignments import StatusUpdate
 from proto.errors import InvalidError
-from proto.logs import LogRecord
 from proto.objects import (
     AttachmentRequest,
     EngineDescription,
@@ -44,10 +42,12 @@ from proto.objects import (
     Task,
     TaskStatus,
 )
+from proto.sessions.assignments import StatusUpdate
+from proto.sessions.logs import LogRecord
 from proto.states import TaskState
 from proto.v1 import logs_pb2
 from resolver.changes import parts
-from tests.containers import container_of
+from tests.support.containers import container_of
 
 INT64_MAX = 2**63 - 1
 NOW = 1_800_000_000.0

@@ -30,9 +30,7 @@ from manager.store.transaction import Transaction
 from nodeport.allowance import Allowance
 from nodeport.remotes import WEIGHT_BAD, WEIGHT_GOOD, Remotes
 from nodeport.sessions import wire
-from proto.assignments import Chain, CompleteAssignments, Numbered, SessionInfo
 from proto.errors import InvalidError
-from proto.managers import ManagerPeer
 from proto.objects import (
     ClusterSpec,
     Node,
@@ -42,7 +40,9 @@ from proto.objects import (
     Task,
     TaskStatus,
 )
-from proto.spread import RETURNS_PER_SECOND, spread_seconds
+from proto.sessions.assignments import Chain, CompleteAssignments, Numbered, SessionInfo
+from proto.sessions.managers import ManagerPeer
+from proto.sessions.spread import RETURNS_PER_SECOND, spread_seconds
 from proto.states import TaskState
 
 NODES = ("a", "b", "c")

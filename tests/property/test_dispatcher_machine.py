@@ -16,10 +16,10 @@ from manager.dispatcher.events import (
     StoreChanged,
 )
 from manager.store.watch import Resync
-from proto.assignments import StatusUpdate
 from proto.errors import NotFoundError
-from proto.logs import LogOptions, LogRequest
 from proto.objects import Node, NodeDescription, NodeState, NodeStatus, Task, TaskStatus
+from proto.sessions.assignments import StatusUpdate
+from proto.sessions.logs import LogOptions, LogRequest
 from proto.states import TaskState
 from tests.unit.dispatcher.driver import WALL_OFFSET, Driver
 

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from engine.convert.node import node_spec_of, node_spec_to_json
 from engine.convert.service import service_spec_of, service_spec_to_json
 from engine.convert.swarm import cluster_spec_of, cluster_spec_to_json
-from engine.filters import SERVICE_FILTERS, parse_filters
+from engine.listing.filters import SERVICE_FILTERS, parse_filters
 from gotext.timestamps import parse_moment, rfc3339_fixed, rfc3339_nano
 from proto.errors import SwarmError
 from proto.ids import ConfigID, SecretID

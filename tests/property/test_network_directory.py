@@ -13,10 +13,10 @@ from manager.dispatcher import versioned_map as module
 from manager.dispatcher.networks import KnownNetworks, NetworkDirectory
 from manager.store.tables import View
 from manager.store.transaction import Transaction
-from proto import networkchanges
 from proto.ids import NetworkID, NodeID, ServiceID, TaskID
-from proto.networkchanges import KnownNetworkState
-from proto.networks import NetworkUpdate
+from proto.networking import networkchanges
+from proto.networking.networkchanges import KnownNetworkState
+from proto.networking.networks import NetworkUpdate
 from proto.objects import (
     AttachedContainer,
     AttachmentRequest,

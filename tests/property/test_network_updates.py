@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from overlay.state import NetworkState
 from proto.ids import NetworkID, NodeID
-from proto.networks import (
+from proto.networking.networks import (
     Endpoint,
     MeshPort,
     NetworkUpdate,

@@ -22,7 +22,6 @@ from manager.orchestrator.dependencies import Obstacle
 from manager.orchestrator.modes import replicated as replicated_module
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.serving import is_preflight
-from proto.choices import DRAIN_ORDER, FILE_UPDATE
 from proto.errors import PreconditionError
 from proto.objects import (
     Mount,
@@ -34,10 +33,11 @@ from proto.objects import (
     RestartPolicy,
     UpdateConfig,
 )
+from proto.services.choices import DRAIN_ORDER, FILE_UPDATE
+from proto.services.updatesteps import UPDATE_STEPS
 from proto.states import TaskState
-from proto.updatesteps import UPDATE_STEPS
 from scheduler import eligible
-from tests.examples import examples
+from tests.support.examples import examples
 
 _path = Path(__file__).parents[1] / "unit" / "orchestrator" / "conftest.py"
 _spec = importlib.util.spec_from_file_location("orchestrator_world", _path)

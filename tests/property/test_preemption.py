@@ -16,7 +16,6 @@ from manager.control.placement import explain_service as explain
 from manager.orchestrator.preemption import CLAIMS_MAX
 from manager.orchestrator.simulation import Simulation
 from manager.store import Transaction, View
-from proto.choices import PREEMPTION, PRIORITY
 from proto.ids import ClusterID, NodeID, ServiceID
 from proto.levels import FEATURE_LEVEL
 from proto.names import NAMESPACE_LABEL
@@ -42,6 +41,7 @@ from proto.objects import (
     UpdateConfig,
     spec_version_id,
 )
+from proto.services.choices import PREEMPTION, PRIORITY
 from proto.states import TaskState
 from scheduler import eviction
 

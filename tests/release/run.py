@@ -13,7 +13,6 @@ import subprocess
 import sys
 import time
 
-from tests.packages import ROOT
 from tests.release.results import (
     FAILED,
     NOT_RUN,
@@ -26,6 +25,7 @@ from tests.release.results import (
     select_suites,
 )
 from tests.release.suites import SUITES
+from tests.support.packages import ROOT
 
 _UNPACK = """
 cd "$1"

@@ -36,7 +36,7 @@ SUITES = (
     Suite("migration"),
     Suite("ui-test"),
     Suite("pythons", programs=CONDA),
-    Suite("machines", programs=CONDA, ignored=("tests/machines/test_pythons.py",)),
+    Suite("machines", programs=CONDA, ignored=("tests/long/machines/test_pythons.py",)),
     Suite("peers", packages=("iptables", "mmdebstrap", "time"), programs=CONDA),
     Suite("proxy-peers", servers=("bind9",), programs=CONDA),
     Suite("backup-peers", programs=CONDA),
@@ -62,9 +62,9 @@ SUITES = (
     Suite(
         "vm-test",
         ignored=(
-            "tests/vm/test_arm64.py",
-            "tests/vm/test_replication.py",
-            "tests/vm/test_reserves.py",
+            "tests/long/vm/test_arm64.py",
+            "tests/long/vm/test_replication.py",
+            "tests/long/vm/test_reserves.py",
         ),
     ),
     Suite("vm-reserves"),

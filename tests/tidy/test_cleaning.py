@@ -2,7 +2,7 @@
 
 import ast
 
-from tests.packages import PACKAGES, ROOT
+from tests.support.packages import PACKAGES, ROOT
 from tests.tidy.syntax import parts_of
 
 WAITS = (ast.Await, ast.AsyncWith, ast.AsyncFor)

@@ -4,7 +4,7 @@ import ast
 import subprocess
 import sys
 
-from tests.packages import PACKAGES, ROOT
+from tests.support.packages import PACKAGES, ROOT
 from tests.tidy.syntax import parts_of
 
 
@@ -18,7 +18,7 @@ def test_generated_code_is_fresh(tmp_path):
     }
     committed = {
         path.relative_to(ROOT): path.read_text()
-        for path in [*(ROOT / "proto/v1").glob("*_pb2*"), ROOT / "cli/shapes.py"]
+        for path in [*(ROOT / "proto/v1").glob("*_pb2*"), ROOT / "cli/output/shapes.py"]
     }
     assert made == committed
 

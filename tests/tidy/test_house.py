@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.packages import PACKAGES, ROOT
+from tests.support.packages import PACKAGES, ROOT
 from tests.tidy.syntax import parts_of
 
 

@@ -10,7 +10,7 @@ import ast
 from functools import cache
 from pathlib import Path
 
-from tests.packages import PACKAGES, ROOT
+from tests.support.packages import PACKAGES, ROOT
 from tests.tidy.syntax import find_parts
 from tests.tidy.test_house import tracked
 

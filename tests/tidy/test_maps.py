@@ -8,7 +8,7 @@ from graphlib import CycleError, TopologicalSorter
 
 import pytest
 
-from tests.packages import PACKAGES, ROOT
+from tests.support.packages import PACKAGES, ROOT
 from tests.tidy.syntax import parts_of
 
 MODULES = {
@@ -87,7 +87,7 @@ def test_the_map_of_the_house_shows_the_layers_that_are_checked():
     assert [set(modules_of(line)) for line in shown] == [set(modules_of(line)) for line in layers]
 
 
-@pytest.mark.parametrize("package", ["engine", "worker"])
+@pytest.mark.parametrize("package", ["engine", "node", "worker"])
 def test_package_readme_shows_the_layers_that_are_checked(package):
     """It has the layers of the package's contract, in the same order."""
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]

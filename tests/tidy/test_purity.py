@@ -4,7 +4,7 @@ from functools import cache
 
 import pytest
 
-from tests.packages import PACKAGES, ROOT
+from tests.support.packages import PACKAGES, ROOT
 from tests.tidy.purity import SHELLS, impurities
 
 GENERATED = "proto/v1"

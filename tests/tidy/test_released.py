@@ -8,7 +8,7 @@ import sys
 
 from proto.aliases import find_present_path
 from proto.moved import NAMES
-from tests.packages import ROOT
+from tests.support.packages import ROOT
 from tests.tidy.syntax import parts_of
 from tests.tidy.test_house import tracked
 
@@ -58,7 +58,7 @@ def test_released_names_keep_working():
 def test_a_former_path_gives_the_same_module():
     """A second copy would break `isinstance`. The daemon itself loads no equivalent."""
     program = """if True:
-        import sys, node.main, node.manager
+        import sys, node.main, node.managers.manager
         assert "node.released" not in sys.modules
         import node.tls.messages as former, manager.controllers.certificates.messages as present
         from engine import timestamps
@@ -67,6 +67,11 @@ def test_a_former_path_gives_the_same_module():
     """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, check=False)
     assert done.stderr.endswith(b"No module named 'node.tls.missing'\n"), done.stderr
+
+
+def test_a_former_path_can_be_run():
+    """As `python -m` does it."""
+    assert subprocess.call([sys.executable, "-m", "proto.references"]) == 0
 
 
 def test_our_own_code_uses_only_present_paths():

@@ -9,7 +9,7 @@ import ast
 
 import pytest
 
-from tests.packages import ROOT
+from tests.support.packages import ROOT
 from tests.tidy.syntax import parts_of
 
 FOLDERS = ("tests/netns", "tests/integration", "tests/conformance")

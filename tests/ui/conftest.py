@@ -6,7 +6,7 @@ import pytest
 
 from lab.lab import Lab
 from tests.integration.cluster.conftest import Cluster
-from tests.labnames import own_name, remove_leftovers
+from tests.support.labnames import own_name, remove_leftovers
 from tests.ui.browser import Tab, chromium
 from tests.ui.site import PASSWORD, Site
 

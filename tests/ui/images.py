@@ -3,7 +3,7 @@
 import json
 
 from tests.integration.registry.site import CONFIG, Image, descriptor, image_of
-from tests.scansamples import (
+from tests.support.scansamples import (
     CRITICAL,
     DEBIAN_12,
     MEDIUM,

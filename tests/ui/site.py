@@ -3,7 +3,7 @@
 import subprocess
 
 from lab.image import make_web_archive
-from tests import needs
+from tests.support import needs
 from tests.ui.browser import ROOT
 
 PORT = 8443

@@ -5,8 +5,8 @@ import hmac
 import pytest
 from playwright.sync_api import expect
 
-from tests.alertreceiver import URL, run_receiver
 from tests.integration.cluster.conftest import _eventually as eventually
+from tests.support.alertreceiver import URL, run_receiver
 from tests.ui.callers import signed_in
 from tests.ui.test_pages import faults_of
 

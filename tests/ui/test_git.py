@@ -7,10 +7,10 @@ from playwright.sync_api import expect
 
 from lab.image import make_rootfs_tar
 from lab.switch import CLIENT_ADDRESS
-from tests.application.images import make_image
-from tests.gitcluster import DOCKERFILE
-from tests.gitserver import run_git_server
 from tests.integration.cluster.conftest import _eventually
+from tests.long.application.images import make_image
+from tests.support.gitcluster import DOCKERFILE
+from tests.support.gitserver import run_git_server
 from tests.ui.callers import signed_in
 from tests.ui.site import PASSWORD
 from tests.ui.test_applications import fill_application, step

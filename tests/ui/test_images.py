@@ -12,9 +12,9 @@ from playwright.sync_api import expect
 from proto.signatures.keys import public_pem, short_fingerprint
 from tests.integration.registry.site import image_of, index_of, small_image, tar_of
 from tests.integration.registry.test_scanning import serving
-from tests.registries import running_registry
-from tests.relays import Relay
-from tests.storagelab import release
+from tests.support.registries import running_registry
+from tests.support.relays import Relay
+from tests.support.storagelab import release
 from tests.ui.callers import signed_in, token_client
 from tests.ui.images import HOSTILE, archives, shop_image
 from tests.ui.test_pages import faults_of

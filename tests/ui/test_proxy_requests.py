@@ -5,9 +5,9 @@ import asyncio
 import pytest
 from playwright.async_api import async_playwright
 
-from tests import needs
 from tests.netns.proxy.conftest import namespace, site  # noqa: F401 -- fixtures
 from tests.netns.proxy.faults import FAULTS, FaultyTasks
+from tests.support import needs
 
 pytestmark = pytest.mark.netns
 

@@ -11,7 +11,7 @@ import yaml
 from overlay.instance import Instance
 from overlay.underlay_rules import tunnel_ports
 from proto.address import MANAGER_PORT
-from tests.packages import ROOT
+from tests.support.packages import ROOT
 
 COMMON = ROOT / "ansible/roles/common"
 FILTERS = runpy.run_path(str(COMMON / "filter_plugins/swarm.py"))["FilterModule"]().filters()

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from disk import jobthread
-from proto.waiting import cancel_tasks
+from proto.system.waiting import cancel_tasks
 from worker.backups.effort import Effort, EffortMeter
 from worker.children import TOOL_OBSERVER
 

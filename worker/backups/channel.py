@@ -10,7 +10,7 @@ from typing import Generic, TypeVar
 import msgspec
 
 from proto.errors import UnavailableError
-from proto.waiting import timeout_without_pauses
+from proto.system.waiting import timeout_without_pauses
 from worker.backups.messages import Message
 
 T = TypeVar("T")

@@ -9,7 +9,7 @@ from functools import partial
 from disk import jobthread
 from proto.errors import RuntimeFailedError
 from proto.ids import ContainerID
-from proto.waiting import cancel_tasks
+from proto.system.waiting import cancel_tasks
 from worker.backups.activity import (
     watch_processes,
 )

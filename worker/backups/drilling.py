@@ -18,7 +18,7 @@ import structlog
 from proto.errors import ResourceExhaustedError, SwarmError, reason_of
 from proto.ids import ContainerID, TaskID, container_id_of
 from proto.names import is_volume_name
-from proto.waiting import until_first
+from proto.system.waiting import until_first
 from worker.backups import messages as m
 from worker.backups.activity import assume_progress, note_progress, run_on_disk
 from worker.backups.commands import run_command
@@ -28,7 +28,7 @@ from worker.backups.session import Host, Session
 from worker.backups.space import Destination, watch_space
 from worker.backups.swapping import UNSCHEDULED, find_volume
 from worker.diskspace import compute_cleanup_bytes, reserve_bytes
-from worker.volumes import VolumeStore
+from worker.volume.store import VolumeStore
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -15,7 +15,7 @@ from pathlib import Path
 from proto.ids import ContainerID
 from worker.children import end_tool, start_tool
 from worker.runtime.api import ConsoleRuntime
-from worker.volumeholds import FROZEN_FILE
+from worker.volume.holds import FROZEN_FILE
 
 GUARD_GRACE_SECONDS = 2.0
 _GUARD = (

@@ -20,8 +20,8 @@ import msgspec
 from typing_extensions import override
 
 from proto.errors import PreconditionError, RuntimeFailedError, SwarmError
+from proto.system.waiting import cancel_tasks
 from proto.text import printable
-from proto.waiting import cancel_tasks
 from worker.backups.activity import (
     note_progress,
 )

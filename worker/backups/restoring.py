@@ -10,10 +10,10 @@ import stat
 from functools import partial
 from pathlib import Path
 
-from proto.collections import is_within_any
+from proto.access.collections import is_within_any
 from proto.errors import ConflictError, RuntimeFailedError
 from proto.ids import TaskID, container_id_of
-from proto.waiting import until_first
+from proto.system.waiting import until_first
 from worker.backups import swapping
 from worker.backups.activity import (
     assume_progress,
@@ -28,9 +28,9 @@ from worker.backups.session import LOOK_SECONDS, PROGRESS_SECONDS, Host, Session
 from worker.backups.space import Destination, check_copy_fits, check_fit, watch_space
 from worker.backups.taking import find_obstacle
 from worker.runtime.api import Execution
-from worker.volumeaccess import name_taken
-from worker.volumerecord import Volume
-from worker.volumes import DATA
+from worker.volume.access import name_taken
+from worker.volume.record import Volume
+from worker.volume.store import DATA
 
 
 async def discard_staging(host: Host, job_id: str) -> None:

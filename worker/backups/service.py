@@ -17,9 +17,9 @@ from msgspec.structs import replace
 from disk import jobthread
 from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError
-from proto.labellevels import limit_labels
 from proto.objects import VolumeUser
-from proto.waiting import until_first
+from proto.system.waiting import until_first
+from proto.volumes.labellevels import limit_labels
 from worker.agent import Agent
 from worker.backups import messages as m
 from worker.backups.channel import Channel
@@ -29,9 +29,9 @@ from worker.backups.restoring import discard_staging, restore_backup
 from worker.backups.session import Attachment, Host, Session
 from worker.backups.swapping import find_volume
 from worker.backups.taking import find_obstacle, take_backup, take_backups
-from worker.container import ANONYMOUS_LABEL
 from worker.standalone.containers import StandaloneContainers
-from worker.volumerecord import Volume
+from worker.task.container import ANONYMOUS_LABEL
+from worker.volume.record import Volume
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from proto.clock import Clock
 from proto.errors import ConflictError, UnavailableError
 from proto.objects import is_job
-from proto.restarts import is_moved
+from proto.services.restarts import is_moved
 from worker.agent import Agent
 from worker.backups.activity import (
     Activity,
@@ -33,8 +33,8 @@ from worker.backups.messages import (
 )
 from worker.backups.restic import Restic
 from worker.standalone.containers import StandaloneContainers
-from worker.summary import ContainerSummary
 from worker.task.machine import TaskMachine
+from worker.task.summary import ContainerSummary
 
 PROGRESS_SECONDS = 0.5
 LOOK_SECONDS = 0.05

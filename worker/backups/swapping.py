@@ -20,12 +20,12 @@ import msgspec
 
 from disk.files import sync_directory
 from disk.replace import replace_file
-from proto.choices import BACKUP_LABEL
 from proto.errors import ConflictError, NotFoundError
+from proto.services.choices import BACKUP_LABEL
 from worker.backups.messages import name_staging_volume
 from worker.files import filling, kernel
-from worker.volumerecord import Volume
-from worker.volumes import VolumeStore
+from worker.volume.record import Volume
+from worker.volume.store import VolumeStore
 
 UNSCHEDULED = {BACKUP_LABEL: "false"}
 _MARK, _RECEIPT = "swap.json", "restored"

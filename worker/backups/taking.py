@@ -10,13 +10,13 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from proto.backuplabels import DUMP, LIMIT_LABEL, LIVE, STOP
-from proto.collections import is_within
+from proto.access.collections import is_within
 from proto.errors import ConflictError, RuntimeFailedError, SwarmError
 from proto.ids import ContainerID, container_id_of
 from proto.objects import ownership_of
 from proto.states import TaskState
-from proto.waiting import cancel_tasks
+from proto.system.waiting import cancel_tasks
+from proto.volumes.backuplabels import DUMP, LIMIT_LABEL, LIVE, STOP
 from worker.backups import changes
 from worker.backups.activity import (
     assume_progress,
@@ -35,7 +35,7 @@ from worker.backups.messages import (
 from worker.backups.restic import VANISHED, Outcome, Restic, copy_stream
 from worker.backups.session import LOOK_SECONDS, Host, Session
 from worker.runtime.api import Execution
-from worker.volumerecord import Volume
+from worker.volume.record import Volume
 
 _MARGIN_SECONDS = 1.0
 """Covers the coarse clock of file times, and a write that has begun and not ended."""

@@ -9,9 +9,9 @@ from typing import Protocol
 
 import msgspec
 
-from proto.collections import ROOT
+from proto.access.collections import ROOT
+from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.ids import ImageID
-from proto.imageaccess import FULL_ACCESS, ImageAccess
 from proto.objects import RegistryAuth
 from worker.build.plan import Source
 

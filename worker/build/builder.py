@@ -10,15 +10,15 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from proto import references
+from proto.access.collections import ROOT, is_within_any
+from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.clock import Clock
-from proto.collections import ROOT, is_within_any
+from proto.containers.ulimits import check_ulimit
 from proto.errors import InvalidError
 from proto.ids import ImageID
-from proto.imageaccess import FULL_ACCESS, ImageAccess
-from proto.linux import trim_heap
+from proto.images import references
+from proto.system.linux import trim_heap
 from proto.text import quoted
-from proto.ulimits import check_ulimit
 from proto.validation.texts import check_extra_host
 from worker.build import allowlist, imageconfig, messages, plan
 from worker.build.api import (

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Protocol
 
-from proto.imageaccess import ImageAccess
-from proto.storenames import store_name
+from proto.access.imageaccess import ImageAccess
+from proto.images.storenames import store_name
 from worker.build.settings import BuilderSettings
 from worker.images.store import ImageStore
 

@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 
 from gotext.units import binary_size
 from proto.errors import ResourceExhaustedError, SwarmError
-from proto.waiting import until_first
+from proto.system.waiting import until_first
 from worker.diskspace import RESERVE_BYTES_MAX, check_reserve, spare_bytes
 from worker.files import tree
 

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import msgspec
 
+from proto.access.imageaccess import ImageAccess
 from proto.ids import ContainerID, ImageID
-from proto.imageaccess import ImageAccess
 from proto.objects import RegistryAuth
 from worker.runtime.api import ContainerConfig, ContainerFile
 

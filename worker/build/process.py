@@ -20,7 +20,7 @@ import msgspec
 import structlog
 
 from proto.clock import SystemClock
-from proto.waiting import until_first
+from proto.system.waiting import until_first
 from worker.build.api import Builder, Places
 from worker.build.builder import LocalBuilder
 from worker.build.channel import HostChannel

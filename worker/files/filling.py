@@ -28,7 +28,7 @@ from pathlib import Path
 import msgspec
 
 from disk.files import sync_directory
-from proto import linux
+from proto.system import linux
 from worker.files import beneath, kernel
 from worker.files.tree import Cursor, remove
 

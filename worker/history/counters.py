@@ -13,7 +13,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from proto.history import Capacity
+from proto.monitoring.history import Capacity
 from worker.history.samples import Counters, MachineReading
 from worker.runtime import cgroups
 

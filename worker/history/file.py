@@ -15,7 +15,7 @@ from typing import TypeVar
 import structlog
 
 from proto.errors import UnavailableError, reason_of
-from proto.history import DeploymentMark, History
+from proto.monitoring.history import DeploymentMark, History
 from worker.history.samples import Sample
 from worker.history.schema import connect, is_damage
 from worker.history.writing import write_samples

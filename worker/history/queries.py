@@ -10,7 +10,14 @@ import sqlite3
 
 import msgspec
 
-from proto.history import TIERS, DeploymentMark, History, Point, ServiceUsage, choose_tier
+from proto.monitoring.history import (
+    TIERS,
+    DeploymentMark,
+    History,
+    Point,
+    ServiceUsage,
+    choose_tier,
+)
 from worker.history.samples import Totals, average
 from worker.history.schema import ADD_TOTALS, NODE_SERIES
 

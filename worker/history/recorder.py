@@ -13,7 +13,7 @@ import structlog
 
 from proto.clock import Clock
 from proto.errors import UnavailableError
-from proto.history import TIERS, History, NodeStats
+from proto.monitoring.history import TIERS, History, NodeStats
 from proto.objects.memory import MemoryUse
 from worker.history.file import HistoryFile
 from worker.history.sampler import Sampler, Tasks

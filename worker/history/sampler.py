@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from proto.assignments import Assignment
 from proto.clock import Clock
-from proto.history import DeploymentMark, NodeStats, describe_deployment
 from proto.ids import ContainerID, TaskID, container_id_of
+from proto.monitoring.history import DeploymentMark, NodeStats, describe_deployment
 from proto.objects.memory import MemoryUse, summarize_memory
+from proto.sessions.assignments import Assignment
 from worker.history.counters import Kernel
 from worker.history.samples import (
     Counters,

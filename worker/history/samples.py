@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from proto.history import Capacity, MeanUsage
+from proto.monitoring.history import Capacity, MeanUsage
 
 _KIB = 1024
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterable
 
-from proto.history import TIERS, DeploymentMark
+from proto.monitoring.history import TIERS, DeploymentMark
 from worker.history.samples import Sample, Totals
 from worker.history.schema import ADD_TOTALS, NODE_SERIES, PAGE_BYTES
 

@@ -7,7 +7,7 @@ from contextlib import AbstractAsyncContextManager
 
 import msgspec
 
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.ids import ImageID
 from proto.objects import HealthConfig
 

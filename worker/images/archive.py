@@ -15,10 +15,10 @@ from pathlib import Path
 
 import msgspec
 
-from proto import references
 from proto.errors import InvalidError
+from proto.images import references
+from proto.images.oci import Descriptor
 from proto.json_text import JsonError, decode_json
-from proto.oci import Descriptor
 from proto.text import quoted
 from worker.images import manifests
 from worker.images.compression import Hashing, decompressed

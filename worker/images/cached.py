@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import NamedTuple
 
 from proto.errors import NotFoundError
-from proto.imagecache import CacheRequest
+from proto.images.imagecache import CacheRequest
+from proto.images.oci import Descriptor
+from proto.images.references import Reference
 from proto.objects import ImageBlob
-from proto.oci import Descriptor
-from proto.references import Reference
 
 
 class CachedFiles(NamedTuple):

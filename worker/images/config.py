@@ -17,16 +17,16 @@ from typing_extensions import override
 
 from proto.errors import InvalidError
 from proto.ids import ImageID
-from proto.json_text import JsonError, decode_json
-from proto.objects import HEALTH_NS_MIN, HealthConfig
-from proto.platform import (
+from proto.images.platform import (
     Architecture,
     architecture_of,
     is_known_architecture,
     is_known_os,
     os_of,
 )
-from proto.references import is_digest
+from proto.images.references import is_digest
+from proto.json_text import JsonError, decode_json
+from proto.objects import HEALTH_NS_MIN, HealthConfig
 from proto.text import quoted
 from worker.images.api import HistoryEntry, ImageConfig
 from worker.images.gojson import decode_like_go

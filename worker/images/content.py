@@ -27,6 +27,7 @@ from weakref import WeakValueDictionary
 import msgspec
 import structlog
 
+from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.errors import (
     CorruptError,
     InvalidError,
@@ -36,8 +37,7 @@ from proto.errors import (
     reason_of,
 )
 from proto.ids import ImageID
-from proto.imageaccess import FULL_ACCESS, ImageAccess
-from proto.references import Reference, hex_of, parse_reference
+from proto.images.references import Reference, hex_of, parse_reference
 from worker.images import holdings
 from worker.images import state as states
 from worker.images.api import Image, ProgressMessage

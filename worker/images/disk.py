@@ -27,7 +27,7 @@ import structlog
 from disk.files import RealFiles
 from disk.replace import replace_file
 from proto.errors import CorruptError, InvalidError, reason_of
-from proto.references import hex_of
+from proto.images.references import hex_of
 from worker.diskspace import FULL_ERRNOS
 from worker.files import kernel, tree
 from worker.images import state as states

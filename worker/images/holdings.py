@@ -13,11 +13,11 @@ from typing import NamedTuple
 
 import msgspec
 
-from proto import references
-from proto.collections import ROOT, is_within
+from proto.access.collections import ROOT, is_within
+from proto.access.imageaccess import ImageAccess
 from proto.errors import InvalidError
 from proto.ids import ImageID
-from proto.imageaccess import ImageAccess
+from proto.images import references
 from worker.images import state as states
 from worker.images.removal import no_such_image
 from worker.images.state import StoreState

@@ -10,10 +10,10 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from proto import oci
 from proto.errors import InvalidError, NotFoundError
+from proto.images import oci
+from proto.images.references import is_digest
 from proto.json_text import JsonError
-from proto.references import is_digest
 from proto.text import quoted
 from worker.images.config import ImagePlatform
 from worker.images.gojson import decode_like_go

@@ -22,10 +22,10 @@ import structlog
 
 from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError, SwarmError
 from proto.ids import ImageID
-from proto.imagecache import CacheRequest
+from proto.images.imagecache import CacheRequest
+from proto.images.oci import Descriptor
+from proto.images.references import Reference, hex_of
 from proto.objects import RegistryAuth
-from proto.oci import Descriptor
-from proto.references import Reference, hex_of
 from worker.images import manifests, sources
 from worker.images import state as states
 from worker.images.api import Image, ProgressMessage, TagCheck

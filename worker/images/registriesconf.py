@@ -16,7 +16,7 @@ from collections.abc import Sequence
 import msgspec
 
 from proto.errors import InvalidError, reason_of
-from proto.references import DEFAULT_DOMAIN, host_of
+from proto.images.references import DEFAULT_DOMAIN, host_of
 from proto.text import quoted
 
 REGISTRIES_VARIABLE = "CONTAINERS_REGISTRIES_CONF"

@@ -15,9 +15,9 @@ import msgspec
 from disk import jobthread
 from proto.errors import CorruptError, InvalidError, NotFoundError
 from proto.ids import ImageID
+from proto.images.oci import Descriptor
+from proto.images.references import Reference, hex_of, parse_reference
 from proto.objects import RegistryAuth
-from proto.oci import Descriptor
-from proto.references import Reference, hex_of, parse_reference
 from worker.images import manifests
 from worker.images import state as states
 from worker.images.api import Image, ProgressMessage, PushedManifest, TagCheck

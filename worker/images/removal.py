@@ -15,9 +15,9 @@ from collections.abc import Collection, Mapping, Sequence
 import msgspec
 
 from gotext.durations import expand_days, parse_positive_duration
-from proto import references
 from proto.errors import ConflictError, InvalidError, NotFoundError
 from proto.ids import ImageID
+from proto.images import references
 from worker.images import state as states
 from worker.images.api import Deletion, ImageConfig
 from worker.images.config import seconds_of

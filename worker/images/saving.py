@@ -15,8 +15,8 @@ import msgspec
 
 from proto.errors import CorruptError
 from proto.ids import ImageID
-from proto.oci import Descriptor
-from proto.references import Reference
+from proto.images.oci import Descriptor
+from proto.images.references import Reference
 from worker.images import manifests
 from worker.images.compression import Hashing, decompressed
 from worker.images.config import digest_of

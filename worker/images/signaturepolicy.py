@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import msgspec
 
+from proto.images.references import Reference
 from proto.json_text import JsonError, decode_json
-from proto.references import Reference
 
 
 class _Requirement(msgspec.Struct, frozen=True):

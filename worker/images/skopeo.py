@@ -24,7 +24,6 @@ from typing import TypeVar
 import msgspec
 import structlog
 
-from proto import linux, references
 from proto.errors import (
     DeniedError,
     InvalidError,
@@ -35,8 +34,10 @@ from proto.errors import (
     UnauthorizedError,
     UnavailableError,
 )
+from proto.images import references
+from proto.images.references import Reference
 from proto.objects import RegistryAuth
-from proto.references import Reference
+from proto.system import linux
 from worker.images.clusterroots import cluster_roots
 from worker.images.registriesconf import LOOKUP_ENVIRONMENT, mirrors_of
 from worker.images.registriesconf import REGISTRIES_VARIABLE as REGISTRIES_VARIABLE  # noqa: PLC0414 -- exported

@@ -17,12 +17,12 @@ from pathlib import Path
 from yarl import URL
 
 from disk import jobthread
+from proto.access.imageaccess import ImageAccess
 from proto.errors import InvalidError, PreconditionError, UnavailableError, reason_of
-from proto.imageaccess import ImageAccess
-from proto.imagecache import CacheRequest
+from proto.images.imagecache import CacheRequest
+from proto.images.oci import Descriptor
+from proto.images.references import Reference, hex_of, parse_tagged
 from proto.objects import RegistryAuth
-from proto.oci import Descriptor
-from proto.references import Reference, hex_of, parse_tagged
 from worker.images import manifests, skopeo
 from worker.images.addresses import needs_host_access
 from worker.images.cached import CachedRepository, PullCache

@@ -11,9 +11,9 @@ from collections.abc import Collection, Iterable, Iterator
 
 import msgspec
 
-from proto import references
 from proto.errors import InvalidError
 from proto.ids import ImageID
+from proto.images import references
 
 VERSION = 1
 _DIRECTORY_NAME_LENGTH = 12

@@ -20,13 +20,13 @@ from typing import Self, TypeVar
 
 import msgspec
 
-from proto import references
+from proto.access.imageaccess import ImageAccess
 from proto.clock import Clock
 from proto.errors import DeniedError, InvalidError, NotFoundError, UnavailableError, with_message
 from proto.ids import ImageID
-from proto.imageaccess import ImageAccess
+from proto.images import references
+from proto.images.references import Reference
 from proto.objects import RegistryAuth
-from proto.references import Reference
 from worker.images import archive, holdings, registry, removal, saving
 from worker.images import state as states
 from worker.images.api import HINT_MARK, Deletion, Image, ProgressMessage, PushedManifest, TagCheck

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from proto.volumereports import VolumeReport
+from proto.volumes.volumereports import VolumeReport
 from worker.backups.messages import Message
 
 

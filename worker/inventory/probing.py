@@ -15,11 +15,11 @@ from msgspec.structs import replace
 from proto.errors import NotFoundError, RuntimeFailedError
 from proto.ids import TaskID
 from proto.objects import VolumeContent
-from proto.volumereports import VolumeReport
+from proto.volumes.volumereports import VolumeReport
 from worker.files import tree
 from worker.options.mounts import ANONYMOUS_LABEL
-from worker.volumerecord import Volume
-from worker.volumes import VolumeStore
+from worker.volume.record import Volume
+from worker.volume.store import VolumeStore
 
 FILES_MAX = 2000
 """How many files of a volume are looked at for its last change."""

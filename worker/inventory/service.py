@@ -13,13 +13,13 @@ import structlog
 from disk import jobthread
 from proto.errors import UnavailableError, reason_of
 from proto.ids import TaskID
-from proto.volumereports import NODE_VOLUMES_MAX, VolumeReport
+from proto.volumes.volumereports import NODE_VOLUMES_MAX, VolumeReport
 from worker.backups.channel import Channel
 from worker.backups.messages import Failed
 from worker.inventory.messages import ReportVolumes, VolumeList
 from worker.inventory.probing import MountedAt, probe_volume
-from worker.summary import ContainerSummary
-from worker.volumes import VolumeStore
+from worker.task.summary import ContainerSummary
+from worker.volume.store import VolumeStore
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

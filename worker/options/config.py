@@ -1,6 +1,6 @@
 """Computes the runtime's configuration of any container from its options. Pure.
 
-A task (`worker.container`) and a standalone container (`worker.standalone.planning`) are each
+A task (`worker.task.container`) and a standalone container (`worker.standalone.planning`) are each
 translated to a `ContainerPlan`. From there on they share the code, so an option is implemented
 once, in `runtime_config`.
 """
@@ -13,10 +13,10 @@ from typing import Literal
 
 import msgspec
 
+from proto.containers.signals import parse_signal
 from proto.errors import InvalidError
 from proto.ids import ContainerID, ImageID
 from proto.objects import Driver, HostSettings, StandaloneSpec
-from proto.signals import parse_signal
 from proto.text import quoted
 from proto.validation import texts
 from resolver.rules import ADDRESS as RESOLVER_ADDRESS

@@ -16,9 +16,9 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from proto import linux
 from proto.errors import reason_of
-from proto.proxywire import WireRequest
+from proto.routing.proxywire import WireRequest
+from proto.system import linux
 from worker.runtime import procfs
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

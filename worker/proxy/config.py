@@ -13,8 +13,8 @@ from collections.abc import Mapping
 
 import msgspec
 
-from proto.proxy import PROXY_UID, ProxyConfig
-from proto.routes import (
+from proto.routing.proxy import PROXY_UID, ProxyConfig
+from proto.routing.routes import (
     HTTP2_PROTOCOLS,
     RATE_PERIODS,
     TIMEOUT_SECONDS_DEFAULT,

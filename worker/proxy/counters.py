@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from proto.ids import TaskID
-from proto.proxy import RouteCounters
+from proto.routing.proxy import RouteCounters
 from worker.proxy.plan import Layout, ServerName, route_name
 
 _BACKEND = "BACKEND"

@@ -8,8 +8,8 @@ Source: the protocol is that of Traefik's ForwardAuth; HAProxy's doc/lua-api/ind
 
 from __future__ import annotations
 
-from proto.forwardauth import AUTH_SECONDS_MAX, IDENTITY_PREFIXES, parse_auth_address
-from proto.proxy import ProxyRoute
+from proto.routing.forwardauth import AUTH_SECONDS_MAX, IDENTITY_PREFIXES, parse_auth_address
+from proto.routing.proxy import ProxyRoute
 from worker.proxy import maps
 from worker.proxy.rules import HEADER_BYTES_MAX, HOST
 from worker.proxy.target import authenticator_name

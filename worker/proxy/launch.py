@@ -25,8 +25,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from proto import linux
 from proto.errors import RuntimeFailedError, reason_of
+from proto.system import linux
 from worker.proxy import accesslog, config, scripts
 from worker.proxy.plan import Layout, fresh_layout
 from worker.proxy.target import Target, needs_login

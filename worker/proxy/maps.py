@@ -19,8 +19,8 @@ import functools
 import ipaddress
 from collections.abc import Mapping
 
-from proto.proxy import ProxyRoute
-from proto.routes import RouteOptions
+from proto.routing.proxy import ProxyRoute
+from proto.routing.routes import RouteOptions
 from worker.proxy.target import Target, digest_of, needs_login
 
 HOSTS, PATHS, GUARDS, ALLOWED = "hosts.map", "paths.map", "guards.map", "allowed.map"

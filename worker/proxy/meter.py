@@ -8,9 +8,9 @@ from collections.abc import Awaitable, Callable, Container, Sequence
 import structlog
 
 from proto.errors import SwarmError
-from proto.metrics import Family, by_label
-from proto.proxy import RouteCounters
-from proto.traffic import REPORT_SECONDS, Traffic
+from proto.monitoring.metrics import Family, by_label
+from proto.routing.proxy import RouteCounters
+from proto.routing.traffic import REPORT_SECONDS, Traffic
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -18,7 +18,7 @@ import structlog
 
 from proto.errors import RuntimeFailedError, reason_of
 from proto.ids import TaskID
-from proto.proxy import RouteCounters
+from proto.routing.proxy import RouteCounters
 from worker.proxy import plan
 from worker.proxy.control import REPLY_SECONDS_MAX, Control, is_error
 from worker.proxy.counters import Tally, parse_stat

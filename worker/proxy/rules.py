@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import re
 
-from proto.gitwire import WEBHOOK_PATTERN
-from proto.proxy import ProxyConfig
-from proto.routes import RATE_PERIODS, RouteOptions, parse_header, parse_network
+from proto.deployments.gitwire import WEBHOOK_PATTERN
+from proto.routing.proxy import ProxyConfig
+from proto.routing.routes import RATE_PERIODS, RouteOptions, parse_header, parse_network
 from worker.proxy import maps
 
 HOST = "req.fhdr(host),lower,field(1,:),rtrim(.)"

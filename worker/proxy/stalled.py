@@ -16,7 +16,7 @@ import socket
 import struct
 from collections.abc import Iterator
 
-from proto.proxy import PROXY_UID
+from proto.routing.proxy import PROXY_UID
 
 RETRANSMISSIONS_MAX = 4
 """In a local network, the fourth is sent about 3 s after the data."""

@@ -18,7 +18,7 @@ import structlog
 
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
 from proto.ids import TaskID
-from proto.proxy import ProxyState, RouteCounters
+from proto.routing.proxy import ProxyState, RouteCounters
 from worker.proxy import accesslog, config, launch, plan, stalled
 from worker.proxy.process import Process, find_processes
 from worker.proxy.target import Target, needs_login, target_of

@@ -18,10 +18,17 @@ from typing_extensions import override
 
 from proto.address import PORT_MAX
 from proto.errors import InvalidError
-from proto.forwardauth import AUTH_ROUTE_PREFIX, AUTH_SECONDS_MAX, parse_auth_address
 from proto.ids import TaskID
-from proto.proxy import Backend, HostCertificate, ProxyConfig, ProxyRoute, ProxyState, Server
-from proto.routes import (
+from proto.routing.forwardauth import AUTH_ROUTE_PREFIX, AUTH_SECONDS_MAX, parse_auth_address
+from proto.routing.proxy import (
+    Backend,
+    HostCertificate,
+    ProxyConfig,
+    ProxyRoute,
+    ProxyState,
+    Server,
+)
+from proto.routing.routes import (
     HTTP2_PROTOCOLS,
     PAGE_BYTES_MAX,
     RATE_PERIODS,

@@ -15,11 +15,11 @@ from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
 from proto.errors import RuntimeFailedError
-from proto.waiting import run_together
+from proto.system.waiting import run_together
 from worker.backups.freezer import freeze_containers, thaw_leftovers
 from worker.replication import btrfs
 from worker.replication.copy import Copy, run_blocking
-from worker.volumeholds import FROZEN_FILE
+from worker.volume.holds import FROZEN_FILE
 
 PAUSE_SECONDS_MAX = 10.0
 _PAUSED_PASSES_MAX = 4

@@ -12,7 +12,7 @@ from worker.replication.fences import Fences
 from worker.replication.image import Moment
 from worker.replication.peers import Security
 from worker.standalone.containers import StandaloneContainers
-from worker.volumes import VolumeStore
+from worker.volume.store import VolumeStore
 
 
 class ReplicationHost:

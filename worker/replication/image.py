@@ -29,7 +29,7 @@ from worker.replication import btrfs, nested
 from worker.replication.records import replace_record
 from worker.replication.space import Space, extend_file
 from worker.runtime import syscalls
-from worker.volumes import DATA
+from worker.volume.store import DATA
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -26,8 +26,8 @@ from proto.replication.reports import LeftCopy
 from worker.backups.swapping import find_volume
 from worker.replication.cutparts import read_parts
 from worker.replication.image import CopyRecord, Image
-from worker.volumerecord import Volume
-from worker.volumes import VolumeStore
+from worker.volume.record import Volume
+from worker.volume.store import VolumeStore
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

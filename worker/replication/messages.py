@@ -9,13 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from proto.assignments import Assignment
 from proto.ids import NodeID
 from proto.objects import RegistryAuth, ReplicatedVolume
 from proto.replication.leases import Grant, LeaseRequest
 from proto.replication.reports import CopyReport, LeftCopy
+from proto.sessions.assignments import Assignment
 from worker.backups.messages import Failed, Message, Progress, Text
-from worker.volumerecord import Volume
+from worker.volume.record import Volume
 
 
 class Directions(Message, frozen=True, kw_only=True, omit_defaults=True):

@@ -17,7 +17,7 @@ from disk.files import sync_directory
 from disk.replace import replace_file
 from proto.errors import ConflictError, UnavailableError
 from proto.ids import NodeID
-from proto.waiting import run_together, until_first
+from proto.system.waiting import run_together, until_first
 from worker.backups.messages import Progress, Text
 from worker.backups.swapping import UNSCHEDULED, find_volume
 from worker.backups.taking import find_obstacle
@@ -35,7 +35,7 @@ from worker.replication.trees import (
     read_output,
     unpack_tree,
 )
-from worker.volumerecord import Volume
+from worker.volume.record import Volume
 
 Report = Callable[[Progress], None]
 _SENT, _RECEIVED = "sent", "received"

@@ -23,7 +23,7 @@ from proto.replication.leases import (
 )
 from proto.replication.reports import LinkReport
 from proto.replication.snapshots import SYNC, UPDATE, get_kind, get_time
-from proto.waiting import cancel_tasks
+from proto.system.waiting import cancel_tasks
 from worker.replication import btrfs
 from worker.replication.copy import Copy, run_blocking
 from worker.replication.groups import Groups

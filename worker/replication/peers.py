@@ -17,8 +17,8 @@ import structlog
 from proto.errors import RuntimeFailedError, SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID
 from proto.replication.wire import REPLICATION_PORT
+from proto.system.waiting import cancel_tasks, timeout_without_pauses
 from proto.text import printable
-from proto.waiting import cancel_tasks, timeout_without_pauses
 from worker.backups.messages import Failed, Message, Progress
 from worker.replication.messages import FromPeer
 from worker.replication.trees import PIECE_BYTES

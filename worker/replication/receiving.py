@@ -20,7 +20,7 @@ from proto.replication.snapshots import (
     get_time,
     is_snapshot_id,
 )
-from proto.waiting import cancel_tasks
+from proto.system.waiting import cancel_tasks
 from worker.backups.messages import Message, Text
 from worker.replication import btrfs
 from worker.replication import messages as m

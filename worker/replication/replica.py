@@ -17,7 +17,7 @@ from proto.replication import roles
 from proto.replication.options import format_settings
 from proto.replication.reports import NAME_TAKEN, NO_SPACE, CopyReport
 from proto.replication.snapshots import UNSENT
-from proto.waiting import cancel_tasks
+from proto.system.waiting import cancel_tasks
 from worker.backups.swapping import UNSCHEDULED, find_volume
 from worker.replication import btrfs
 from worker.replication.copy import Copy, run_blocking
@@ -28,8 +28,8 @@ from worker.replication.owning import Owner
 from worker.replication.receiving import Standby
 from worker.replication.trees import copy_tree
 from worker.replication.upkeep import Upkeep
-from worker.volumerecord import Volume
-from worker.volumes import DATA
+from worker.volume.record import Volume
+from worker.volume.store import DATA
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -17,7 +17,7 @@ from proto.objects import VolumeStandby
 from proto.replication.leases import LEASE_SECONDS, RENEW_SECONDS, Grant, LeaseRequest
 from proto.replication.reports import NO_SPACE, LinkReport
 from proto.replication.snapshots import get_time
-from proto.waiting import run_together
+from proto.system.waiting import run_together
 from worker.backups.messages import Text
 from worker.replication import messages as m
 from worker.replication.copy import Copy

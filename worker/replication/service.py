@@ -30,7 +30,7 @@ from proto.replication.leases import (
 )
 from proto.replication.reports import NAME_TAKEN, CopyReport
 from proto.replication.snapshots import REPLACED, format_snapshot_id
-from proto.waiting import cancel_tasks, until_first
+from proto.system.waiting import cancel_tasks, until_first
 from worker.backups.channel import Channel
 from worker.backups.messages import Failed, Message, Progress, Text
 from worker.replication import messages as m
@@ -46,7 +46,7 @@ from worker.replication.records import add_spare, replace_record
 from worker.replication.replica import LOOK_SECONDS, Replica
 from worker.replication.trees import copy_tree
 from worker.runtime.api import NEW_NAMESPACE
-from worker.volumeholds import REPLICAS_DIRECTORY
+from worker.volume.holds import REPLICAS_DIRECTORY
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -62,7 +62,7 @@ _DECODER: msgspec.json.Decoder[m.FromLeader] = msgspec.json.Decoder(m.FromLeader
 
 
 class Replication:
-    """Implements `worker.volumeholds.VolumeGate`."""
+    """Implements `worker.volume.holds.VolumeGate`."""
 
     def __init__(
         self,

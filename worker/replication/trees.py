@@ -17,7 +17,7 @@ from disk import jobthread
 from proto.errors import RuntimeFailedError
 from worker.children import end_tool, start_tool
 from worker.replication import btrfs
-from worker.volumes import DATA
+from worker.volume.store import DATA
 
 PIECE_BYTES = 1 << 18
 _BLOCK_BYTES = 1 << 16

@@ -7,7 +7,7 @@ import asyncio
 import structlog
 
 from proto.errors import SwarmError, reason_of
-from proto.waiting import cancel_tasks
+from proto.system.waiting import cancel_tasks
 from worker.replication.copy import Copy, run_blocking
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

@@ -17,11 +17,11 @@ from typing import Literal, Protocol
 import msgspec
 from typing_extensions import override
 
+from proto.containers.logtargets import LogTarget
 from proto.ids import ContainerID
-from proto.logs import LogOptions, LogRecord
-from proto.logtargets import LogTarget
 from proto.names import SECRETS_DIRECTORY as SECRETS_DIRECTORY  # noqa: PLC0414 -- exported
 from proto.objects import Mount
+from proto.sessions.logs import LogOptions, LogRecord
 
 UMASK_DEFAULT = 0o022
 

@@ -19,10 +19,10 @@ from pathlib import Path
 import msgspec
 
 from disk import jobthread
-from proto import linux
 from proto.errors import ResourceExhaustedError, RuntimeFailedError
 from proto.ids import ContainerID
-from proto.waiting import timeout_without_pauses
+from proto.system import linux
+from proto.system.waiting import timeout_without_pauses
 from worker.diskspace import FULL_ERRNOS
 from worker.runtime import conmon, descendants, prepare, procfs, spawn, spec
 from worker.runtime.api import ContainerConfig, ExecCommand

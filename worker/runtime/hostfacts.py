@@ -7,7 +7,7 @@ from typing import Literal
 
 import msgspec
 
-from proto import capabilities
+from proto.containers import capabilities
 from worker.defaults import ContainerDefaults
 
 PIDS_DEFAULT = 4_096

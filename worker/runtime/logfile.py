@@ -17,7 +17,7 @@ from typing import Literal
 
 import msgspec
 
-from proto.logs import LogRecord
+from proto.sessions.logs import LogRecord
 
 # A longer line of output is returned in several parts, so that a program that never ends its line
 # cannot fill the daemon's memory.

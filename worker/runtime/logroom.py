@@ -12,8 +12,8 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from proto.containers.logdrivers import KEPT_BYTES, KEPT_FILES
 from proto.ids import ContainerID
-from proto.logdrivers import KEPT_BYTES, KEPT_FILES
 from worker.diskspace import reserve_bytes
 from worker.runtime.api import JsonLogLimits, LogConfig
 

@@ -18,8 +18,8 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
 from proto.clock import Clock
-from proto.logs import LogOptions, LogRecord
-from proto.pacing import Pace
+from proto.sessions.logs import LogOptions, LogRecord
+from proto.system.pacing import Pace
 from worker.runtime import logfile
 from worker.runtime.watching import Watches
 

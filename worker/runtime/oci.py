@@ -20,8 +20,9 @@ import msgspec
 import structlog
 
 from disk import jobthread
-from proto import capabilities
 from proto.clock import Clock, SystemClock
+from proto.containers import capabilities
+from proto.containers.signals import parse_signal
 from proto.errors import (
     InvalidError,
     RuntimeFailedError,
@@ -30,10 +31,9 @@ from proto.errors import (
     reason_of,
 )
 from proto.ids import ContainerID
-from proto.logs import LogOptions, LogRecord
-from proto.pacing import Pace
-from proto.platform import architecture_of
-from proto.signals import parse_signal
+from proto.images.platform import architecture_of
+from proto.sessions.logs import LogOptions, LogRecord
+from proto.system.pacing import Pace
 from worker.defaults import ContainerDefaults
 from worker.diskspace import FULL_ERRNOS, full_disk
 from worker.files import filling

@@ -13,7 +13,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import NamedTuple
 
-from proto import linux
+from proto.system import linux
 from proto.text import lines_of
 
 _STATE, _START = 0, 19  # of the fields after the command's name in /proc/PID/stat

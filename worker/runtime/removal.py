@@ -16,9 +16,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from proto import linux
 from proto.errors import RuntimeFailedError
 from proto.ids import ContainerID
+from proto.system import linux
 from worker.files import tree
 from worker.runtime import binds, cgroups, joining, memoryfiles, procfs, rootfs, userns
 from worker.runtime.directory import ContainerDirectory, ProcessRecord

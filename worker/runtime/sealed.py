@@ -15,8 +15,8 @@ from pathlib import Path
 
 import structlog
 
-from proto import linux
 from proto.errors import reason_of
+from proto.system import linux
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -20,17 +20,22 @@ from overlay.api import Attachment, PortKey, PublishedPort
 from overlay.state import NetworkState
 from proto.clock import Clock
 from proto.errors import RuntimeFailedError
-from proto.examination import (
+from proto.ids import ContainerID, NodeID
+from proto.networking.examination import (
     Examination,
     ExaminationResult,
     NetworkExamination,
     NetworkReport,
     NetworkReports,
 )
-from proto.ids import ContainerID, NodeID
-from proto.logs import LogOptions, LogRecord
-from proto.networks import MeshPort, NetworkPlace, NetworkUpdate, OverlayNetwork, OverlayPeer
-from worker.networktypes import NOBODY, NameSettings, NetworkFigures
+from proto.networking.networks import (
+    MeshPort,
+    NetworkPlace,
+    NetworkUpdate,
+    OverlayNetwork,
+    OverlayPeer,
+)
+from proto.sessions.logs import LogOptions, LogRecord
 from worker.runtime.api import (
     ContainerConfig,
     ContainerFile,
@@ -40,6 +45,7 @@ from worker.runtime.api import (
     ExitStatus,
     UserNamespace,
 )
+from worker.runtime.networktypes import NOBODY, NameSettings, NetworkFigures
 
 _SIGNAL_NUMBERS = {"HUP": 1, "INT": 2, "QUIT": 3, "KILL": 9, "TERM": 15}
 _KILL = 9

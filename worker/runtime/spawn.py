@@ -18,7 +18,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from proto import linux
+from proto.system import linux
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

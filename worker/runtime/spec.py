@@ -16,7 +16,7 @@ from typing import Any
 
 import msgspec
 
-from proto import capabilities
+from proto.containers import capabilities
 from proto.errors import InvalidError
 from proto.ids import default_hostname
 from proto.names import clean_target

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.ids import ContainerID, NetworkID
 from proto.objects import Ownership, StandaloneSpec
 from worker.images.api import Image

@@ -30,13 +30,13 @@ from proto.errors import (
     UnavailableError,
 )
 from proto.ids import ContainerID, NetworkID
-from proto.networks import NetworkPlace
+from proto.networking.networks import NetworkPlace
 from proto.objects import ATTACHMENTS_BYTES_MAX, AttachedContainer, AttachmentRequest, Node
 from proto.text import quoted
-from worker.addressing import PlaceRequest
-from worker.networking import ContainerNetworks, NameSettings
+from worker.network.addressing import PlaceRequest
+from worker.network.networking import ContainerNetworks, NameSettings
 from worker.standalone import layout
-from worker.summary import NetworkMembership
+from worker.task.summary import NetworkMembership
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -15,9 +15,9 @@ import msgspec
 from overlay.bridges.options import bridge_of
 from proto.errors import DeniedError, NotFoundError
 from proto.ids import NetworkID
-from proto.mtu import check_mtu
+from proto.networking.mtu import check_mtu
 from proto.objects import Network, NetworkSpec
-from worker.addressing import BRIDGE_NAME, CONFIG_DRIVER
+from worker.network.addressing import BRIDGE_NAME, CONFIG_DRIVER
 
 __all__ = ["CONFIG_DRIVER", "check_configuration", "check_options", "check_removal", "configured"]
 

@@ -23,12 +23,12 @@ from overlay.bridges import sandbox
 from overlay.bridges.devices import BridgePort
 from overlay.bridges.driver import UserBridges, in_kernel
 from overlay.bridges.rules import ExposedPorts
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.ids import ContainerID
-from proto.networks import NetworkPlace, NetworkUpdate
+from proto.networking.networks import NetworkPlace, NetworkUpdate
 from proto.objects import ALL_ADDRESSES6, NodePort
-from worker.addressing import HERE
-from worker.networking import ContainerNetworks
+from worker.network.addressing import HERE
+from worker.network.networking import ContainerNetworks
 from worker.standalone import layout
 from worker.standalone.cluster import ClusterNetworks
 from worker.standalone.layout import ContainerInterface

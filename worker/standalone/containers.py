@@ -21,8 +21,10 @@ import msgspec
 import structlog
 
 from overlay.api import Attachment
+from proto.access.collections import is_within
 from proto.clock import Clock
-from proto.collections import is_within
+from proto.containers.logdrivers import log_settings_of
+from proto.containers.signals import parse_signal
 from proto.errors import (
     ConflictError,
     InvalidError,
@@ -32,12 +34,12 @@ from proto.errors import (
     UnavailableError,
 )
 from proto.ids import ContainerID, ImageID, NetworkID
-from proto.logdrivers import log_settings_of
-from proto.logs import LogOptions, LogRecord
 from proto.objects import Driver, Mount, NodePort, StandaloneSpec
-from proto.signals import parse_signal
-from proto.waiting import closing
-from worker.addressing import (
+from proto.sessions.logs import LogOptions, LogRecord
+from proto.system.waiting import closing
+from worker.execution.runner import Images
+from worker.files.packing import pack_layer
+from worker.network.addressing import (
     PlaceRequest,
     endpoints_of,
     linked_names,
@@ -49,9 +51,7 @@ from worker.addressing import (
     without_disabled,
     without_network,
 )
-from worker.files.packing import pack_layer
 from worker.options.config import stop_signal_of
-from worker.runner import Images
 from worker.runtime.api import (
     ConsoleRuntime,
     ContainerConsole,
@@ -85,8 +85,8 @@ from worker.standalone.record import Record, RecordStore
 from worker.standalone.restarting import is_started_at_boot
 from worker.standalone.runs import LOST_EXIT_CODE, ContainerRuns, named
 from worker.standalone.sharing import check_own_ids, network_of
-from worker.summary import ContainerSummary
-from worker.volumes import VolumeStore
+from worker.task.summary import ContainerSummary
+from worker.volume.store import VolumeStore
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

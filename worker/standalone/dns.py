@@ -16,7 +16,7 @@ from typing_extensions import override
 
 from proto.errors import SwarmError
 from proto.ids import ContainerID, NetworkID
-from proto.networks import NetworkUpdate
+from proto.networking.networks import NetworkUpdate
 from resolver.api import Asker, Resolver
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

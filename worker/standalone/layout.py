@@ -22,8 +22,8 @@ from overlay.parents import gateways_of
 from overlay.rtnetlink import Interface
 from proto.errors import ConflictError
 from proto.ids import NetworkID
-from proto.networks import OverlayNetwork
-from worker.addressing import JoinedNetwork, PlaceRequest
+from proto.networking.networks import OverlayNetwork
+from worker.network.addressing import JoinedNetwork, PlaceRequest
 
 Kind = Literal["default", "bridge", "gateway", "overlay", "parent"]
 """The network `bridge`; a user-defined bridge; the gateway interface; a network in a namespace of

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import re
 
+from proto.containers.ulimits import check_ulimit
 from proto.errors import InvalidError
 from proto.objects import HostSettings
-from proto.ulimits import check_ulimit
 from worker.runtime.api import Processors
 
 _MEMORY_BYTES_MIN = 6 << 20

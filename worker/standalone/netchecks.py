@@ -11,12 +11,12 @@ from collections.abc import Sized
 from overlay.bridges.options import unknown_options
 from overlay.parents import MODES
 from proto.errors import InvalidError
-from proto.linknames import OPTION_INTERFACE, link_name_fault
+from proto.networking.linknames import OPTION_INTERFACE, link_name_fault
 from proto.objects import NetworkSpec, StandaloneSpec, SubnetConfig
 from proto.text import quoted
 from proto.validation.fields import ENTRIES_MAX
 from proto.validation.texts import check_alias
-from worker.addressing import (
+from worker.network.addressing import (
     OPTION_SYSCTLS,
     EndpointSettings,
     all_requests,

@@ -33,8 +33,8 @@ from overlay.instance import Instance
 from overlay.ipam import AddressPools, first_free
 from overlay.macvlan import ParentLinks, own_addresses
 from overlay.parents import MODES, OPTION_PARENT
+from proto.access.collections import ROOT
 from proto.clock import Clock
-from proto.collections import ROOT
 from proto.errors import (
     ConflictError,
     DeniedError,
@@ -44,8 +44,8 @@ from proto.errors import (
     reason_of,
 )
 from proto.ids import ContainerID, NetworkID
-from proto.mtu import OPTION_MTU
-from proto.networks import NetworkUpdate
+from proto.networking.mtu import OPTION_MTU
+from proto.networking.networks import NetworkUpdate
 from proto.objects import (
     ALL_ADDRESSES,
     AttachedContainer,
@@ -56,7 +56,7 @@ from proto.objects import (
 )
 from resolver.api import Asker
 from resolver.client import ResolverProcess
-from worker.addressing import (
+from worker.network.addressing import (
     BRIDGE_NAME,
     JoinedNetwork,
     PlaceRequest,
@@ -70,7 +70,7 @@ from worker.addressing import (
     seen_as,
     update_of,
 )
-from worker.networking import ContainerNetworks, NameSettings
+from worker.network.networking import ContainerNetworks, NameSettings
 from worker.runtime import hostdns
 from worker.standalone import layout
 from worker.standalone.cluster import ClusterNetworks
@@ -87,7 +87,7 @@ from worker.standalone.layout import ContainerInterface
 from worker.standalone.netchecks import check_network
 from worker.standalone.record import Record
 from worker.standalone.sharing import network_of
-from worker.summary import NetworkMembership
+from worker.task.summary import NetworkMembership
 
 __all__ = ["BRIDGE_ID", "STEP_SECONDS_MAX", "StandaloneNetworks", "T"]
 

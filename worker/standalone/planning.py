@@ -16,10 +16,10 @@ from typing import Literal
 import msgspec
 
 from gotext.units import parse_bytes
+from proto.containers.healthchecks import check_health
+from proto.containers.logdrivers import LOG_DRIVERS, log_settings_of
 from proto.errors import ConflictError, InvalidError
-from proto.healthchecks import check_health
 from proto.ids import ContainerID
-from proto.logdrivers import LOG_DRIVERS, log_settings_of
 from proto.names import check_hostname, check_volume_name, clean_target
 from proto.objects import (
     ALL_ADDRESSES,
@@ -609,7 +609,7 @@ def _security_of(host: HostSettings) -> Security:
                 # This node's own profile stands for dockerd's.
                 apparmor = "default" if value == "docker-default" else value
             case "label", _:
-                pass  # It has no effect; see `proto.selinux`.
+                pass  # It has no effect; see `proto.containers.selinux`.
             case _:
                 raise InvalidError(f"invalid --security-opt: {quoted(option)}")
     return Security(

@@ -20,8 +20,8 @@ from disk.replace import TEMPORARY, replace_file
 from proto.errors import ResourceExhaustedError, RuntimeFailedError, reason_of
 from proto.ids import ContainerID, ImageID, NetworkID
 from proto.objects import AttachedContainer, Mount, NodePort, Ownership, StandaloneSpec
-from worker.addressing import JoinedNetwork
 from worker.diskspace import FULL_ERRNOS
+from worker.network.addressing import JoinedNetwork
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

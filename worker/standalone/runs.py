@@ -17,18 +17,18 @@ import structlog
 
 from disk import jobthread
 from overlay.api import Attachment
+from proto.access.collections import ROOT, is_within
 from proto.clock import Clock
-from proto.collections import ROOT, is_within
 from proto.errors import ConflictError, InvalidError, NotFoundError, SwarmError, UnavailableError
 from proto.ids import ContainerID
-from proto.waiting import Changes
-from worker.addressing import (
+from proto.system.waiting import Changes
+from worker.network.addressing import (
     BRIDGE_NAME,
     all_requests,
     endpoints_of,
     place_requests,
 )
-from worker.networking import NameSettings
+from worker.network.networking import NameSettings
 from worker.options.mounts import ANONYMOUS_LABEL, PlannedMount, container_mount
 from worker.options.ports import DYNAMIC_PORT_MAX, DYNAMIC_PORT_MIN
 from worker.runtime.api import (
@@ -56,8 +56,8 @@ from worker.standalone.planning import (
 from worker.standalone.record import Record, RecordStore
 from worker.standalone.restarting import is_restarted, next_delay
 from worker.standalone.sharing import has_host_ids, joined_by, network_of, with_names_of
-from worker.volumerecord import NOBODY
-from worker.volumes import VolumeStore
+from worker.volume.record import NOBODY
+from worker.volume.store import VolumeStore
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

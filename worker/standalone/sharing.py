@@ -9,10 +9,10 @@ from typing import Literal
 
 import msgspec
 
+from proto.containers.selinux import LABEL_WARNING, asks_for_label
 from proto.errors import InvalidError
 from proto.ids import default_hostname
 from proto.objects import HostSettings
-from proto.selinux import LABEL_WARNING, asks_for_label
 from worker.runtime.api import ContainerConfig, MissingLimit
 
 NetworkKind = Literal["bridge", "host", "none", "container"]

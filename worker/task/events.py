@@ -13,8 +13,8 @@ from overlay.api import PublishedPort
 from proto.ids import ContainerID, TaskID
 from proto.objects import TaskStatus
 from worker.api import Assignment, AssignmentMessage
-from worker.container import Prepared
 from worker.runtime.api import ContainerState, ExitStatus
+from worker.task.container import Prepared
 
 __all__ = [
     "Assigned",

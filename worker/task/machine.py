@@ -26,8 +26,8 @@ import msgspec
 from proto.errors import InvariantViolationError
 from proto.ids import ImageID, container_id_of
 from proto.objects import PortConfig, TaskStatus
-from proto.restarts import NOT_MONITORED
-from proto.routes import closed_ports, with_closed_ports
+from proto.routing.routes import closed_ports, with_closed_ports
+from proto.services.restarts import NOT_MONITORED
 from proto.states import (
     MEMORY_LIMIT_REACHED,
     NODE_OUT_OF_MEMORY,
@@ -37,11 +37,10 @@ from proto.states import (
 )
 from proto.text import QUOTED_CHARACTERS_MAX, printable
 from worker.api import Assignment
-from worker.container import node_network_of, prepared_of
 from worker.images.api import ImageConfig
 from worker.options.health import Health, HealthMonitor, HealthResult, with_result
-from worker.ports import ports_of
 from worker.runtime.api import ContainerState, ExitStatus
+from worker.task.container import node_network_of, prepared_of
 from worker.task.events import (
     Assigned,
     CancelPrepare,
@@ -81,6 +80,7 @@ from worker.task.events import (
     Withdraw,
     Withdrawn,
 )
+from worker.task.files import file_ids_of
 from worker.task.localimage import pull_error_in, with_pull_error
 from worker.task.phases import (
     PHASES_AFTER,
@@ -89,8 +89,8 @@ from worker.task.phases import (
     PHASES_WITH_PROCESS,
     Phase,
 )
+from worker.task.ports import ports_of
 from worker.task.swap import ContentSwap, with_contents
-from worker.taskfiles import file_ids_of
 
 KILL_REPEAT_SECONDS = 5.0
 REMOVE_RETRY_SECONDS_MIN = 1.0

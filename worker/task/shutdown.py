@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from proto.choices import DRAIN_TIMEOUT
+from proto.services.choices import DRAIN_TIMEOUT
 from proto.states import TaskState
 from worker.api import Assignment, AssignmentChanges
 from worker.task.machine import TaskMachine

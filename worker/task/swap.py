@@ -13,7 +13,7 @@ import msgspec
 from proto.objects import TaskStatus
 from worker.api import Assignment
 from worker.task.events import FilesSwapped
-from worker.taskfiles import file_ids_of
+from worker.task.files import file_ids_of
 
 SWAPPING = "swapping its secrets and configs"
 

@@ -16,19 +16,11 @@ from operator import attrgetter
 import msgspec
 
 from overlay.api import PublishedPort
-from proto.choices import PUBLISH_ADDRESS
 from proto.ids import ContainerID, TaskID, container_id_of
 from proto.objects import PortMode, TaskStatus
+from proto.services.choices import PUBLISH_ADDRESS
 from proto.states import TaskState
 from worker.api import Assignment, AssignmentChanges, CompleteAssignments
-from worker.ports import (
-    Claim,
-    conflict,
-    conflict_sentence,
-    published_ports,
-    with_host_ports,
-    with_known_numbers,
-)
 from worker.runtime.api import ContainerState
 from worker.task.events import (
     Assigned,
@@ -57,6 +49,14 @@ from worker.task.events import (
     Withdrawn,
 )
 from worker.task.machine import TaskMachine
+from worker.task.ports import (
+    Claim,
+    conflict,
+    conflict_sentence,
+    published_ports,
+    with_host_ports,
+    with_known_numbers,
+)
 
 _NUMBER = attrgetter("published_port")
 

@@ -6,9 +6,9 @@ from collections.abc import Callable
 from typing import Any
 
 from cli.commands.access.common import DESCRIPTION, PREFIX, Objects, given
-from cli.flags import Flag, Flags, unsigned
+from cli.output.views import Row
+from cli.parsing.flags import Flag, Flags, unsigned
 from cli.program import Console, Spec
-from cli.views import Row
 from gotext.units import binary_size, parse_bytes, parse_nano_cpus
 
 _NO_LIMIT = -1

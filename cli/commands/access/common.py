@@ -6,11 +6,11 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from cli.commands import common
+from cli.connection.transport import quoted
 from cli.errors import CommandError
-from cli.flags import Flag, Flags
+from cli.output.views import Listing, Row
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from cli.transport import quoted
-from cli.views import Listing, Row
 
 PREFIX = "/access/v1"
 DESCRIPTION = Flag("description", "string", "Description")

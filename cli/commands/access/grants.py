@@ -7,9 +7,9 @@ from typing import Any
 from cli.commands import common
 from cli.commands.access.common import DESCRIPTION, PREFIX, Objects, given, yes_no
 from cli.errors import CommandError
-from cli.flags import Flag, Flags
+from cli.output.views import Row
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from cli.views import Row
 
 
 def _role_row(role: Any) -> Row:

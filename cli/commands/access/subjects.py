@@ -8,10 +8,10 @@ from typing import Any
 from cli.commands import common
 from cli.commands.access.common import DESCRIPTION, Objects, given, yes_no
 from cli.errors import DaemonError
-from cli.flags import Flag, Flags
+from cli.output.views import Row
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from cli.signin.prompts import secrets_from_stdin
-from cli.views import Row
 
 _ACCOUNT_MEMBERS = {
     "admin": "IsAdmin",
@@ -131,7 +131,7 @@ def _declare_removal(objects: Objects) -> Spec:
 
 
 def _list_channels(console: Console) -> list[Any]:
-    from proto.alertwire import CHANNELS_PATH  # noqa: PLC0415 -- it loads msgspec
+    from proto.monitoring.alertwire import CHANNELS_PATH  # noqa: PLC0415 -- it loads msgspec
 
     try:
         return list(console.engine.get(CHANNELS_PATH))

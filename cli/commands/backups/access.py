@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from cli.contentfile import given_text
-from cli.flags import Flag, Flags
+from cli.files.contentfile import given_text
+from cli.parsing.flags import Flag, Flags
 from cli.signin.prompts import pem_in, read_secret_key
 
 ACCESS_FLAGS = (

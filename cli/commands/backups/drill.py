@@ -5,14 +5,14 @@ from __future__ import annotations
 import base64
 import hashlib
 
-from cli.backupfile import BackupHeader, by_identity
 from cli.commands.backups.progress import DETACH, follow_jobs
-from cli.contentfile import given_text
 from cli.errors import CommandError
-from cli.flags import Flag, Flags
+from cli.files.backupfile import BackupHeader, by_identity
+from cli.files.contentfile import given_text
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from proto.backupwire import TARGET_PATH
-from proto.checks import some_of
+from proto.monitoring.checks import some_of
+from proto.volumes.backupwire import TARGET_PATH
 
 
 def _prove_key(console: Console, identity: str) -> None:

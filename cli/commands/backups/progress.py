@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from cli.errors import CommandError, DaemonError
-from cli.flags import Flag
+from cli.parsing.flags import Flag
 from cli.program import Console
 from gotext.units import human_size
-from proto.backupwire import JOBS_PATH
+from proto.volumes.backupwire import JOBS_PATH
 
 DETACH = Flag("detach", "", "Do not wait for the end", "d")
 OUTAGE_SECONDS_MAX = 60.0

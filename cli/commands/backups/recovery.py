@@ -6,16 +6,16 @@ import base64
 import contextlib
 from typing import Any
 
-from cli.backupfile import BackupHeader, by_identity, is_recipient
-from cli.clusterspec import availability
 from cli.commands.backups.access import read_access
 from cli.commands.backups.progress import JobFollower
-from cli.commands.cluster import LISTEN_DEFAULT
-from cli.contentfile import given_text
+from cli.commands.clusters.cluster import LISTEN_DEFAULT
 from cli.errors import CommandError
-from cli.flags import Flags
+from cli.files.backupfile import BackupHeader, by_identity, is_recipient
+from cli.files.contentfile import given_text
+from cli.parsing.flags import Flags
 from cli.program import Console
-from proto.backupwire import JOBS_PATH, RECOVERY_PATH, VOLUMES_PATH
+from cli.specs.clusterspec import availability
+from proto.volumes.backupwire import JOBS_PATH, RECOVERY_PATH, VOLUMES_PATH
 
 _SETTLE_SECONDS = 3.0
 """How long the leader may take to notice that a volume has a node now."""

@@ -8,15 +8,15 @@ from typing import Any
 from cli.commands import common
 from cli.commands.backups.access import ACCESS_FLAGS, read_access
 from cli.commands.backups.progress import DETACH, describe_job, follow_jobs
-from cli.commands.repo import ago
-from cli.contentfile import given_text
+from cli.commands.images.repo import ago
 from cli.errors import CommandError
-from cli.flags import Flag, Flags
+from cli.files.contentfile import given_text
+from cli.output.views import inspect
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from cli.views import inspect
 from gotext.durations import expand_days, format_duration, parse_positive_duration
-from proto.backupwire import JOBS_PATH, TARGET_PATH, VOLUMES_PATH
 from proto.text import system_reason
+from proto.volumes.backupwire import JOBS_PATH, TARGET_PATH, VOLUMES_PATH
 
 _RECORD_BYTES_MAX = 16 * 1024 * 1024
 
@@ -139,9 +139,9 @@ def _take_over(console: Console, _flags: Flags, _arguments: list[str]) -> None:
 
 def _print_password(console: Console, flags: Flags, arguments: list[str]) -> None:
     # ruff: noqa: PLC0415 -- only this command decrypts
-    from cli.backupfile import BackupHeader, by_identity
+    from cli.files.backupfile import BackupHeader, by_identity
     from gotext.timestamps import rfc3339
-    from proto.backuprecords import open_record, read_wrapped_key
+    from proto.volumes.backuprecords import open_record, read_wrapped_key
 
     if "identity" not in flags:
         raise CommandError("specify the private key with --identity FILE")

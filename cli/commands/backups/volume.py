@@ -7,17 +7,17 @@ from typing import Any
 
 from cli.commands import common
 from cli.commands.backups.progress import DETACH, follow_jobs
-from cli.commands.client import expiry
-from cli.commands.repo import ago
+from cli.commands.images.repo import ago
+from cli.commands.signin.client import expiry
 from cli.errors import CommandError
-from cli.flags import Flag, Flags
+from cli.output.views import Listing, Row
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from cli.views import Listing, Row
 from gotext.durations import since_to_instant
 from gotext.units import human_size
-from proto.backupwire import STATUS_PATH, VOLUMES_PATH
 from proto.errors import InvalidError
 from proto.text import quoted
+from proto.volumes.backupwire import STATUS_PATH, VOLUMES_PATH
 
 _SHORT_ID = 12
 _FIELDS = (

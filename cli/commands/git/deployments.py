@@ -6,13 +6,13 @@ import time
 from typing import Any
 
 from cli.commands import common
-from cli.commands.repo import ago
-from cli.commands.stack_objects import checked_name
-from cli.commands.stack_plan import stack_path
-from cli.flags import Flag, Flags
+from cli.commands.images.repo import ago
+from cli.commands.stacks.objects import checked_name
+from cli.commands.stacks.plan import stack_path
+from cli.connection.transport import quoted
+from cli.output.views import Listing, Row
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from cli.transport import quoted
-from cli.views import Listing, Row
 
 _COLUMNS = ("ID", "Commit", "Author", "Result", "Revision", "Started", "Subject")
 _FIELDS = ("Cause", "State", "Error", "RolloutFailed", "StartedAt", "FinishedAt")

@@ -6,14 +6,14 @@ from typing import Any
 
 from cli.collectionflag import with_collection
 from cli.commands import common
-from cli.commands.stack_objects import checked_name
-from cli.commands.stack_plan import stack_path
-from cli.contentfile import STDIN, given_text
+from cli.commands.stacks.objects import checked_name
+from cli.commands.stacks.plan import stack_path
 from cli.errors import CommandError, DaemonError
-from cli.flags import Flag, Flags
+from cli.files.contentfile import STDIN, given_text
+from cli.output.views import Listing
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from cli.signin.prompts import ask, has_terminal
-from cli.views import Listing
 
 _COLUMNS = ("Name", "Value", "Secret")
 _VARIABLES = Listing({name: name.upper() for name in _COLUMNS}, _COLUMNS)

@@ -8,18 +8,18 @@ from typing import Any
 from cli.collectionflag import with_collection
 from cli.commands import common
 from cli.commands.git.deployments import describe_result, format_notes, print_log
-from cli.commands.repo import ago
-from cli.commands.stack_objects import checked_name
-from cli.commands.stack_plan import stack_path
-from cli.contentfile import given_text
+from cli.commands.images.repo import ago
+from cli.commands.stacks.objects import checked_name
+from cli.commands.stacks.plan import stack_path
 from cli.errors import CommandError
-from cli.flags import Flag, Flags, unsigned
-from cli.format_stack import difference_lines
+from cli.files.contentfile import given_text
+from cli.formats.stack import difference_lines
+from cli.output.views import Listing, inspect
+from cli.parsing.flags import Flag, Flags, unsigned
 from cli.program import Console, Spec
 from cli.signin.prompts import secrets_from_stdin
-from cli.views import Listing, inspect
 from gotext.durations import expand_days, parse_positive_duration
-from proto.gitwire import DEPLOYED, SOURCES_PATH, UNCHANGED
+from proto.deployments.gitwire import DEPLOYED, SOURCES_PATH, UNCHANGED
 
 _COLUMNS = ("Stack", "URL", "Ref", "State", "Commit", "Result")
 _SOURCES = Listing({name: name.upper() for name in _COLUMNS}, _COLUMNS)

@@ -7,9 +7,9 @@ from http import HTTPStatus
 from typing import Any
 
 from cli.commands.replication.operations import check_support, follow_operation
+from cli.connection.transport import filters
 from cli.errors import CommandError, DaemonError
 from cli.program import Console
-from cli.transport import filters
 from proto.names import NAMESPACE_LABEL
 from proto.replication.wire import OPERATIONS_PATH, VOLUMES_PATH
 

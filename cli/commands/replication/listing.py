@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from cli.output.views import Listing, Row
 from cli.program import Console
-from cli.views import Listing, Row
 from gotext.units import binary_size
 from proto.replication.wire import VOLUMES_PATH
 

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from cli.collectionflag import COLLECTION
 from cli.commands.replication.operations import follow_operation, send_change
 from cli.errors import CommandError
-from cli.flags import Flag, Flags
-from cli.keyvalues import as_mapping
+from cli.parsing.flags import Flag, Flags
+from cli.parsing.keyvalues import as_mapping
 from cli.program import Console, Spec
 from proto.text import duration_seconds, quoted
 

@@ -6,10 +6,10 @@ from cli.commands import common
 from cli.commands.replication.moving import OPTION
 from cli.commands.replication.operations import check_support, follow_operation, send_change
 from cli.errors import CommandError
-from cli.flags import Flag, Flags
-from cli.keyvalues import as_mapping
+from cli.output.views import Listing
+from cli.parsing.flags import Flag, Flags
+from cli.parsing.keyvalues import as_mapping
 from cli.program import Console, Spec
-from cli.views import Listing
 from proto.replication.wire import VOLUMES_PATH
 from proto.text import quoted
 

@@ -6,15 +6,15 @@ from typing import Any
 
 from cli.commands.scanning import output
 from cli.commands.scanning.output import Json
+from cli.connection.registry import auth_header
 from cli.errors import CommandError
-from cli.flags import Flag, Flags
-from cli.format_image import short_id
+from cli.formats.image import short_id
+from cli.output.tables import ellipsis, layout
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from cli.registry import auth_header
-from cli.tables import ellipsis, layout
 from proto.errors import InvalidError
-from proto.references import has_host, parse_reference
-from proto.scanning import SCANS_PATH, SEVERITIES, UNKNOWN
+from proto.images.references import has_host, parse_reference
+from proto.images.scanning import SCANS_PATH, SEVERITIES, UNKNOWN
 
 _STEP_WIDTH = 80
 _PLATFORM = Flag("platform", "string", "Only this platform of an index, such as linux/arm64")

@@ -6,11 +6,11 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from cli.flags import Flag
+from cli.parsing.flags import Flag
 from cli.program import Console
 from gotext.durations import human_duration
 from proto.errors import InvalidError
-from proto.scanning import SEVERITIES
+from proto.images.scanning import SEVERITIES
 from proto.text import printable_json
 
 Json = Mapping[str, Any]

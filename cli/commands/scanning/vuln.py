@@ -6,17 +6,17 @@ from datetime import UTC, datetime
 
 from cli.collectionflag import COLLECTION
 from cli.commands import common
-from cli.commands.client import expiry
 from cli.commands.scanning import output
 from cli.commands.scanning.output import Json
+from cli.commands.signin.client import expiry
+from cli.connection.transport import quoted
 from cli.errors import CommandError
-from cli.flags import Flag, Flags
+from cli.output.tables import layout
+from cli.output.views import Listing
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from cli.tables import layout
-from cli.transport import quoted
-from cli.views import Listing
 from gotext.durations import parse_instant
-from proto.scanning import SCANS_PATH
+from proto.images.scanning import SCANS_PATH
 
 _DISMISSALS = f"{SCANS_PATH}/dismissals"
 _SECONDS_MAX = 100 * 366 * 86_400

@@ -11,16 +11,16 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import IO, Any
 
-from cli.commands.client import expiry
 from cli.commands.scanning import output
 from cli.commands.scanning.output import Json
+from cli.commands.signin.client import expiry
+from cli.connection.transport import encoded
 from cli.errors import CommandError
-from cli.flags import Flag, Flags
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from cli.transport import encoded
 from gotext.durations import human_duration
 from gotext.units import human_size
-from proto.scanning import SCANS_PATH
+from proto.images.scanning import SCANS_PATH
 from proto.text import system_reason, well_formed
 
 _PATH = f"{SCANS_PATH}/database"

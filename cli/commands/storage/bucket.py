@@ -7,12 +7,12 @@ from typing import Any
 
 from cli.commands import common
 from cli.errors import CommandError, DaemonError
-from cli.flags import Flag, Flags
+from cli.output.views import inspect
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from cli.signin.prompts import pem_in, read_secret_key
-from cli.views import inspect
 from gotext.units import binary_size, parse_bytes
-from proto.storenames import STORAGE_PATH
+from proto.images.storenames import STORAGE_PATH
 
 STALLED_SECONDS_MAX = 60.0
 """How long a command waits for a move that has a problem and makes no progress."""

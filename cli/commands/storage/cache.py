@@ -7,15 +7,15 @@ from datetime import datetime
 from typing import Any
 
 from cli.commands import common
+from cli.connection.transport import quoted
 from cli.errors import CommandError
-from cli.flags import Flag, Flags
-from cli.format_image import NONE, SIZE_DIGITS, short_id
+from cli.formats.image import NONE, SIZE_DIGITS, short_id
+from cli.output.views import Listing, Row, inspect
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from cli.transport import quoted
-from cli.views import Listing, Row, inspect
 from gotext.durations import format_duration, human_duration, parse_positive_duration
 from gotext.units import binary_size, human_size, parse_bytes
-from proto.storenames import CACHE_PATH
+from proto.images.storenames import CACHE_PATH
 
 VIEW = Listing(
     headers={

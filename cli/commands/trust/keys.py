@@ -8,10 +8,10 @@ from pathlib import Path
 
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from cli.contentfile import STDIN, given_text
 from cli.errors import CommandError
-from cli.flags import Flag, Flags
-from cli.privatefile import write_private
+from cli.files.contentfile import STDIN, given_text
+from cli.files.privatefile import write_private
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from cli.signin import prompts
 from proto.signatures import keys

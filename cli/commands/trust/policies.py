@@ -8,12 +8,12 @@ from cli.collectionflag import COLLECTION
 from cli.commands import common
 from cli.commands.trust.keys import public_keys
 from cli.errors import CommandError
-from cli.flags import Flag, Flags
+from cli.output.views import Listing, Row
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from cli.views import Listing, Row
-from proto.collections import ROOT, parse_collection
+from proto.access.collections import ROOT, parse_collection
+from proto.images.trust import POLICIES_PATH
 from proto.signatures.keys import SHORT_FINGERPRINT_LENGTH, public_pem
-from proto.trust import POLICIES_PATH
 
 _COLLECTION = COLLECTION._replace(help="Collection, with all below it (default: the cluster)")
 _VIEW = Listing(

@@ -9,15 +9,15 @@ import msgspec
 
 from cli.commands.trust.keys import private_key, public_keys
 from cli.commands.trust.storepush import push_signatures
+from cli.connection.registry import auth_header
 from cli.errors import CommandError, joined
-from cli.flags import Flag, Flags
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from cli.registry import auth_header
 from proto.errors import InvalidError, SwarmError
-from proto.references import parse_reference
+from proto.images.references import parse_reference
+from proto.images.trust import SIGNATURES_PATH, Format, NewSignatures, SignedImage
 from proto.signatures.keys import PrivateKey, PublicKey, public_pem, short_fingerprint
 from proto.signatures.payloads import describe_others, new_signature, signed_formats
-from proto.trust import SIGNATURES_PATH, Format, NewSignatures, SignedImage
 
 
 def _formats(text: str) -> tuple[Format, ...]:

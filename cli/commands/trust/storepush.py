@@ -7,14 +7,14 @@ from collections.abc import Iterable
 from contextlib import closing
 from http import HTTPStatus
 
+from cli.connection.http import HttpError
+from cli.connection.transport import Engine, decoded
 from cli.errors import CommandError, DaemonError
-from cli.http import HttpError
 from cli.program import Console
-from cli.transport import Engine, decoded
-from proto.oci import Descriptor
+from proto.images.oci import Descriptor
+from proto.images.trust import Format, Signature, SignedImage
 from proto.signatures import layout
 from proto.signatures.keys import PublicKey
-from proto.trust import Format, Signature, SignedImage
 
 
 def push_signatures(

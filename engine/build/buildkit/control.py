@@ -34,8 +34,8 @@ from engine.build.job import Request
 from engine.build.link import UNEXPECTED, Link, Tasks, linked, socket_pair, until_closed
 from engine.build.options import unsupported
 from proto.errors import DeniedError, InvalidError, SwarmError
-from proto.platform import architecture_of
-from proto.references import parse_tagged
+from proto.images.platform import architecture_of
+from proto.images.references import parse_tagged
 from proto.v1 import buildkit_pb2 as pb
 from proto.version import swarm_version
 from worker.build.api import BuildResult

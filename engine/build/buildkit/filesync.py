@@ -19,7 +19,7 @@ from engine.build.contexts import Pieces
 from engine.build.export import content_of, walk
 from engine.build.link import Tasks
 from engine.build.listing import check_count
-from proto.buildwire import UNSTABLE, FileEntry
+from proto.deployments.buildwire import UNSTABLE, FileEntry
 from proto.errors import InvalidError
 from proto.v1.buildkit_pb2 import FileStatus, Packet
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from engine.build.buildkit.session import Session
 from engine.build.options import Options, unsupported
 from proto.errors import DeniedError
-from proto.references import is_hex_id, parse_tagged
+from proto.images.references import is_hex_id, parse_tagged
 from proto.text import printable, quoted
 from proto.v1 import buildkit_pb2 as pb
 from worker.build import plan

@@ -24,7 +24,7 @@ from h2.exceptions import H2Error, StreamClosedError
 from h2.settings import SettingCodes
 
 from engine.build.link import Tasks
-from proto.buildwire import PAYLOAD_BYTES_MAX, PIECE_BYTES
+from proto.deployments.buildwire import PAYLOAD_BYTES_MAX, PIECE_BYTES
 from proto.errors import InvalidError, SwarmError
 
 WINDOW_BYTES = 4 * 1024 * 1024

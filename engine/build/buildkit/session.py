@@ -13,9 +13,9 @@ from engine.build.buildkit.rpc import Code, Connection, Headers, RpcError, Strea
 from engine.build.export import tar_of
 from engine.build.link import Tasks
 from engine.build.listing import position_of
-from proto.buildwire import PIECE_BYTES
+from proto.deployments.buildwire import PIECE_BYTES
+from proto.images.references import DEFAULT_DOMAIN
 from proto.objects import RegistryAuth
-from proto.references import DEFAULT_DOMAIN
 from proto.v1 import buildkit_pb2 as pb
 
 ID_HEADER = "x-docker-expose-session-uuid"

@@ -17,10 +17,10 @@ from engine.build.buildkit.status import source_details
 from engine.build.events import Events
 from engine.build.job import Job, Request
 from engine.build.options import Options, unsupported
-from proto.dockerignore import DockerIgnore
+from proto.deployments.dockerignore import DockerIgnore
 from proto.errors import DockerfileError, InvalidError
+from proto.images.references import parse_tagged
 from proto.objects import RegistryAuth
-from proto.references import parse_tagged
 from proto.text import printable
 from worker.build.api import BuildResult
 from worker.build.plan import ContextSource

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 from aiohttp import web
 from typing_extensions import override
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.gate.policy import Resource
 from engine.gate.rights import rights_of
 from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.state import transact, view_of
 from engine.gate.targets import whole
-from engine.lists import list_response
+from engine.listing.lists import list_response
 from engine.requests import flag, json_response
 from engine.routes.access.common import (
     PREFIX,
@@ -29,7 +29,7 @@ from engine.routes.access.common import (
 from gotext.timestamps import rfc3339
 from manager.access.places import own_collection
 from manager.control.access.lookup import account_noun, find_account
-from proto.collections import ROOT, parse_collection
+from proto.access.collections import ROOT, parse_collection
 from proto.errors import InvalidError
 from proto.objects import Account
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from aiohttp import web
 
-from engine.attempts import Kind
+from engine.consistency.attempts import Kind
 from engine.gate.authorize import find_visible
 from engine.gate.policy import PUBLIC
 from engine.gate.rights import rights_of
@@ -20,7 +20,7 @@ from engine.routes.access.common import PREFIX, Wire, decoder
 from manager.access.actions import ADMIN_ONLY, GRANTABLE, OPEN, SELF_SERVICE
 from manager.access.places import collection_of_task, collections_of_named
 from manager.control.access.lookup import find_account, missing
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.errors import InvalidError, NotFoundError
 from proto.text import did_you_mean, quoted
 

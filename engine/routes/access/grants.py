@@ -11,7 +11,7 @@ from engine.gate.policy import Resource
 from engine.gate.route import Consistency, Doc, Route
 from engine.gate.state import transact, view_of
 from engine.gate.targets import whole
-from engine.lists import list_response
+from engine.listing.lists import list_response
 from engine.requests import json_response
 from engine.routes.access.common import (
     PREFIX,
@@ -26,7 +26,7 @@ from engine.routes.access.common import (
 from gotext.timestamps import rfc3339
 from manager.access.actions import BUILT_IN_ROLES, GRANTABLE
 from manager.control.access.lookup import find_grant, find_role, subject_kind, subject_of
-from proto.collections import is_within, parse_collection
+from proto.access.collections import is_within, parse_collection
 from proto.objects import Grant, Role
 
 if TYPE_CHECKING:

@@ -14,9 +14,9 @@ from engine.gate.call import principal_of
 from engine.requests import CLOCK
 from engine.shared import SHARED
 from manager.control.signin.logins import WRONG_PASSWORD
+from proto.access.signin import CODE_REQUIRED
 from proto.errors import UnauthorizedError
 from proto.objects import Account
-from proto.signin import CODE_REQUIRED
 
 if TYPE_CHECKING:
     from engine.signin.oidc import OidcClient

@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 from aiohttp import web
 
+from engine.consistency.repeats import is_gone, settle_removal
 from engine.convert import signin as wire
 from engine.gate.policy import Resource
-from engine.repeats import is_gone, settle_removal
 from engine.requests import CLOCK, RNG, attempt_of, backend_of, body_decoder, flag, json_response
 from engine.signin.outbound import talking_to
 from engine.signin.routes.proofs import oidc_client_of

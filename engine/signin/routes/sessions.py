@@ -15,7 +15,7 @@ from engine.convert import signin as wire
 from engine.credentials.passwords import PASSWORD_CHARACTERS_MAX, hash_password
 from engine.gate.call import CALL, principal_of
 from engine.gate.policy import Resource
-from engine.principal import Principal
+from engine.interfaces.principal import Principal
 from engine.requests import CLOCK, PEERS, RNG, attempt_of, backend_of, body_decoder, json_response
 from engine.shared import SHARED
 from engine.signin.outbound import talking_to
@@ -35,6 +35,7 @@ from manager.control.signin.setup import check_setup, complete_setup, has_admini
 from manager.control.signin.tokens import NewToken, remove_token
 from manager.control.signin.web import operator_anchor_pem
 from manager.store import Transaction, View
+from proto.access.signin import UI_CALLBACK_PATH
 from proto.errors import (
     DeniedError,
     InvalidError,
@@ -46,7 +47,6 @@ from proto.errors import (
 )
 from proto.ids import new_id
 from proto.objects import ApiToken, ClientCertificate, IdentityProvider, root_certificates_pem
-from proto.signin import UI_CALLBACK_PATH
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -9,10 +9,10 @@ from http import HTTPStatus
 import aiohttp
 from aiohttp import web
 
+from engine.consistency.leader import LeaderSession
 from engine.convert import signin as wire
 from engine.convert.signin import WEB_NODE_PATH
 from engine.gate.call import CALL
-from engine.leader import LeaderSession
 from engine.proxy.certificates import certificate_to_json
 from engine.requests import CLOCK, PEERS, RNG, backend_of, body_decoder, json_response
 from engine.signin.port import check_port_free
@@ -25,12 +25,12 @@ from manager.control.signin import web as stored
 from manager.control.signin.setup import has_administrator, offer_setup
 from pki.contexts import server_context
 from pki.identity import Credentials
+from proto.access.signin import fingerprint_of
 from proto.address import join_port, split_port
 from proto.errors import InvalidError
 from proto.json_text import JsonError, decode_json
-from proto.managers import ManagerPeer
 from proto.objects import Node, WebSettings
-from proto.signin import fingerprint_of
+from proto.sessions.managers import ManagerPeer
 
 MANAGER_SECONDS_MAX = 3.0
 """How long `inspect` waits for another manager."""

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from aiohttp import web
 
+from engine.consistency.repeats import is_gone, settle_removal
 from engine.convert import signin as wire
 from engine.gate.policy import Resource
 from engine.gate.visibility import visibility_of
-from engine.repeats import is_gone, settle_removal
 from engine.requests import RNG, attempt_of, backend_of, body_decoder, json_response
 from engine.routes.clients import creator_of
 from gotext.timestamps import rfc3339

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from manager.access.places import collection_of_service
 from manager.alerts.conditions import Condition
 from manager.alerts.situation import Situation
-from proto.checks import some_of
+from proto.monitoring.checks import some_of
 from proto.objects import Alert
 
 ADVISORIES_MAX = 500

@@ -13,7 +13,7 @@ from manager.alerts.silences import find_silence_end
 from manager.alerts.situation import Situation
 from proto.ids import ServiceID
 from proto.objects import Alert, AlertSilence, is_job
-from proto.restarts import DELAY_SECONDS_MAX, JITTER, STABLE_SECONDS
+from proto.services.restarts import DELAY_SECONDS_MAX, JITTER, STABLE_SECONDS
 from proto.states import TaskState
 
 _SAME_DEPLOYMENT_SECONDS = 2.0

@@ -10,9 +10,9 @@ from manager.alerts.situation import Situation
 from manager.certificates.hosts import certificate_statuses
 from manager.certificates.reports import judge_certificate
 from manager.proxy.table import route_table
-from proto.collections import ROOT
-from proto.issuer import HOOK_OUTPUT
+from proto.access.collections import ROOT
 from proto.objects.alerts import CRITICAL, WARNING
+from proto.routing.issuer import HOOK_OUTPUT
 
 
 def find_failed_certificates(situation: Situation) -> Iterator[Condition]:

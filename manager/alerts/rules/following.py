@@ -10,7 +10,7 @@ from manager.alerts.situation import Situation
 from manager.git.tags import find_polled_tag
 from manager.store import View
 from manager.store.sources import list_deployments
-from proto.gitwire import CANCELLED, FAILED, RETRY, RUNNING
+from proto.deployments.gitwire import CANCELLED, FAILED, RETRY, RUNNING
 from proto.objects import PolledTag, StackSource
 from proto.text import printable
 

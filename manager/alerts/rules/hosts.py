@@ -11,8 +11,8 @@ from manager.alerts.situation import Situation
 from manager.doctor.cluster import names_of
 from manager.proxy.reach import proxy_state
 from manager.proxy.table import proxy_settings
-from proto.checks import Check, some_of
 from proto.ids import ServiceID
+from proto.monitoring.checks import Check, some_of
 from proto.objects import Node
 from proto.objects.alerts import CRITICAL, WARNING
 

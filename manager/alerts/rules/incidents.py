@@ -15,8 +15,8 @@ from manager.alerts.rules.hosts import is_cut_off
 from manager.alerts.rules.problems import Incident, Kind, Problem, list_effects
 from manager.alerts.rules.routes import UNROUTED_SECONDS
 from manager.alerts.situation import Situation
-from proto.checks import some_of
 from proto.ids import ServiceID
+from proto.monitoring.checks import some_of
 from proto.objects import ReplicatedVolume
 from proto.objects.alerts import CRITICAL, WARNING
 

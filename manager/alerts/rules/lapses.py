@@ -11,7 +11,7 @@ from manager.alerts.situation import Situation
 from manager.doctor import lapses
 from manager.doctor.alerting import describe_channel_remedy
 from manager.doctor.cluster import root_checks
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.objects import AlertChannel
 from proto.objects.alerts import CRITICAL, WARNING
 from proto.storedtimes import discard_future, is_future

@@ -11,8 +11,8 @@ from manager.alerts.health import is_in_maintenance
 from manager.alerts.situation import Facts
 from manager.doctor.cluster import names_of
 from manager.store import View
-from proto.checks import some_of
 from proto.ids import NodeID
+from proto.monitoring.checks import some_of
 from proto.objects.alerts import CRITICAL
 
 STALL_SECONDS = 4.0

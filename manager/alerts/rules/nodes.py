@@ -12,7 +12,7 @@ from manager.alerts.rules.problems import list_effects
 from manager.alerts.rules.related import list_related
 from manager.alerts.situation import Facts, Situation
 from manager.doctor.cluster import describe_node_removal, names_of, quorum_checks
-from proto.checks import Check, some_of
+from proto.monitoring.checks import Check, some_of
 from proto.objects import DiskState, DiskStatus, Node, ReplicatedVolume
 from proto.objects.alerts import CRITICAL, WARNING
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from manager.access.places import collection_of_service
 from manager.store import View
-from proto.dependencies import dependencies_of
 from proto.ids import ServiceID
 from proto.names import NAMESPACE_LABEL
 from proto.objects import Service
-from proto.routes import read_routes
+from proto.routing.routes import read_routes
+from proto.services.dependencies import dependencies_of
 
 
 def get_stack(service: Service) -> str:

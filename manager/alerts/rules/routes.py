@@ -20,11 +20,11 @@ from manager.control.service_changes import is_paused_by_failure
 from manager.orchestrator.reaper import list_failure_series
 from manager.proxy.table import route_table
 from manager.store import View
-from proto.checks import some_of
 from proto.ids import ServiceID
+from proto.monitoring.checks import some_of
 from proto.objects import BackupSet, Service, Task
 from proto.objects.alerts import CRITICAL
-from proto.routes import closed_ports
+from proto.routing.routes import closed_ports
 from proto.states import TaskState
 
 ERRORS_RULE = "route-errors"
@@ -86,7 +86,7 @@ def _measure_backup_pause(view: View, service: Service) -> float:
     if not running:
         return 0.0
     from manager.backups.sets import read_policy  # noqa: PLC0415 -- only with backups
-    from proto.backuplabels import PAUSE  # noqa: PLC0415 -- only with backups
+    from proto.volumes.backuplabels import PAUSE  # noqa: PLC0415 -- only with backups
 
     ids = {service.id, *list_related(view, service)}
     rows = (row for row in running if any(user.service_id in ids for user in row.users))

@@ -18,10 +18,10 @@ from manager.orchestrator.runs import windows_of
 from manager.store import View
 from manager.store.completion import find_final_failure
 from proto.objects import NANOSECONDS, Alert, RunOutcome, Service, Task, UpdateState, is_job
-from proto.restarts import STABLE_SECONDS, is_ended_by_itself, is_replaced, policy_of_job
+from proto.services.restarts import STABLE_SECONDS, is_ended_by_itself, is_replaced, policy_of_job
+from proto.services.updates import UPDATE_FAILED, UPDATE_HELD_TOO_LONG
 from proto.states import MEMORY_LIMIT_REACHED, OOM_CAUSES, TaskState
 from proto.storedtimes import has_elapsed
-from proto.updates import UPDATE_FAILED, UPDATE_HELD_TOO_LONG
 
 QUICK_FAILURES_MIN = 4
 """So many failures in a row, each within a minute of the start, are a crash loop."""

@@ -12,8 +12,6 @@ from manager.backups.sets import list_services
 from manager.store import View
 from manager.store.interruptions.successors import list_templates
 from manager.store.replicated import is_up
-from proto.backuplabels import DUMP
-from proto.choices import VOLUME_STAY
 from proto.errors import PreconditionError
 from proto.levels import RESTORES_LEVEL
 from proto.objects import (
@@ -25,6 +23,8 @@ from proto.objects import (
     Node,
     TaskSpec,
 )
+from proto.services.choices import VOLUME_STAY
+from proto.volumes.backuplabels import DUMP
 from scheduler import eligible
 
 _IDLE = ("sh", "-c", "trap exit TERM; while :; do sleep 3600 & wait; done")

@@ -6,11 +6,11 @@ from msgspec.structs import replace
 
 from manager.store import Transaction, View
 from manager.store.backups import get_target
-from proto.backuplabels import parse_schedule
 from proto.errors import PreconditionError
 from proto.levels import RESTORES_LEVEL
 from proto.objects import BackupSet
 from proto.storedtimes import discard_future, has_elapsed
+from proto.volumes.backuplabels import parse_schedule
 
 _OFF = "off"
 _RETRY_SECONDS = 86_400.0

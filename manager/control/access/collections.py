@@ -18,7 +18,7 @@ from manager.access.rights import denial
 from manager.control.access.lookup import refuse_full
 from manager.control.admission import note_use
 from manager.store import Transaction, View
-from proto.collections import (
+from proto.access.collections import (
     BUILT_IN_COLLECTIONS,
     COLLECTION_LABEL,
     PRIVATE,
@@ -27,6 +27,7 @@ from proto.collections import (
     parent_of,
     parse_collection,
 )
+from proto.access.subjects import COLLECTIONS_MAX, check_description
 from proto.errors import InvalidError, NameConflictError, PreconditionError
 from proto.objects import (
     AlertChannel,
@@ -42,7 +43,6 @@ from proto.objects import (
     StackVariables,
     TrustPolicy,
 )
-from proto.subjects import COLLECTIONS_MAX, check_description
 
 replace = msgspec.structs.replace
 

@@ -15,10 +15,10 @@ from manager.access.rights import denial
 from manager.control.access.lookup import find_grant, find_role, find_subject, refuse_full
 from manager.control.admission import note_use
 from manager.store import Transaction, View
-from proto.collections import parse_collection
+from proto.access.collections import parse_collection
+from proto.access.subjects import GRANTS_MAX, ROLES_MAX, check_description, check_subject_name
 from proto.errors import ConflictError, InvalidError, NameConflictError, PreconditionError
 from proto.objects import Grant, Role
-from proto.subjects import GRANTS_MAX, ROLES_MAX, check_description, check_subject_name
 from proto.text import did_you_mean, quoted
 
 replace = msgspec.structs.replace

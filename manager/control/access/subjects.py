@@ -19,10 +19,8 @@ from manager.control.access.lookup import (
 from manager.control.admission import note_use
 from manager.control.signin.tokens import end_sessions, remove_credentials
 from manager.store import Transaction
-from proto.collections import parse_collection, private_collection
-from proto.errors import InvalidError, PreconditionError
-from proto.objects import Account, Collection, Grant, Group, Membership, membership_id
-from proto.subjects import (
+from proto.access.collections import parse_collection, private_collection
+from proto.access.subjects import (
     ACCOUNTS_MAX,
     DESCRIPTION_CHARACTERS_MAX,
     EXTERNAL_GROUPS_MAX,
@@ -31,6 +29,8 @@ from proto.subjects import (
     check_description,
     check_subject_name,
 )
+from proto.errors import InvalidError, PreconditionError
+from proto.objects import Account, Collection, Grant, Group, Membership, membership_id
 from proto.text import quoted
 
 replace = msgspec.structs.replace

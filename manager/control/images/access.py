@@ -10,12 +10,12 @@ from manager.access.actions import HOST_ACCESS
 from manager.access.rights import Rights, denial
 from manager.store.repositories import is_public
 from manager.store.tables import View
-from proto.collections import PRIVATE, ROOT, is_within, outermost
+from proto.access.collections import PRIVATE, ROOT, is_within, outermost
+from proto.access.imageaccess import ImageAccess
 from proto.errors import DeniedError
-from proto.imageaccess import ImageAccess
-from proto.imagestore import stored_digest
+from proto.images.imagestore import stored_digest
+from proto.images.storenames import claimed_name
 from proto.objects import ClusterImage, ContainerSpec, Node
-from proto.storenames import claimed_name
 from proto.text import printable
 
 USE = "image.use"

@@ -21,7 +21,7 @@ from manager.store import Store, Transaction, View
 from manager.store.imagecopies import REPORTED_MAX, copies_of, is_durable, managers_of
 from manager.store.imagehistory import find_by_digest, forget_image
 from manager.store.repositories import with_collection
-from proto.collections import ROOT
+from proto.access.collections import ROOT
 from proto.errors import (
     DeniedError,
     InvalidError,
@@ -29,12 +29,19 @@ from proto.errors import (
     PreconditionError,
 )
 from proto.ids import NodeID
-from proto.imagestore import CopyReport, MoveName, RemovalCandidate, SetName, StoreChange, Upload
+from proto.images.imagestore import (
+    CopyReport,
+    MoveName,
+    RemovalCandidate,
+    SetName,
+    StoreChange,
+    Upload,
+)
+from proto.images.references import is_digest
+from proto.images.registry import RecordBlob, RecordManifest
+from proto.images.scanchanges import ScanChange
+from proto.images.storenames import store_name
 from proto.objects import ClusterImage, ImageTag, RetentionRule
-from proto.references import is_digest
-from proto.registry import RecordBlob, RecordManifest
-from proto.scanchanges import ScanChange
-from proto.storenames import store_name
 from proto.text import printable
 
 IMAGES_MAX, NAMES_MAX = limits.IMAGES_MAX, limits.NAMES_MAX

@@ -14,13 +14,13 @@ from manager.access.caller import caller_of
 from manager.control.images.access import collections_of, image_access
 from manager.store.repositories import is_public, members, split_name
 from manager.store.tables import View
+from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.errors import InvalidError
-from proto.imageaccess import FULL_ACCESS, ImageAccess
-from proto.imagestore import level_for_image, stored_digest
+from proto.images.imagestore import level_for_image, stored_digest
+from proto.images.references import has_host, with_tag
+from proto.images.storenames import BUILT, PUSHED, STORE_LABEL, store_name
 from proto.objects import ClusterImage, ImageTag, Node, NodeState, Platform, ServiceSpec
 from proto.objects.images import ARTIFACT, DATA
-from proto.references import has_host, with_tag
-from proto.storenames import BUILT, PUSHED, STORE_LABEL, store_name
 from proto.text import printable
 
 replace = msgspec.structs.replace

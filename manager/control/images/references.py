@@ -16,10 +16,10 @@ from manager.store import View
 from manager.store.imagecopies import is_durable, managers_of
 from manager.store.repositories import members
 from proto.errors import InvalidError
-from proto.imagestore import RemovalCandidate
+from proto.images.imagestore import RemovalCandidate
+from proto.images.references import parse_reference
+from proto.images.storenames import claimed_name
 from proto.objects import ExpiredName, ImageTag, ServiceSpec
-from proto.references import parse_reference
-from proto.storenames import claimed_name
 
 RevisionCache = Mapping[tuple[str, int], frozenset[str]]
 """The images of stack revisions, by their ID and version."""

@@ -8,7 +8,7 @@ from manager.store.replicated import list_arriving_versions
 from manager.store.repositories import blob_in
 from manager.store.tables import TABLES, View
 from proto.ids import NodeID
-from proto.imagestore import stored_digest
+from proto.images.imagestore import stored_digest
 from proto.objects import ClusterImage, ImageTag, spec_version_id
 from proto.states import TaskState
 

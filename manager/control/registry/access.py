@@ -10,11 +10,11 @@ from manager.access.resolve import actions_of
 from manager.access.rights import Rights
 from manager.store.repositories import collections_with
 from manager.store.tables import View
-from proto.collections import outermost
+from proto.access.collections import outermost
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError
+from proto.images.references import has_host
+from proto.images.registry import Destination, check_repository_name
 from proto.objects import Account, ClusterImage, Group, Repository
-from proto.references import has_host
-from proto.registry import Destination, check_repository_name
 from proto.text import printable
 
 PULL, PUSH, DELETE, CREATE = "repo.pull", "repo.push", "repo.delete", "repo.create"

@@ -15,9 +15,10 @@ from manager.control.registry.deliveries import announce
 from manager.control.registry.releases import release
 from manager.store import Transaction, View
 from manager.store.repositories import find_manifest, manifests_of, subject_of_tag, with_collection
+from proto.access.imageaccess import ImageAccess
 from proto.errors import ConflictError, DeniedError, ResourceExhaustedError
 from proto.ids import NodeID
-from proto.imageaccess import ImageAccess
+from proto.images.registry import Destination, RecordBlob
 from proto.objects import (
     ClusterImage,
     ImageBlob,
@@ -28,7 +29,6 @@ from proto.objects import (
     content_id,
 )
 from proto.objects.images import ARTIFACT
-from proto.registry import Destination, RecordBlob
 
 UPLOADED_BLOBS_MAX = 2_000
 """How many blobs of one repository may wait for their manifests."""

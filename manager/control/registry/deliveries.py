@@ -9,10 +9,10 @@ import msgspec
 
 from manager.store import Transaction, View
 from manager.store.repositories import split_name, subject_of_tag
-from proto.choices import UPDATE_ON_PUSH
-from proto.imagestore import stored_digest
+from proto.images.imagestore import stored_digest
 from proto.levels import REGISTRY_LEVEL
 from proto.objects import Delivery, Repository, Service
+from proto.services.choices import UPDATE_ON_PUSH
 from proto.storedtimes import is_future
 
 ATTEMPTS_MAX = 12

@@ -9,8 +9,8 @@ import msgspec
 
 from manager.store import Transaction, View
 from manager.store.repositories import find_manifest, subject_of_tag, tags_of
+from proto.images.references import hex_of
 from proto.objects import RepositoryManifest, content_id
-from proto.references import hex_of
 
 RELEASED_SECONDS = 10.0
 """Clients delete an index and then its manifests, and expect to find them still."""

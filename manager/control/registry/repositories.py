@@ -17,6 +17,7 @@ from manager.control.registry.retention import pushed_at
 from manager.control.registry.targets import TARGETS_MAX, check_allowed, parse_url
 from manager.store import Transaction
 from manager.store.repositories import manifests_of, with_collection
+from proto.access.subjects import check_description
 from proto.errors import ConflictError, InvalidError, NotFoundError
 from proto.objects import (
     Delivery,
@@ -28,7 +29,6 @@ from proto.objects import (
     Webhook,
 )
 from proto.objects.notes import INT64_MAX
-from proto.subjects import check_description
 from proto.text import quoted
 
 PATTERNS_MAX = 20

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from manager.control.access.subjects import add_account
 from manager.control.signin.tokens import NewToken, open_session, remove_credentials
 from manager.store import Transaction, View
+from proto.access.subjects import NAME_PATTERN, SUBJECT_NAME_CHARACTERS_MAX
 from proto.errors import DeniedError, InvalidError, NameConflictError
 from proto.objects import (
     Account,
@@ -21,7 +22,6 @@ from proto.objects import (
     Membership,
     membership_id,
 )
-from proto.subjects import NAME_PATTERN, SUBJECT_NAME_CHARACTERS_MAX
 from proto.text import quoted
 
 Omission = Literal["", "absent", "overage"]

@@ -9,11 +9,11 @@ from msgspec.structs import replace
 from manager.control.signin.external import accounts_of, withdraw
 from manager.store import Transaction, View
 from pki.chain import load_certificates, to_pem
+from proto.access.signin import LOCAL_PROVIDER
 from proto.address import ip_of
 from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError
 from proto.names import check_name
 from proto.objects import IdentityProvider
-from proto.signin import LOCAL_PROVIDER
 from proto.text import printable, quoted
 
 PROVIDERS_MAX = 16

@@ -22,7 +22,7 @@ from manager.access.places import collection_exists, missing_collection
 from manager.access.resolve import actions_of, role_of
 from manager.control.signin.creators import Creator, bounds_of, check_lifetime, owner_for
 from manager.store import Transaction, View
-from proto.collections import parse_collection
+from proto.access.collections import parse_collection
 from proto.errors import InvalidError, NameConflictError, NotFoundError, ResourceExhaustedError
 from proto.names import check_name
 from proto.objects import ApiToken, ClientCertificate

@@ -16,7 +16,7 @@ from pki.chain import check_key, extension_of, is_issued_by, load_certificates, 
 from proto.address import ip_of
 from proto.errors import InvalidError, PreconditionError
 from proto.objects import Cluster, PrivateCA, WebSettings
-from proto.routes import parse_host
+from proto.routing.routes import parse_host
 from proto.text import quoted
 
 WEB_HOSTS_MAX = 16

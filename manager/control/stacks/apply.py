@@ -68,7 +68,7 @@ from proto.objects import (
     ServiceSpec,
     is_job,
 )
-from proto.schedules import schedule_of
+from proto.services.schedules import schedule_of
 from proto.text import printable
 
 if TYPE_CHECKING:

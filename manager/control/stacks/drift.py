@@ -23,7 +23,7 @@ from proto.objects import (
     is_job,
     spec_version_id,
 )
-from proto.routes import closed_ports
+from proto.routing.routes import closed_ports
 from proto.states import TaskState
 
 FOUND = "changed outside a deployment"

@@ -10,10 +10,10 @@ import msgspec
 
 from manager.control.registry_auth import AuthSource
 from manager.store import Transaction
+from proto.deployments.stacks import check_stack_name
 from proto.errors import DeniedError, InvalidError
 from proto.names import NAMESPACE_LABEL
 from proto.objects import FileSpec, NetworkSpec, RegistryAuth, ServiceSpec
-from proto.stacks import check_stack_name
 from proto.text import printable
 
 PROBLEMS_SHOWN_MAX = 50

@@ -24,6 +24,7 @@ from manager.control.stacks.state import (
 )
 from manager.store import Transaction, View
 from manager.store.revisions import revisions_of
+from proto.deployments.stacks import REVISIONS_KEPT
 from proto.errors import PreconditionError
 from proto.ids import ConfigID, SecretID
 from proto.levels import GIT_LEVEL
@@ -38,7 +39,6 @@ from proto.objects import (
     StackRevision,
     contents_of,
 )
-from proto.stacks import REVISIONS_KEPT
 
 NAMES_SHOWN_MAX = 3
 FOUND_FIRST = "state before the first deployment"

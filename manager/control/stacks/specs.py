@@ -10,11 +10,11 @@ from manager.control.stacks.request import WantedService
 from manager.control.support import refuse_unsupported
 from manager.control.validation import check_service_spec
 from manager.store import View
-from proto.autoscaling import scaling_rule
+from proto.deployments.stacks import IMAGE_LABEL
 from proto.errors import InvalidError, SwarmError
 from proto.ids import ConfigID, SecretID
 from proto.objects import File, ReplicatedMode, ServiceSpec
-from proto.stacks import IMAGE_LABEL
+from proto.services.autoscaling import scaling_rule
 
 replace = msgspec.structs.replace
 

@@ -10,7 +10,7 @@ import msgspec
 
 from manager.store import View
 from manager.store.history import file_versions_of
-from proto.imagestore import stored_digest
+from proto.images.imagestore import stored_digest
 from proto.objects import Config, NetworkSpec, Secret, ServiceSpec, file_version_id
 from proto.objects.spec import Stored
 

@@ -24,9 +24,9 @@ from manager.control.stacks.request import Deployment, refuse
 from manager.store import Transaction, View
 from manager.store.revisions import revisions_of
 from manager.store.sources import get_source, list_previews
-from proto.collections import ROOT, parse_collection
+from proto.access.collections import ROOT, parse_collection
+from proto.deployments.gitwire import VariablesChange
 from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError
-from proto.gitwire import VariablesChange
 from proto.objects import StackVariables, variables_id
 from proto.text import printable
 

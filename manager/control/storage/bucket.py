@@ -21,7 +21,8 @@ from manager.store.bucket import (
     storage_of,
 )
 from manager.store.imagecopies import is_durable, managers_of
-from proto.bucket import (
+from proto.errors import ConflictError, InvalidError, PreconditionError
+from proto.images.bucket import (
     CACHE_BYTES_DEFAULT,
     REGION_DEFAULT,
     BucketChange,
@@ -31,7 +32,6 @@ from proto.bucket import (
     checked_endpoint,
     checked_prefix,
 )
-from proto.errors import ConflictError, InvalidError, PreconditionError
 from proto.objects import StorageSettings
 
 replace = msgspec.structs.replace

@@ -16,11 +16,18 @@ from manager.store.bucket import images_with
 from manager.store.imagecopies import is_available, managers_of
 from manager.store.replicated import list_arriving_versions
 from manager.store.repositories import is_own_registry
+from proto.access.imageaccess import ImageAccess
 from proto.errors import InvalidError, NotFoundError, PreconditionError, ResourceExhaustedError
 from proto.ids import NodeID
-from proto.imageaccess import ImageAccess
-from proto.imagecache import ALL_REGISTRIES, CacheChange, CacheRequest, is_cached, task_access
-from proto.imagestore import stored_digest
+from proto.images.imagecache import (
+    ALL_REGISTRIES,
+    CacheChange,
+    CacheRequest,
+    is_cached,
+    task_access,
+)
+from proto.images.imagestore import stored_digest
+from proto.images.references import Reference, has_host, parse_reference
 from proto.objects import (
     CachedImage,
     CacheSettings,
@@ -29,7 +36,6 @@ from proto.objects import (
     TaskSpec,
     spec_version_id,
 )
-from proto.references import Reference, has_host, parse_reference
 from proto.states import TaskState
 from proto.storedtimes import discard_future, has_elapsed
 from proto.text import printable, quoted

@@ -16,8 +16,8 @@ from manager.scanning.state import database_of
 from manager.scanning.subjects import Selection, Subject
 from manager.store import View
 from proto.errors import SwarmError
+from proto.images.scanning import VulnList
 from proto.objects import ScanReport
-from proto.scanning import VulnList
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

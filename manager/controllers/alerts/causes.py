@@ -11,8 +11,8 @@ from manager.access.places import collection_of_service
 from manager.controllers.context import Services
 from manager.store import View
 from proto.errors import SwarmError, reason_of
-from proto.logs import LogOptions
 from proto.objects import Alert, GitDeployment
+from proto.sessions.logs import LogOptions
 from proto.text import lines_of, printable
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

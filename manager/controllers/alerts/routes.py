@@ -13,7 +13,7 @@ from manager.proxy.table import KINDS
 from manager.store import View
 from proto.ids import ServiceID
 from proto.objects import Alert
-from proto.routes import read_routes
+from proto.routing.routes import read_routes
 
 _TABLE_SECONDS = 10.0
 """The least time between two computations of the route table."""

@@ -36,8 +36,6 @@ from manager.controllers.backups.work import Work
 from manager.store import Transaction, View
 from manager.store.backups import get_target
 from manager.store.replicated import is_up
-from proto.backuplabels import DUMP
-from proto.choices import BACKUP_CHECK_LABEL
 from proto.errors import (
     NotLeaderError,
     ResourceExhaustedError,
@@ -47,7 +45,9 @@ from proto.errors import (
 from proto.ids import new_id
 from proto.objects import BackupSet, Node, ownership_of
 from proto.objects.backups import DRILL
+from proto.services.choices import BACKUP_CHECK_LABEL
 from proto.text import printable
+from proto.volumes.backuplabels import DUMP
 from worker.backups import messages as m
 from worker.backups.activity import note_progress
 

@@ -30,7 +30,7 @@ from proto.ids import NodeID
 from proto.objects import BackupJob, BackupKeys, BackupSet, BackupTarget, NodeState
 from proto.objects.backups import DRILL, RESTORE, RUNNING
 from proto.states import TaskState
-from proto.waiting import until_first
+from proto.system.waiting import until_first
 from worker.backups.activity import (
     Activity,
     get_idle_seconds,

@@ -10,9 +10,9 @@ from manager.controllers.backups.layout import SPARE_RECORDS, STATES
 from manager.controllers.backups.rclone import RECORDS, REPOSITORIES, Storage
 from manager.store import Store, View
 from manager.store.backups import get_keys
-from proto.backuprecords import open_record
 from proto.errors import ConflictError, InvalidError
 from proto.objects import BackupKeys, BackupSet
+from proto.volumes.backuprecords import open_record
 from worker.backups.service import MARKER_NAME
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

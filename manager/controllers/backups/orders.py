@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from proto.errors import PreconditionError, RuntimeFailedError, UnavailableError
 from proto.levels import BACKUPS_LEVEL
 from proto.objects import Node
+from proto.system.waiting import cancel_tasks
 from proto.text import printable
-from proto.waiting import cancel_tasks
 from worker.backups import messages as m
 from worker.backups.activity import (
     get_idle_seconds,

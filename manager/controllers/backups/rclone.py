@@ -32,7 +32,7 @@ from manager.controllers.backups.backends.s3 import S3Backend
 from manager.controllers.backups.backends.sftp import SFTPFileSystem
 from proto.errors import PreconditionError, ProviderError
 from proto.objects import BackupTarget
-from proto.waiting import cancel_tasks, run_together
+from proto.system.waiting import cancel_tasks, run_together
 from worker.backups.activity import limit_stall
 from worker.backups.restic import find_missing_program
 

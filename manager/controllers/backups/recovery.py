@@ -12,9 +12,9 @@ from pathlib import Path
 from manager.backups.requestfilter import Access
 from manager.controllers.backups.layout import SPARE_RECORDS
 from manager.controllers.backups.rclone import RECORDS, Storage
-from proto.backuprecords import open_record, read_wrapped_key
 from proto.errors import InvalidError
 from proto.objects import BackupEntry, BackupSet
+from proto.volumes.backuprecords import open_record, read_wrapped_key
 from worker.backups.restic import DIRECTORY, PIECE_BYTES, Restic
 
 _FOLDERS = ((RECORDS, ""), (SPARE_RECORDS, f"{SPARE_RECORDS}/"))

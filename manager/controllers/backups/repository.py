@@ -23,13 +23,13 @@ from manager.controllers.backups.rclone import RECORDS, REPOSITORIES, Storage
 from manager.controllers.context import Context
 from manager.store import Transaction, View
 from manager.store.backups import get_keys, get_target
-from proto.backuprecords import seal_record
-from proto.backups import NONCE_BYTES
 from proto.errors import ConflictError, RuntimeFailedError
 from proto.ids import new_id
 from proto.levels import RESTORES_LEVEL
 from proto.objects import BackupSet
 from proto.objects.backups import CLUSTER_SET_ID
+from proto.volumes.backuprecords import seal_record
+from proto.volumes.backups import NONCE_BYTES
 from worker.backups.restic import Restic
 
 _SUCCESSOR = "="

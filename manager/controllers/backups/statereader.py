@@ -19,8 +19,8 @@ from manager.controllers.backups.recovery import open_reader, read_state
 from manager.controllers.images.backup import BackupReader, ReceivedBlobs, read_framed_state
 from manager.store import View
 from manager.store.backup import Backup, open_backup
-from proto.checks import some_of
 from proto.errors import InvalidError, ProviderError, RuntimeFailedError
+from proto.monitoring.checks import some_of
 from proto.objects import BackupEntry, BackupSet
 from worker.backups.restic import Restic
 

@@ -14,9 +14,9 @@ from manager.controllers.backups.queries import read_json
 from manager.controllers.backups.rclone import REPOSITORIES, Storage
 from manager.controllers.backups.recovery import open_reader
 from manager.store import View
-from proto.backuplabels import DUMP, KEPT_MAX, LIVE
 from proto.errors import RuntimeFailedError
 from proto.objects import BackupEntry, BackupSet
+from proto.volumes.backuplabels import DUMP, KEPT_MAX, LIVE
 from worker.backups.restic import DUMP_NAME, Restic
 
 _FLAW = "its record was lost, so it may be an attempt that did not count"

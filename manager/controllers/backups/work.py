@@ -26,8 +26,7 @@ from manager.controllers.backups.verification import SAMPLE_SHARE, Verification
 from manager.controllers.context import Context
 from manager.store import Transaction
 from manager.store.replicated import find_volume
-from proto.backuplabels import DUMP, LIVE, PAUSE, STOP, parse_policy
-from proto.collections import is_within_any
+from proto.access.collections import is_within_any
 from proto.errors import (
     ConflictError,
     DeniedError,
@@ -37,10 +36,11 @@ from proto.errors import (
     reason_of,
 )
 from proto.ids import NodeID
-from proto.labellevels import limit_labels
 from proto.objects import BackupEntry, BackupJob, BackupSet, Node, NodeState
 from proto.objects.backups import BACKUP, CLUSTER_SET_ID, PRUNE, REMOVE, RESTORE, VERIFY
 from proto.text import printable
+from proto.volumes.backuplabels import DUMP, LIVE, PAUSE, STOP, parse_policy
+from proto.volumes.labellevels import limit_labels
 from worker.backups import messages as m
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

@@ -17,11 +17,11 @@ import dns.rdatatype
 import dns.tsig
 import dns.update
 
-from proto import linux
 from proto.address import split_port
 from proto.errors import ProviderError, reason_of
-from proto.issuer import HOOK_OUTPUT
 from proto.objects.certificates import DnsSettings
+from proto.routing.issuer import HOOK_OUTPUT
+from proto.system import linux
 from proto.text import printable
 
 HOOK_SECONDS_MAX = 120

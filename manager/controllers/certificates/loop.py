@@ -27,8 +27,8 @@ from manager.store.watch import Resync, Watch
 from proto.aliases import module_getattr
 from proto.clock import Clock
 from proto.errors import SwarmError
-from proto.issuer import ACME
 from proto.objects import WebSettings
+from proto.routing.issuer import ACME
 from proto.text import printable
 
 if TYPE_CHECKING:

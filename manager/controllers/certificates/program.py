@@ -17,7 +17,7 @@ import msgspec
 
 from manager.controllers.certificates.acmeclient import do_job
 from manager.controllers.certificates.messages import Job, Message, Ordered
-from proto import linux
+from proto.system import linux
 
 
 def _read_input(lines: queue.SimpleQueue[bytes]) -> None:

@@ -12,11 +12,11 @@ import msgspec
 
 from manager.controllers.context import Context
 from manager.git.logs import Log
-from proto.gitwire import CommitJob, JobOutcome
+from proto.deployments.gitwire import CommitJob, JobOutcome
 from proto.objects import StackSource
-from proto.waiting import cancel_tasks
-from worker.apisockets import bind_socket
+from proto.system.waiting import cancel_tasks
 from worker.children import Program, end_child, start_child
+from worker.execution.apisockets import bind_socket
 from worker.files import tree
 
 MEMORY_BYTES_MAX = 2 * 1024 * 1024 * 1024

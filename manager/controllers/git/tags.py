@@ -14,8 +14,8 @@ from manager.controllers.registry.updates import update_image
 from manager.git import tags
 from manager.store import Store, Transaction
 from proto.errors import SwarmError, reason_of
+from proto.images.references import parse_reference
 from proto.objects import BackupKeys, Cluster, PolledTag, Service, ownership_of
-from proto.references import parse_reference
 from worker.images import sources
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

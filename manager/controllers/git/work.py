@@ -17,10 +17,10 @@ from manager.git import deployments, jobs, polls, previews
 from manager.git.logs import Log
 from manager.store import Store, Transaction
 from manager.store.sources import CREDENTIAL_KIND
+from proto.deployments.gitwire import FORCE, RUNNING, CommitJob, JobOutcome
 from proto.errors import SwarmError, UnavailableError, reason_of
-from proto.gitwire import FORCE, RUNNING, CommitJob, JobOutcome
 from proto.objects import GitDeployment, StackSource
-from proto.waiting import cancel_tasks
+from proto.system.waiting import cancel_tasks
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

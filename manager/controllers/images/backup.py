@@ -28,10 +28,10 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from manager.controllers.images.copies import Copies
 from manager.store import View
 from manager.store.bucket import images_with, storage_of
-from proto.backups import BACKUP_BYTES_MAX, NONCE_BYTES
 from proto.errors import InvalidError, SwarmError, UnavailableError, with_message
+from proto.images.references import is_digest
 from proto.objects import ClusterImage, ImageBlob
-from proto.references import is_digest
+from proto.volumes.backups import BACKUP_BYTES_MAX, NONCE_BYTES
 from worker.diskspace import check_reserve
 from worker.images.blobs.verify import in_blob_thread, read_file
 

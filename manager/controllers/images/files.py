@@ -14,7 +14,7 @@ from manager.controllers.images.copies import Copies
 from manager.controllers.images.peers import Peers
 from manager.controllers.images.publisher import replicate
 from proto.errors import InvalidError, UnavailableError
-from proto.imagestore import StoreChange
+from proto.images.imagestore import StoreChange
 from proto.objects import ClusterImage, ImageBlob
 from proto.objects.images import DATA
 from worker.diskspace import check_reserve

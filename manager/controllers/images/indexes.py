@@ -8,10 +8,10 @@ import msgspec
 
 from manager.control.images.pinning import find_image
 from manager.store.tables import View
-from proto import oci
+from proto.access.imageaccess import ImageAccess
 from proto.errors import InvalidError, NotFoundError, PreconditionError
-from proto.imageaccess import ImageAccess
-from proto.imagestore import PLATFORMS_MAX, Export
+from proto.images import oci
+from proto.images.imagestore import PLATFORMS_MAX, Export
 from proto.levels import REGISTRY_LEVEL
 from proto.objects import ClusterImage, ImageBlob
 from proto.objects.images import INDEX

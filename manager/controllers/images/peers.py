@@ -19,8 +19,8 @@ from pki.identity import MANAGER_ROLE, Credentials, full_name
 from proto.address import api_port_address
 from proto.errors import UnavailableError, reason_of
 from proto.ids import NodeID
-from proto.imagestore import StoreChange
-from proto.managers import ManagerPeer
+from proto.images.imagestore import StoreChange
+from proto.sessions.managers import ManagerPeer
 from worker.images.blobs.transfer import Peer, read_all, request, tcp_connection
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

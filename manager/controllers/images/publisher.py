@@ -24,7 +24,8 @@ from manager.controllers.images.peers import NO_QUORUM, Peers
 from manager.store import View
 from manager.store.bucket import active_storage
 from manager.store.imagecopies import copies_of, is_durable, is_hopeless, managers_of
-from proto.collections import ROOT
+from proto.access.collections import ROOT
+from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.errors import (
     InvalidError,
     NotFoundError,
@@ -33,11 +34,10 @@ from proto.errors import (
     UnavailableError,
 )
 from proto.ids import NodeID
-from proto.imageaccess import FULL_ACCESS, ImageAccess
-from proto.imagestore import Export, Publication, SetName, Upload
+from proto.images.imagestore import Export, Publication, SetName, Upload
+from proto.images.references import is_digest
 from proto.objects import ClusterImage
-from proto.references import is_digest
-from proto.waiting import until_first
+from proto.system.waiting import until_first
 from worker.images import manifests
 from worker.images.blobs.exchange import export
 from worker.images.blobs.transfer import Peer, read_all, request

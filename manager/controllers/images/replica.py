@@ -20,8 +20,8 @@ from manager.store.imagecopies import ReplicaPlan, cached_blobs, evicted, plan_r
 from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.objects import ClusterImage, StorageSettings
-from proto.pacing import rest_after
-from proto.waiting import until_first
+from proto.system.pacing import rest_after
+from proto.system.waiting import until_first
 from worker.diskspace import spare_bytes
 
 if TYPE_CHECKING:

@@ -21,9 +21,9 @@ from manager.controllers.supervisor import Supervisor
 from manager.store import View
 from manager.store.bucket import generation_of, images_with
 from manager.store.repositories import blob_in
-from proto.bucket import BucketReport
+from proto.access.collections import ROOT
+from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.clock import Clock
-from proto.collections import ROOT
 from proto.errors import (
     InvalidError,
     NotFoundError,
@@ -34,14 +34,14 @@ from proto.errors import (
     with_message,
 )
 from proto.ids import ImageID, NodeID
-from proto.imageaccess import FULL_ACCESS, ImageAccess
-from proto.imagecache import CacheRequest
-from proto.imagestore import Export, MoveName, Publication
+from proto.images.bucket import BucketReport
+from proto.images.imagecache import CacheRequest
+from proto.images.imagestore import Export, MoveName, Publication
+from proto.images.references import DEFAULT_DOMAIN, Reference, parse_reference, parse_tagged
+from proto.images.storenames import store_name
 from proto.levels import ACCESS_LEVEL, COMPRESSED_BLOBS_LEVEL, IMAGE_STORE_LEVEL
 from proto.objects import ImageBlob, StorageSettings
-from proto.references import DEFAULT_DOMAIN, Reference, parse_reference, parse_tagged
-from proto.storenames import store_name
-from proto.waiting import until_first
+from proto.system.waiting import until_first
 from worker.images.api import Image
 from worker.images.blobs.exchange import export, install
 from worker.images.blobs.fetched import FetchedImages

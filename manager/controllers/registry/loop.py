@@ -17,8 +17,8 @@ from proto.aliases import module_getattr
 from proto.clock import Clock
 from proto.errors import SwarmError
 from proto.objects import Delivery
-from proto.pacing import rest_after
-from proto.waiting import until_first
+from proto.system.pacing import rest_after
+from proto.system.waiting import until_first
 
 if TYPE_CHECKING:
     from manager.controllers.context import Context, Services

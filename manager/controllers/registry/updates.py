@@ -10,9 +10,9 @@ import structlog
 
 from manager.control.images.pinning import find_image
 from manager.control.registry.deliveries import followed_tag
+from proto.access.imageaccess import ImageAccess
 from proto.errors import DeniedError
-from proto.imageaccess import ImageAccess
-from proto.imagestore import stored_digest
+from proto.images.imagestore import stored_digest
 from proto.objects import Delivery, Service, TrustPolicy, ownership_of
 
 if TYPE_CHECKING:

@@ -26,7 +26,7 @@ from proto.errors import SwarmError
 from proto.ids import NodeID
 from proto.objects import Node, ReplicatedVolume, Service, VolumeOperation
 from proto.objects.replication import RUNNING
-from proto.waiting import until_first
+from proto.system.waiting import until_first
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

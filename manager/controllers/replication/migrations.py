@@ -20,8 +20,8 @@ from proto.errors import RuntimeFailedError, SwarmError, UnavailableError, reaso
 from proto.ids import NodeID
 from proto.objects import VolumeOperation
 from proto.objects.replication import DONE, RUNNING
+from proto.system.waiting import run_together, until_first
 from proto.text import printable
-from proto.waiting import run_together, until_first
 from worker.backups.channel import Channel
 from worker.backups.messages import Failed, Progress, Text
 from worker.replication import messages as m

@@ -17,13 +17,13 @@ from manager.store import Transaction, View
 from manager.store.replicated import find_address, store_volume
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID
-from proto.labellevels import limit_labels
 from proto.objects import ReplicatedVolume
 from proto.replication import leases, roles
 from proto.replication.leases import LEASE_SECONDS, Grant, LeaseRequest
 from proto.replication.reports import CopyReport, Heard
+from proto.system.waiting import timeout_without_pauses, until_first
 from proto.text import printable
-from proto.waiting import timeout_without_pauses, until_first
+from proto.volumes.labellevels import limit_labels
 from worker.backups.channel import Channel
 from worker.replication import messages as m
 

@@ -15,12 +15,12 @@ from manager.scanning.inventory import TEXT_CHARACTERS_MAX, ImageInventory, Laye
 from manager.scanning.sources import RemoteImage
 from manager.store import View
 from proto.errors import InvalidError, NotFoundError
-from proto.imagestore import Export
+from proto.images.imagestore import Export
+from proto.images.oci import Descriptor
+from proto.images.platform import architecture_of, os_of
+from proto.images.references import Reference, hex_of
+from proto.images.scanning import Gap
 from proto.objects import ClusterImage, ImageBlob
-from proto.oci import Descriptor
-from proto.platform import architecture_of, os_of
-from proto.references import Reference, hex_of
-from proto.scanning import Gap
 from proto.text import printable
 from worker.diskspace import check_reserve
 from worker.images import manifests, sources

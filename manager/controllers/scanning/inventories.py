@@ -30,16 +30,16 @@ from proto.errors import (
     copy_error,
 )
 from proto.ids import NodeID
+from proto.images.references import parse_tagged
+from proto.images.scanchanges import RecordScan, ScanChange
 from proto.json_text import JsonError, decode_json
 from proto.levels import REGISTRY_LEVEL
 from proto.objects import ScanReport
-from proto.references import parse_tagged
-from proto.scanchanges import RecordScan, ScanChange
 from worker.images.blobs.exchange import export
 from worker.images.blobs.transfer import read_all, request
 from worker.images.config import digest_of
 from worker.images.store import ImageStore
-from worker.summary import ContainerSummary
+from worker.task.summary import ContainerSummary
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -12,7 +12,7 @@ import msgspec
 
 from manager.scanning.inventory import ImageInventory
 from manager.scanning.subjects import Selection, Subject
-from proto.scanning import DatabaseStatus
+from proto.images.scanning import DatabaseStatus
 
 JOB, RESULT, OUTPUT = "job", "result", "output"
 FAILURE = b"\0failure\0"

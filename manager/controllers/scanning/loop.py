@@ -21,7 +21,7 @@ from proto.aliases import module_getattr
 from proto.clock import Clock
 from proto.errors import SwarmError
 from proto.objects import Dismissal, ScanReport
-from proto.waiting import until_first
+from proto.system.waiting import until_first
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

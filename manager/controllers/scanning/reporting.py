@@ -11,7 +11,7 @@ from manager.scanning.inventory import ImageInventory, replace
 from manager.scanning.matching import Matcher
 from manager.scanning.reports import Overview, platform_scan
 from proto.errors import CorruptError, InvalidError
-from proto.scanning import ImageScan, VulnList
+from proto.images.scanning import ImageScan, VulnList
 from proto.text import quoted
 
 

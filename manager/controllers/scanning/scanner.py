@@ -1,4 +1,4 @@
-"""The scanner of a manager, as the API and the policies use it (`engine.scanner.Scanner`)."""
+"""A manager's scanner, as the API and the policies use it (`engine.interfaces.scanner.Scanner`)."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from manager.scanning.verdict import Verdict, verdict_of
 from manager.store import View
 from proto.clock import Clock
 from proto.errors import PreconditionError, SwarmError, UnavailableError
-from proto.scanning import ImageScan
+from proto.images.scanning import ImageScan
 from worker.images.store import ImageStore
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

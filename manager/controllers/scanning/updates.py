@@ -14,8 +14,8 @@ from manager.controllers.scanning.child import run_job, scratch_in
 from manager.controllers.scanning.jobs import ARCHIVE_BYTES_MAX, OUTPUT, ImportAdvisories
 from manager.scanning.state import DEFAULT_URLS, check_urls, database_of, require_level
 from proto.errors import InvalidError, SwarmError, with_message
+from proto.images.scanchanges import RecordDatabase, RecordFailure, ScanChange
 from proto.objects import VulnDatabase
-from proto.scanchanges import RecordDatabase, RecordFailure, ScanChange
 from worker.diskspace import check_reserve
 from worker.images.blobs.verify import in_blob_thread
 

@@ -24,8 +24,8 @@ from manager.store.bucket import (
     location_of,
     storage_of,
 )
-from proto.bucket import BucketReport, ImageStored, ObjectLost
 from proto.errors import InvalidError, PreconditionError, SwarmError, UnavailableError
+from proto.images.bucket import BucketReport, ImageStored, ObjectLost
 from proto.objects import ClusterImage, ImageBlob, StorageSettings
 from worker.images.blobs.directory import BlobDirectory
 from worker.images.blobs.exchange import all_of

@@ -29,13 +29,13 @@ from proto.errors import (
     UnavailableError,
     copy_error,
 )
-from proto.imagecache import CacheAnswer, CacheRequest
+from proto.images.imagecache import CacheAnswer, CacheRequest
+from proto.images.references import Reference, parse_tagged
 from proto.objects import CachedImage, ClusterImage, RegistryAuth
-from proto.references import Reference, parse_tagged
 from worker.images import sources
 from worker.images.config import ImagePlatform
 from worker.images.distribution.client import RepositoryClient
-from worker.tagchecks import CONNECT_SECONDS
+from worker.images.tagchecks import CONNECT_SECONDS
 
 if TYPE_CHECKING:
     from manager.controllers.host import Manager

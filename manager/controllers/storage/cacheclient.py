@@ -10,9 +10,9 @@ import msgspec
 
 from manager.controllers.images.peers import Peers
 from proto.errors import InvalidError, SwarmError, UnavailableError
-from proto.imagecache import CacheAnswer, CacheRequest
+from proto.images.imagecache import CacheAnswer, CacheRequest
+from proto.images.references import is_digest
 from proto.objects import ClusterImage
-from proto.references import is_digest
 from worker.images.blobs.transfer import Peer, read_all, request
 
 LEADER_SECONDS_MAX = 5.0

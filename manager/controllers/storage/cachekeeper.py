@@ -17,12 +17,12 @@ from manager.controllers.storage.cache import ImageCache
 from manager.store import View
 from proto.clock import Clock
 from proto.errors import SwarmError
-from proto.imagecache import CacheRequest, task_access
+from proto.images.imagecache import CacheRequest, task_access
+from proto.images.platform import architecture_of
+from proto.images.references import Reference, has_host, parse_reference
 from proto.objects import CachedImage, Service
-from proto.pacing import rest_after
-from proto.platform import architecture_of
-from proto.references import Reference, has_host, parse_reference
-from proto.waiting import until_first
+from proto.system.pacing import rest_after
+from proto.system.waiting import until_first
 
 if TYPE_CHECKING:
     from manager.controllers.host import Manager

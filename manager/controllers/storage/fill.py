@@ -18,10 +18,10 @@ from manager.controllers.images.files import StoredFiles
 from manager.controllers.images.publisher import replicate
 from manager.store.bucket import active_storage, generation_of
 from proto.errors import InvalidError, UnavailableError
+from proto.images.oci import Descriptor, Manifest
+from proto.images.references import Reference
 from proto.objects import ClusterImage, ImageBlob
 from proto.objects.images import DATA
-from proto.oci import Descriptor, Manifest
-from proto.references import Reference
 from worker.diskspace import check_reserve
 from worker.images import manifests
 from worker.images.blobs.exchange import all_of

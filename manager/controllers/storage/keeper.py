@@ -28,11 +28,11 @@ from manager.store.bucket import (
     pending_images,
     storage_of,
 )
-from proto.bucket import ObjectLost
 from proto.errors import PreconditionError, SwarmError
+from proto.images.bucket import ObjectLost
 from proto.objects import ClusterImage, StorageSettings
-from proto.pacing import rest_after
-from proto.waiting import until_first
+from proto.system.pacing import rest_after
+from proto.system.waiting import until_first
 from worker.images.blobs.exchange import all_of
 
 if TYPE_CHECKING:

@@ -30,8 +30,8 @@ from manager.controllers.storage import s3calls as calls
 from manager.controllers.storage.s3calls import Call, Result
 from proto.clock import SystemClock
 from proto.errors import reason_of
-from proto.linux import memfd_create
 from proto.objects.storage import Bucket
+from proto.system.linux import memfd_create
 from proto.text import printable
 from worker.diskspace import FULL_ERRNOS
 

@@ -16,7 +16,7 @@ from proto.ids import NodeID
 from proto.levels import VOLUMES_LEVEL
 from proto.objects import LocalVolume, Node, NodeState
 from proto.text import printable
-from proto.volumereports import NODE_VOLUMES_MAX, VolumeReport
+from proto.volumes.volumereports import NODE_VOLUMES_MAX, VolumeReport
 from worker.backups.channel import Channel
 from worker.backups.messages import Failed
 from worker.inventory.messages import ReportVolumes, VolumeList

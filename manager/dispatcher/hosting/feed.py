@@ -11,13 +11,13 @@ from manager.dispatcher.events import Registration
 from manager.dispatcher.networks import NetworkDirectory
 from manager.dispatcher.session import Session
 from manager.store.tables import View
-from proto.assignments import CompleteAssignments, Numbered, Outgoing, SessionInfo
-from proto.connections import TaskRequest
 from proto.errors import RemovedError
-from proto.examination import ExaminationRequest
-from proto.hosting import ANY_MANAGER, Ticket
 from proto.ids import TaskID
-from proto.resuming import changes_since, fingerprint
+from proto.networking.examination import ExaminationRequest
+from proto.sessions.assignments import CompleteAssignments, Numbered, Outgoing, SessionInfo
+from proto.sessions.connections import TaskRequest
+from proto.sessions.hosting import ANY_MANAGER, Ticket
+from proto.sessions.resuming import changes_since, fingerprint
 from proto.states import TaskState
 
 WAITING_MAX = 10_000

@@ -32,7 +32,6 @@ from manager.dispatcher.overload.timer import TimerDelays
 from manager.store import Store, View
 from manager.store.watch import Change, Event, Watch
 from nodeport.claims import checked_instance
-from proto.assignments import AgentState, Outgoing
 from proto.clock import Clock
 from proto.errors import (
     NotImplementedYetError,
@@ -41,7 +40,10 @@ from proto.errors import (
     SwarmError,
     UnavailableError,
 )
-from proto.hosting import (
+from proto.ids import NodeID
+from proto.objects import Node, NodeDescription
+from proto.sessions.assignments import AgentState, Outgoing
+from proto.sessions.hosting import (
     Answered,
     Applied,
     Beats,
@@ -53,10 +55,8 @@ from proto.hosting import (
     Progress,
     Told,
 )
-from proto.ids import NodeID
-from proto.objects import Node, NodeDescription
-from proto.spread import SPREAD_NODES_MIN
-from proto.waiting import until_first
+from proto.sessions.spread import SPREAD_NODES_MIN
+from proto.system.waiting import until_first
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

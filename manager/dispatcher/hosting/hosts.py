@@ -8,7 +8,7 @@ from itertools import islice
 import msgspec
 
 from proto.ids import NodeID
-from proto.spread import RETURNS_PER_SECOND, spread_seconds
+from proto.sessions.spread import RETURNS_PER_SECOND, spread_seconds
 
 SILENCE_SECONDS_MAX = 1.5
 """A host is silent after half the timeout of heartbeats, or after this time."""

@@ -9,11 +9,12 @@ from typing import assert_never
 
 from manager.dispatcher.events import HostDelayed, HostHeard, HostLost, Registration
 from manager.dispatcher.loop import Leadership, OpenSession
-from proto.assignments import Outgoing, SessionInfo
-from proto.connections import ConnectionRequest
 from proto.errors import SwarmError, UnavailableError
-from proto.examination import ExaminationRequest
-from proto.hosting import (
+from proto.ids import NodeID
+from proto.networking.examination import ExaminationRequest
+from proto.sessions.assignments import Outgoing, SessionInfo
+from proto.sessions.connections import ConnectionRequest
+from proto.sessions.hosting import (
     Answered,
     Applied,
     Beats,
@@ -31,8 +32,7 @@ from proto.hosting import (
     Ticket,
     Told,
 )
-from proto.ids import NodeID
-from proto.logs import LogRequest
+from proto.sessions.logs import LogRequest
 
 QUEUED_MAX = 200_000
 """How many messages may wait for a host that does not read; then its uplink ends."""

@@ -12,15 +12,24 @@ import msgspec
 from manager.dispatcher.events import Registration
 from manager.dispatcher.hosting.feed import Feed
 from manager.dispatcher.liveness import HeartbeatSettings
-from proto.assignments import AgentState, Outgoing, StatusUpdate
 from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError
-from proto.examination import ExaminationAnswer
-from proto.hosting import Answered, Applied, Examined, FromHost, Joined, Measured, Report, Told
 from proto.ids import TaskID
+from proto.monitoring.usage import TaskUsage
+from proto.networking.examination import ExaminationAnswer
 from proto.objects import AttachmentRequest, NodeDescription
-from proto.proxy import RouteCounters
-from proto.usage import TaskUsage
+from proto.routing.proxy import RouteCounters
+from proto.sessions.assignments import AgentState, Outgoing, StatusUpdate
+from proto.sessions.hosting import (
+    Answered,
+    Applied,
+    Examined,
+    FromHost,
+    Joined,
+    Measured,
+    Report,
+    Told,
+)
 
 
 class Host(Protocol):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 
-from proto.spread import return_seconds, spread_seconds
+from proto.sessions.spread import return_seconds, spread_seconds
 
 PING_SECONDS_MAX = 0.5
 ADRIFT_SECONDS = 2.0

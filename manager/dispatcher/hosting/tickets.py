@@ -9,9 +9,9 @@ from typing_extensions import override
 from manager.dispatcher.networks import NetworkDirectory
 from manager.dispatcher.session import Session
 from manager.store.tables import View
-from proto.assignments import Outgoing
-from proto.hosting import Ticket
 from proto.ids import TaskID
+from proto.sessions.assignments import Outgoing
+from proto.sessions.hosting import Ticket
 from proto.states import TaskState
 
 

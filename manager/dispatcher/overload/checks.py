@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from manager.dispatcher.liveness import HeartbeatSettings
-from proto.checks import Check
+from proto.monitoring.checks import Check
 from proto.objects import ClusterSpec
 
 

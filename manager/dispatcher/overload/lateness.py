@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections import Counter
 
 from proto.ids import NodeID
-from proto.spread import SPREAD_NODES_MIN, cut_seconds, return_seconds, spread_seconds
+from proto.sessions.spread import SPREAD_NODES_MIN, cut_seconds, return_seconds, spread_seconds
 
 LATE_SECONDS_MIN = 0.25
 PATIENCE_FACTOR = 4

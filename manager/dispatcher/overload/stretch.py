@@ -11,7 +11,7 @@ from collections import deque
 
 from nodeport.allowance import Allowance, Rate
 from proto.ids import NodeID
-from proto.spread import spread_seconds
+from proto.sessions.spread import spread_seconds
 
 _WINDOW_SECONDS, _DELAYS_OVERLOADED = 10.0, 4
 """Delays in so many different seconds of the window double the period. One pause does not."""

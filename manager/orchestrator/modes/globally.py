@@ -17,8 +17,8 @@ from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import Slot
 from manager.orchestrator.serving import choose_first_version
 from manager.orchestrator.slots import sort_slots, succeed
-from proto.choices import is_stopped
 from proto.objects import Task
+from proto.services.choices import is_stopped
 from proto.states import TaskState
 from scheduler import Decision, TaskGroup, Usage, confirm, eligible, suits
 

@@ -16,8 +16,8 @@ from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import NO_NODE, Slot, is_wanted
 from manager.orchestrator.serving import choose_first_version
 from manager.orchestrator.slots import Slots, sort_slots, succeed
-from proto.fixed_addresses import has_fixed_address
 from proto.ids import NodeID
+from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import Task
 from proto.states import TaskState
 from scheduler import Decision, TaskGroup, Usage, confirm, groups_of, meets_constraints, place

@@ -13,7 +13,7 @@ from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import slot_of
 from proto.ids import NodeID, ServiceID
 from proto.objects import Node, NodeAvailability, ReplicatedMode, Task
-from proto.restarts import is_ended_by_itself
+from proto.services.restarts import is_ended_by_itself
 from scheduler import Usage, suits
 
 WINDOW_SECONDS = 10.0

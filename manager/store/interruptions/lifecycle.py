@@ -14,7 +14,7 @@ from manager.store.tables import View
 from proto.levels import SERVING_LEVEL
 from proto.objects import NANOSECONDS, ReplicatedMode, Service, Task
 from proto.objects.backups import DONE, FAILED, RUNNING, InterruptedTask, Interruption
-from proto.restarts import is_ended_by_itself, is_replaced
+from proto.services.restarts import is_ended_by_itself, is_replaced
 from proto.states import TaskState
 from proto.text import printable
 

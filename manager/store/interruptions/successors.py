@@ -21,7 +21,7 @@ from proto.objects import (
     is_job,
     spec_version_id,
 )
-from proto.restarts import is_moved
+from proto.services.restarts import is_moved
 from proto.states import TaskState
 from scheduler import Usage, eligible, group_of, obstacle_on
 from scheduler.eviction import find_evictions

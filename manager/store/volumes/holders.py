@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from manager.store.replicated import is_up
 from manager.store.tables import View
 from manager.store.volumes import rows
-from proto.choices import VOLUME_WRITERS
-from proto.collections import is_within_any
+from proto.access.collections import is_within_any
 from proto.objects import Service, ownership_of
+from proto.services.choices import VOLUME_WRITERS
 from proto.states import TaskState
 
 

@@ -14,7 +14,7 @@ from proto.ids import NodeID
 from proto.names import is_volume_name
 from proto.objects import BackupSet, LocalVolume, VolumeBinding, VolumeContent, ownership_of
 from proto.text import printable
-from proto.volumereports import VolumeReport
+from proto.volumes.volumereports import VolumeReport
 
 VOLUMES_MAX = 100_000
 """With so many rows, a cluster adds only the volumes that services mount."""

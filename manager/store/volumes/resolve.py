@@ -17,8 +17,8 @@ from manager.store.volume_homes import follow_constraints, homing_for, is_exclud
 from manager.store.volumes import rows
 from manager.store.volumes.candidates import Candidate, is_starting_or_running, rank_candidates
 from manager.store.volumes.slots import BoundVolume, list_bound_nodes, list_task_volumes, read_bound
-from proto.fixed_addresses import has_fixed_address
 from proto.ids import NodeID
+from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import (
     BackupJob,
     Homing,

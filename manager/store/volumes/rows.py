@@ -12,6 +12,7 @@ from gotext.placeholders import task_fields
 from manager.store.replicated import find_mounted
 from manager.store.tables import View
 from manager.store.volume_homes import is_mount_bound
+from proto.access.volumeaccess import VolumeAccess
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.names import is_volume_name
 from proto.objects import (
@@ -29,7 +30,6 @@ from proto.objects import (
     spec_version_id,
 )
 from proto.states import TaskState
-from proto.volumeaccess import VolumeAccess
 from scheduler import volumes_on_nodes
 
 

@@ -11,7 +11,7 @@ from manager.store.replicated import list_users
 from manager.store.tables import View
 from manager.store.volumes import rows
 from proto.objects import LocalVolume, ReplicatedVolume, Service, VolumeContent, ownership_of
-from proto.volumereports import derive_volume_id
+from proto.volumes.volumereports import derive_volume_id
 
 
 class VolumeUse(msgspec.Struct, frozen=True, rename="pascal"):

@@ -21,7 +21,7 @@ import pytest
 
 from cli import main
 from proto.clock import SystemClock
-from tests.fakeserver import KeepsErrors
+from tests.support.fakeserver import KeepsErrors
 
 FIXTURES = Path(__file__).parent / "fixtures"
 

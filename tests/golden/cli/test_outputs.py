@@ -215,7 +215,7 @@ def test_the_watch_of_a_rotation_has_an_end(
     swarm: Callable[..., Any], engine: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A node that never says that it trusts the new root alone is named a while, then left."""
-    monkeypatch.setattr("cli.commands.ca.TRUST_SECONDS_MAX", 0.0)
+    monkeypatch.setattr("cli.commands.clusters.ca.TRUST_SECONDS_MAX", 0.0)
     engine.nodes[0]["Description"]["TLSInfo"]["TrustRoot"] = "both"
     result = swarm("ca", "--rotate")
     assert result.code == 0

@@ -14,7 +14,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from engine.backend import NodeInfo, SwarmFacts
 from engine.convert.container_summary import summary_to_json
 from engine.convert.image import history_to_json, image_summary_to_json, image_to_json
 from engine.convert.info import info_to_json, version_to_json
@@ -23,14 +22,14 @@ from engine.convert.service import service_spec_of, service_to_json
 from engine.convert.swarm import cluster_spec_from, swarm_to_json
 from engine.convert.task import task_to_json
 from engine.convert.wire import WireInit, decoded
-from engine.events import event_of
+from engine.interfaces.backend import NodeInfo, SwarmFacts
+from engine.listing.events import event_of
 from manager.authority.issue import issuer_names
 from manager.authority.root import create_root
 from manager.control import ServiceStatus
 from manager.store import Updated
 from pki.tokens import root_digest
 from proto.ids import ClusterID, ImageID, NodeID, ServiceID, TaskID
-from proto.managers import ManagerPeer
 from proto.objects import (
     Cluster,
     ClusterSpec,
@@ -64,8 +63,9 @@ from proto.objects import (
     UpdateState,
     UpdateStatus,
 )
+from proto.sessions.managers import ManagerPeer
 from proto.states import TaskState
-from tests.containers import container_of
+from tests.support.containers import container_of
 from worker.images.api import HistoryEntry, Image, ImageConfig
 
 HERE = Path(__file__).parent

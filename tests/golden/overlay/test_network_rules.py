@@ -10,7 +10,7 @@ from overlay import mesh_rules, service_rules, underlay_rules
 from overlay.instance import Instance
 from overlay.mesh_rules import PortRoute
 from proto.ids import NodeID
-from proto.networks import OverlayPeer
+from proto.networking.networks import OverlayPeer
 from tests.golden.overlay.test_rules import compare
 
 OWN = Instance()

@@ -24,7 +24,7 @@ from stack.conversion import Conversion
 from stack.loading import LoadSettings, load
 from stack.variables import Variables
 from stack.warnings import warnings_of
-from tests.packages import ROOT
+from tests.support.packages import ROOT
 
 HERE = Path(__file__).parent
 PAGE = ROOT / "docs" / "stacks.md"

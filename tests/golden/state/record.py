@@ -21,7 +21,7 @@ from proto.levels import (
     STACK_LEVEL,
 )
 from tests.integration.cluster.conftest import Cluster, _eventually
-from tests.scansamples import load_advisories
+from tests.support.scansamples import load_advisories
 
 HERE = Path(__file__).parent
 STACK = """

@@ -23,7 +23,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from cli import backupfile
+from cli.files import backupfile
 from engine.convert.node import node_to_json
 from engine.convert.service import service_spec_to_json, service_to_json
 from engine.convert.swarm import swarm_to_json
@@ -33,9 +33,8 @@ from manager.store import Transaction, View
 from manager.store.backup import open_backup
 from manager.store.backups import get_keys
 from manager.store.volumes.upgrade import convert_homes
-from node.membership import ManagerMembership
+from node.managers.membership import ManagerMembership
 from pki.kek import Kek
-from proto.backuprecords import open_record
 from proto.clock import SystemClock
 from proto.errors import LockedError
 from proto.levels import (
@@ -48,8 +47,9 @@ from proto.levels import (
     VOLUMES_LEVEL,
 )
 from proto.objects import Alert, AlertChannel, BackupSet, LocalVolume, spec_version_id
+from proto.volumes.backuprecords import open_record
 from tests.golden.state.record import STACK
-from worker.db import WorkerDB
+from worker.execution.db import WorkerDB
 
 HERE = Path(__file__).parent
 STATES = ["plain", "autolock", *(f"level-{level}" for level in LEVELS)]

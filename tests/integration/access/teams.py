@@ -7,9 +7,9 @@ import subprocess
 
 from lab.image import make_rootfs_tar
 from lab.lab import Lab
-from tests import needs
 from tests.integration.cluster.conftest import Cluster
-from tests.labnames import own_name
+from tests.support import needs
+from tests.support.labnames import own_name
 
 IMAGE = "bb:1"
 SHOP, BANK = "/Shared/shop", "/Shared/bank"

@@ -6,7 +6,7 @@ import pytest
 
 from tests.integration.cluster.conftest import eventually, make_cluster, rootfs  # noqa: F401
 from tests.integration.cluster.test_build_clients import Clients, write
-from tests.mockregistry import MockRegistry, busybox_layer, error, listener_in
+from tests.support.mockregistry import MockRegistry, busybox_layer, error, listener_in
 from worker.images.registriesconf import REGISTRIES_VARIABLE
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]

@@ -15,9 +15,9 @@ from engine.app import ROUTES
 from engine.gate.mandate import Mandate, header_of
 from engine.gate.targets import Scope
 from proto.signatures.keys import public_pem
-from tests.bundles import Bundle
 from tests.integration.access.teams import BANK, IMAGE, SHOP, cluster_with_teams, user
 from tests.integration.cluster.conftest import _eventually as eventually
+from tests.support.bundles import Bundle
 
 pytestmark = pytest.mark.integration
 

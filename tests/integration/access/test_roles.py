@@ -21,10 +21,10 @@ from gotext.timestamps import rfc3339
 from lab.engine import EngineRefusedError
 from manager.access.actions import ADMIN_ONLY, GRANTABLE
 from proto.names import NAMESPACE_LABEL
-from tests.bundles import Bundle
 from tests.integration.access.teams import IMAGE, cluster_with_teams, grant
 from tests.integration.cluster.conftest import _eventually as eventually
-from tests.scansamples import load_advisories
+from tests.support.bundles import Bundle
+from tests.support.scansamples import load_advisories
 
 pytestmark = pytest.mark.integration
 

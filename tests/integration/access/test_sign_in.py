@@ -9,7 +9,7 @@ import pytest
 
 from lab.image import make_rootfs_tar
 from lab.lab import Lab
-from tests.labnames import own_name
+from tests.support.labnames import own_name
 
 pytestmark = pytest.mark.integration
 PASSWORD = "correct horse battery"

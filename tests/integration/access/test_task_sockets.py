@@ -11,7 +11,6 @@ import sys
 import docker
 import pytest
 
-from tests import needs
 from tests.integration.access.teams import (
     BANK,
     SHOP,
@@ -24,7 +23,8 @@ from tests.integration.access.teams import (
     user,
 )
 from tests.integration.cluster.conftest import _eventually as eventually
-from worker.apisockets import TASK_CONNECTIONS_MAX
+from tests.support import needs
+from worker.execution.apisockets import TASK_CONNECTIONS_MAX
 
 pytestmark = pytest.mark.integration
 

@@ -5,9 +5,9 @@ import json
 
 from lab.image import make_web_archive
 from lab.lab import Lab
-from tests.alertreceiver import run_receiver
 from tests.integration.cluster.conftest import Cluster
-from tests.labnames import own_name, remove_leftovers
+from tests.support.alertreceiver import run_receiver
+from tests.support.labnames import own_name, remove_leftovers
 
 
 @contextlib.contextmanager

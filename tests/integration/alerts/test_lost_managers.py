@@ -5,9 +5,9 @@ import json
 import pytest
 
 from lab.image import WEB_IMAGE
-from tests.alertreceiver import URL
 from tests.integration.alerts.conftest import add_channel, list_alerts, run_cluster
 from tests.integration.cluster.conftest import _eventually as eventually
+from tests.support.alertreceiver import URL
 
 pytestmark = pytest.mark.integration
 

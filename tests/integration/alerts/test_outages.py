@@ -6,10 +6,10 @@ import subprocess
 import pytest
 
 from lab.image import WEB_IMAGE
-from tests.alertreceiver import MAIL_URL, URL
-from tests.bundles import Bundle
 from tests.integration.alerts.conftest import add_channel, run_cluster
 from tests.integration.cluster.conftest import _eventually as eventually
+from tests.support.alertreceiver import MAIL_URL, URL
+from tests.support.bundles import Bundle
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 

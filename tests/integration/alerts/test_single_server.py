@@ -9,11 +9,11 @@ from urllib.parse import quote
 import pytest
 
 from lab.image import WEB_IMAGE, make_rootfs_tar
-from tests import scansamples
-from tests.alertreceiver import MAIL_URL, URL
-from tests.bundles import Bundle
 from tests.integration.alerts.conftest import add_channel, list_alerts, run_cluster
 from tests.integration.cluster.conftest import _eventually as eventually
+from tests.support import scansamples
+from tests.support.alertreceiver import MAIL_URL, URL
+from tests.support.bundles import Bundle
 
 pytestmark = pytest.mark.integration
 

@@ -24,7 +24,7 @@ from manager.authority.root import RootCA
 from manager.authority.rootchange import cross_sign
 from pki.contexts import load_identity
 from pki.identity import Credentials
-from proto.csr import new_key_and_csr
+from proto.access.csr import new_key_and_csr
 from proto.ids import ClusterID, NodeID
 
 

@@ -15,8 +15,8 @@ from manager.store import Store
 from pki.credentials import NodeCredentials
 from pki.identity import Credentials
 from pki.tokens import new_join_token
+from proto.access.csr import new_key_and_csr
 from proto.clock import SystemClock
-from proto.csr import new_key_and_csr
 from proto.ids import ClusterID
 from proto.objects import Cluster, JoinTokens, NodeAvailability
 from tests.integration.authority.cfssl import Cfssl, issue

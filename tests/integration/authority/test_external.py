@@ -13,7 +13,7 @@ from manager.authority import external
 from manager.authority.external import check_external_cas
 from manager.authority.rotation import NewRoot, begin_rotation, prepare_rotation
 from pki.chain import check_chain
-from proto.csr import new_key_and_csr
+from proto.access.csr import new_key_and_csr
 from proto.errors import InvalidError, UnavailableError
 from proto.objects import ClusterSpec, ExternalCA, root_certificates_pem
 

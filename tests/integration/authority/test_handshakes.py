@@ -25,8 +25,8 @@ from nodeport.errors import error_of_call
 from pki.contexts import client_context, load_identity
 from pki.identity import MANAGER_ROLE, Credentials, full_name
 from pki.renewal import Renewer
+from proto.access.csr import new_key_and_csr
 from proto.clock import SystemClock
-from proto.csr import new_key_and_csr
 from proto.errors import DeniedError
 from proto.objects import Node, root_certificates_pem
 from proto.v1 import ca_pb2, ca_pb2_grpc

@@ -5,11 +5,11 @@ import time
 
 import pytest
 
-from engine.backend import RestoreRequest
+from engine.interfaces.backend import RestoreRequest
 from manager.orchestrator.runs import next_due
 from manager.store import Store
 from manager.store.backup import Backup, open_backup, seal_backup
-from node.restoring import refuse_living, restore
+from node.managers.restoring import refuse_living, restore
 from pki.identity import read_identity
 from proto.clock import SystemClock
 from proto.errors import ConflictError

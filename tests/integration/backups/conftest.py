@@ -8,7 +8,7 @@ from pathlib import Path
 from lab.image import make_web_archive
 from lab.lab import Lab
 from tests.integration.cluster.conftest import Cluster
-from tests.labnames import own_name, remove_leftovers
+from tests.support.labnames import own_name, remove_leftovers
 
 
 @contextlib.contextmanager

@@ -1,4 +1,4 @@
-"""Each kind of target, without a cluster. tests/restores/test_providers.py has the longer tests."""
+"""Each kind of target, without a cluster. tests/long/restores/test_providers.py has more."""
 
 import asyncio
 import contextlib
@@ -18,10 +18,10 @@ from manager.controllers.backups.probe import probe_target
 from manager.controllers.backups.rclone import ERRORS_MAX, Storage
 from proto.errors import DeniedError, ProviderError
 from proto.objects import BackupTarget
-from tests import needs
-from tests.providers import DENIED, PROVIDERS, serve_bucket
-from tests.sshd import SFTPServer
-from tests.targets import REPOSITORY, build_sftp_target, run_life_cycle
+from tests.support import needs
+from tests.support.providers import DENIED, PROVIDERS, serve_bucket
+from tests.support.sshd import SFTPServer
+from tests.support.targets import REPOSITORY, build_sftp_target, run_life_cycle
 from worker.backups.activity import Activity
 
 NAME = hashlib.sha256(b"content").hexdigest()

@@ -4,7 +4,6 @@ import re
 
 import pytest
 
-from tests import needs
 from tests.integration.backups.conftest import (
     find_content,
     is_busy,
@@ -15,6 +14,7 @@ from tests.integration.backups.conftest import (
     wait_for,
 )
 from tests.integration.replication.conftest import OPTIONS
+from tests.support import needs
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 

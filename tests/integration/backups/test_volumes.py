@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.bundles import Bundle
 from tests.integration.access.teams import grant
 from tests.integration.backups.conftest import (
     create_service,
@@ -20,6 +19,7 @@ from tests.integration.backups.conftest import (
     set_directory_target,
     wait_for,
 )
+from tests.support.bundles import Bundle
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from lab.image import make_rootfs_tar
-from tests import needs
 from tests.integration.node.conftest import NodeUnderTest, eventually
+from tests.support import needs
 
 
 def pytest_collection_modifyitems(items):

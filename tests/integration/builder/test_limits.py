@@ -128,7 +128,7 @@ RUN ip route | grep -q default
 IDLE = """
 import asyncio, sys
 from node.main import compose
-from node.options import parse_options
+from node.settings.options import parse_options
 from proto.clock import SystemClock
 from worker.runtime import cgroups
 

@@ -6,9 +6,9 @@ import hashlib
 import json
 import subprocess
 
-from tests import needs
 from tests.integration.node.conftest import eventually
-from tests.registries import PASSWORD, USER, serving
+from tests.support import needs
+from tests.support.registries import PASSWORD, USER, serving
 
 
 @contextlib.contextmanager

@@ -14,7 +14,7 @@ import pytest
 
 from lab.host import HOST_ADDRESS, Host
 from lab.image import make_rootfs_tar
-from tests import needs
+from tests.support import needs
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from tests import needs
+from tests.support import needs
 
 
 def test_create_waits_until_the_tasks_run(swarm: Any, service: Callable[..., str]) -> None:

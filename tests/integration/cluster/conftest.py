@@ -13,7 +13,7 @@ import pytest
 from lab.engine import EngineRefusedError, HostEngine
 from lab.image import make_rootfs_tar
 from lab.lab import Lab
-from tests.labnames import own_name, remove_leftovers
+from tests.support.labnames import own_name, remove_leftovers
 
 PORT = 2377
 WITHIN_SECONDS = 90.0

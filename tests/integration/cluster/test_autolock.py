@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.livefiles import read_files
+from tests.support.livefiles import read_files
 
 LOCKED = "Swarm is encrypted and needs to be unlocked before it can be used"
 NAME = "zebrafishservice"

@@ -16,9 +16,9 @@ from pathlib import Path
 import docker
 import pytest
 
-from tests import needs
-from tests.machines.environments import conda_program
-from tests.registries import PASSWORD, USER, serving
+from tests.long.machines.environments import conda_program
+from tests.support import needs
+from tests.support.registries import PASSWORD, USER, serving
 
 pytestmark = pytest.mark.long
 

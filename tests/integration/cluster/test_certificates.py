@@ -7,12 +7,12 @@ import time
 import pytest
 
 from manager.authority.issue import issue_certificate, signer_of
-from node.identity import read_identity
-from node.membership import ManagerMembership, node_port_address
+from node.managers.membership import ManagerMembership, node_port_address
+from node.stored.identity import read_identity
 from pki.credentials import NodeCredentials
 from pki.identity import MANAGER_ROLE, WORKER_ROLE
+from proto.access.csr import new_key_and_csr
 from proto.clock import SystemClock
-from proto.csr import new_key_and_csr
 from raft.keys import Kek
 
 pytestmark = pytest.mark.long

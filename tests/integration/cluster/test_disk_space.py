@@ -8,9 +8,9 @@ from urllib.parse import quote
 
 import pytest
 
-from tests.bundles import Bundle
 from tests.integration.access.teams import SHOP, user
-from tests.smalldisks import (
+from tests.support.bundles import Bundle
+from tests.support.smalldisks import (
     MIB,
     REGISTRY,
     Releases,

@@ -12,8 +12,8 @@ import pytest
 from engine.app import ROUTES
 from engine.gate.route import Audience, Place
 from engine.gate.targets import Scope
-from engine.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of
-from tests.scansamples import load_advisories
+from engine.interfaces.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of
+from tests.support.scansamples import load_advisories
 
 pytestmark = pytest.mark.long
 

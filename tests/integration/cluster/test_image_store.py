@@ -11,7 +11,7 @@ import pytest
 
 from lab.image import make_rootfs_tar
 from tests.integration.cluster.conftest import PORT
-from tests.livefiles import stat_files
+from tests.support.livefiles import stat_files
 
 pytestmark = pytest.mark.long
 

@@ -1,7 +1,7 @@
 """Stacks from source on nodes of two platforms.
 
 The worker's daemon has the kernel's 32-bit personality, so it is a node of `linux/386` or
-`linux/arm` that can still run this machine's busybox. `tests/vm` has a real arm64 node.
+`linux/arm` that can still run this machine's busybox. `tests/long/vm` has a real arm64 node.
 """
 
 import ctypes

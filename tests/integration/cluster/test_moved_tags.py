@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from tests.mockregistry import MACHINE, MockRegistry, busybox_layer, layer, listener_in
+from tests.support.mockregistry import MACHINE, MockRegistry, busybox_layer, layer, listener_in
 
 PORT = 5000
 ADDRESS = f"127.0.0.1:{PORT}"

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from tests.registries import PASSWORD, USER, serving
+from tests.support.registries import PASSWORD, USER, serving
 
 pytestmark = pytest.mark.long
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.livefiles import stat_files
+from tests.support.livefiles import stat_files
 
 MANAGERS = ("m1", "m2", "m3")
 

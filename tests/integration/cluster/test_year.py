@@ -10,7 +10,14 @@ from functools import partial
 
 import pytest
 
-from tests.smalldisks import MIB, REGISTRY, Releases, list_images, measure_disks, shrink_disk
+from tests.support.smalldisks import (
+    MIB,
+    REGISTRY,
+    Releases,
+    list_images,
+    measure_disks,
+    shrink_disk,
+)
 
 pytestmark = pytest.mark.long
 

@@ -18,9 +18,9 @@ import pytest
 from aiohttp import web
 
 from engine.app import make_app
-from engine.backend import NodeInfo, SwarmFacts
 from engine.gate.clusterpolicy import ClusterPolicy
-from engine.peers import Joined, Quorum
+from engine.interfaces.backend import NodeInfo, SwarmFacts
+from engine.interfaces.peers import Joined, Quorum
 from engine.server import Listener, TlsListener, serve_tls, serve_unix
 from manager.authority.authority import CertificateAuthority
 from manager.authority.issue import issue_certificate
@@ -29,11 +29,10 @@ from manager.control import Control
 from manager.store import Store, Watch
 from pki.identity import MANAGER_ROLE, Credentials
 from pki.tokens import new_join_token
+from proto.access.csr import new_key_and_csr
 from proto.clock import SystemClock
-from proto.csr import new_key_and_csr
 from proto.errors import LockedError, NotLeaderError, SwarmError, UnavailableError
 from proto.ids import ClusterID, NodeID
-from proto.managers import ManagerPeer
 from proto.objects import (
     Cluster,
     JoinTokens,
@@ -49,6 +48,7 @@ from proto.objects import (
     Reachability,
     RemovedNode,
 )
+from proto.sessions.managers import ManagerPeer
 from worker.standalone.containers import Follower, StandaloneContainers
 
 CLUSTER_ID = ClusterID("cluster1")
@@ -444,8 +444,8 @@ async def managers(
 ) -> AsyncIterator[Managers]:
     """Serve three managers; m1 leads."""
     # They share one event loop with their clients, which a busy machine stalls for seconds.
-    monkeypatch.setattr("engine.forward.JOIN_PAUSE_SECONDS_MAX", 60.0)
-    monkeypatch.setattr("engine.leader.CONNECT_SECONDS_MAX", 60.0)
+    monkeypatch.setattr("engine.forwarding.forward.JOIN_PAUSE_SECONDS_MAX", 60.0)
+    monkeypatch.setattr("engine.consistency.leader.CONNECT_SECONDS_MAX", 60.0)
     made = Managers(tmp_path, getattr(request, "param", 3600.0))
     await made.start()
     yield made

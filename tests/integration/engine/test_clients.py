@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import pytest
 
-from engine.servernames import HOSTS_MAX
+from engine.transport.servernames import HOSTS_MAX
 from manager.authority.root import create_root
 from pki.contexts import client_context
 from pki.identity import CLIENT_ROLE, MANAGER_ROLE, WORKER_ROLE, Credentials, full_name
-from proto.csr import new_key_and_csr
+from proto.access.csr import new_key_and_csr
 from proto.objects import Cluster
 
 if TYPE_CHECKING:

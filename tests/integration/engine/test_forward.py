@@ -11,13 +11,13 @@ import msgspec
 import pytest
 from aiohttp import web
 
-from engine import forward
+from engine.forwarding import forward
 from manager.store import Transaction
 from pki.identity import WORKER_ROLE
 from proto.errors import UnavailableError
 from proto.ids import NodeID
-from proto.managers import ManagerPeer
 from proto.objects import Node, NodeRole
+from proto.sessions.managers import ManagerPeer
 from tests.integration.engine.conftest import GIVING_UP
 
 if TYPE_CHECKING:

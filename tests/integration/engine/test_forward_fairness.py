@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
+from engine.consistency.leader import CONNECTIONS_MAX
 from engine.fairness import limits
-from engine.leader import CONNECTIONS_MAX
 from engine.routes import nodes
 from tests.integration.engine.test_forward import spec
 from tests.unit.engine.test_fairness import until

@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from engine import joinclient
 from engine.app import make_app
-from engine.joinclient import fetch_certificate
-from engine.peers import Joined
+from engine.interfaces.peers import Joined
+from engine.internode import joinclient
+from engine.internode.joinclient import fetch_certificate
+from engine.internode.tls import throwaway_credentials
 from engine.server import serve_tls
-from engine.tls import throwaway_credentials
 from manager.authority.root import create_root
 from pki.identity import WORKER_ROLE, read_identity
 from pki.tokens import new_join_token
-from proto.csr import new_key_and_csr
+from proto.access.csr import new_key_and_csr
 from proto.errors import DeniedError, InvalidError, SwarmError, UnavailableError
 from proto.ids import NodeID
 from proto.objects import Cluster, NodeAvailability, NodeRole

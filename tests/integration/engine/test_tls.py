@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from engine.app import make_app
+from engine.internode.tls import throwaway_credentials
 from engine.server import TlsListener, serve_tls
-from engine.tls import throwaway_credentials
 from pki.identity import MANAGER_ROLE, WORKER_ROLE, Credentials
 from proto.errors import InUseError, InvalidError, UnavailableError
 

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from cli.tlsstream import TlsStream
-from engine import tlsbridge
-from engine.takeover import Answered, taken_over
+from cli.connection.tlsstream import TlsStream
+from engine.transport import tlsbridge
+from engine.transport.takeover import Answered, taken_over
 from pki.contexts import client_context, server_context
 from tests.integration.engine.conftest import Pki
 

@@ -6,10 +6,10 @@ import json
 import pytest
 
 from lab.image import make_rootfs_tar
-from tests.gitcluster import DOCKERFILE, run_git_lab
 from tests.integration.cluster.conftest import _eventually as eventually
-from tests.registries import running_registry
-from tests.relays import Relay
+from tests.support.gitcluster import DOCKERFILE, run_git_lab
+from tests.support.registries import running_registry
+from tests.support.relays import Relay
 
 pytestmark = pytest.mark.integration
 

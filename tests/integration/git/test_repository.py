@@ -6,9 +6,9 @@ from manager.controllers.git.repository import check_out, poll
 from manager.git.jobs import Remote
 from proto.errors import DeniedError, ResourceExhaustedError, UnavailableError
 from proto.objects import GitCredentials
-from tests.certificates import issue
-from tests.gitserver import run_git_server
-from tests.ports import free_port
+from tests.support.certificates import issue
+from tests.support.gitserver import run_git_server
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.integration
 MAIN = "refs/heads/main"

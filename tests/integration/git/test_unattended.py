@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.gitcluster import DOCKERFILE, run_git_lab
 from tests.integration.cluster.conftest import _eventually
+from tests.support.gitcluster import DOCKERFILE, run_git_lab
 
 pytestmark = pytest.mark.long
 

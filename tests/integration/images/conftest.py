@@ -16,9 +16,9 @@ from typing import Any
 import pytest
 
 from proto.clock import SystemClock
-from proto.platform import architecture_of
-from tests import needs
-from tests.registries import RunningRegistry, running_registry
+from proto.images.platform import architecture_of
+from tests.support import needs
+from tests.support.registries import RunningRegistry, running_registry
 from worker.images.store import ImageStore
 
 BUSYBOX = Path("/bin/busybox")

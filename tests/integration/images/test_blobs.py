@@ -14,8 +14,8 @@ import pytest
 
 from proto.clock import SystemClock
 from proto.errors import CorruptError, SwarmError
+from proto.images.references import parse_reference
 from proto.objects import ImageBlob
-from proto.references import parse_reference
 from worker.images.blobs.directory import BlobDirectory
 from worker.images.blobs.exchange import export, install
 from worker.images.blobs.fetched import UNUSED_SECONDS_MAX, FetchedImages

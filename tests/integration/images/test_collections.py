@@ -7,13 +7,13 @@ import json
 import msgspec
 import pytest
 
+from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.clock import SystemClock
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError, UnavailableError
-from proto.imageaccess import FULL_ACCESS, ImageAccess
 from proto.objects import RegistryAuth
 from tests.integration.images.conftest import Entry, tar
-from tests.mockregistry import MockRegistry, Reply, digest, error, layer
-from tests.registries import PASSWORD, USER, running_registry
+from tests.support.mockregistry import MockRegistry, Reply, digest, error, layer
+from tests.support.registries import PASSWORD, USER, running_registry
 from worker.images.registriesconf import REGISTRIES_VARIABLE
 from worker.images.removal import ImageUse
 from worker.images.store import ImageStore

@@ -23,10 +23,10 @@ from proto.errors import (
     UnauthorizedError,
     UnavailableError,
 )
+from proto.images.references import parse_reference
 from proto.objects import RegistryAuth
-from proto.references import parse_reference
-from tests import needs
-from tests.mockregistry import MACHINE, OCI, MockRegistry, Reply, error, layer
+from tests.support import needs
+from tests.support.mockregistry import MACHINE, OCI, MockRegistry, Reply, error, layer
 from worker.images import skopeo, sources
 from worker.images.distribution import hostconfig
 from worker.images.distribution.dns import Resolver

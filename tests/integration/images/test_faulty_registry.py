@@ -19,8 +19,8 @@ from typing import Any
 import pytest
 
 from proto.errors import InvalidError, UnavailableError
-from proto.references import parse_reference
-from tests.mockregistry import MockRegistry
+from proto.images.references import parse_reference
+from tests.support.mockregistry import MockRegistry
 from worker.images import skopeo as skopeo_module
 from worker.images.api import ProgressMessage
 from worker.images.store import ImageStore

@@ -13,11 +13,11 @@ import pytest
 
 from proto.errors import DeniedError, InvalidError, UnavailableError
 from proto.objects import RegistryAuth
-from tests import needs
 from tests.integration.images.test_collections import add, member
 from tests.integration.images.test_distribution import settings  # noqa: F401 -- a fixture
-from tests.mockregistry import DOCKER, MockRegistry, Reply, error, layer
-from tests.registries import PASSWORD, USER
+from tests.support import needs
+from tests.support.mockregistry import DOCKER, MockRegistry, Reply, error, layer
+from tests.support.registries import PASSWORD, USER
 from worker.images.distribution import hostconfig
 from worker.images.distribution.dns import Resolver
 

@@ -21,8 +21,8 @@ from proto.errors import (
     UnauthorizedError,
     UnavailableError,
 )
+from proto.images.platform import architecture_of
 from proto.objects import RegistryAuth
-from proto.platform import architecture_of
 from worker.images import skopeo as skopeo_module
 from worker.images import sources
 from worker.images.api import ProgressMessage

@@ -28,7 +28,7 @@ from proto.errors import (
     RuntimeFailedError,
     SwarmError,
 )
-from tests.repetitions import choose_cases
+from tests.support.repetitions import choose_cases
 from worker.images.api import Deletion
 from worker.images.removal import ImageUse
 from worker.images.store import ImageStore

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from lab.lab import Lab
-from tests import needs
-from tests.labnames import own_name, remove_leftovers
+from tests.support import needs
+from tests.support.labnames import own_name, remove_leftovers
 
 SWARM = str(Path(sys.executable).parent / "swarm")
 WITHIN_SECONDS = 90.0

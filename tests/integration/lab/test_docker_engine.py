@@ -21,7 +21,7 @@ from pathlib import Path
 import docker
 import pytest
 
-from tests import debian
+from tests.support import debian
 
 ROOT = Path(__file__).parents[3]
 VENV = Path(sys.prefix)

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.packages import ROOT
+from tests.support.packages import ROOT
 
 
 @pytest.mark.parametrize(
@@ -18,7 +18,7 @@ from tests.packages import ROOT
 )
 def test_the_program_tells_what_was_found(tmp_path, only, expected):
     """A mutant of the quorum fails the unit tests, in a process of its own."""
-    program = [sys.executable, "tests/mutation/run.py", "--jobs", "1", "--seeds", "1"]
+    program = [sys.executable, "tests/long/mutation/run.py", "--jobs", "1", "--seeds", "1"]
     arguments = ["--only", only, "--results", str(tmp_path / "results")]
     done = subprocess.run(
         [*program, *arguments],

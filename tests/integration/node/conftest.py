@@ -15,7 +15,7 @@ import pytest
 from lab.footprint import read_host_footprint
 from lab.host import HOST_ADDRESS, Host
 from lab.image import make_rootfs_tar
-from tests import needs
+from tests.support import needs
 
 WITHIN_SECONDS = 90.0
 

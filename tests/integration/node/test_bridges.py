@@ -11,8 +11,8 @@ import docker
 import pytest
 
 from lab.host import CLIENT_ADDRESS, HOST_ADDRESS
-from tests import needs
 from tests.integration.node.conftest import NodeUnderTest, eventually
+from tests.support import needs
 
 pytestmark = pytest.mark.long
 

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests import needs
 from tests.integration.node.conftest import NodeUnderTest
+from tests.support import needs
 
 SLEEP = ("bb:1", "sleep", "1000")
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests import needs
 from tests.integration.node.client import Client, open_socket
 from tests.integration.node.conftest import NodeUnderTest, eventually
+from tests.support import needs
 
 SLEEP = ("bb:1", "sleep", "1000")
 DAEMON_OPTIONS = ("--log-opt", "format=json")

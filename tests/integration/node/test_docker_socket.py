@@ -62,7 +62,7 @@ def test_remounted_socket_keeps_its_owner_in_a_user_namespace(bare_node, rootfs)
 
 @pytest.fixture
 def through_ssh(idle_node, tmp_path):
-    """Run a client whose `ssh` runs the remote command in the node; tests/machines uses sshd."""
+    """Run a client whose `ssh` runs its command in the node; tests/long/machines uses sshd."""
     ssh = tmp_path / "ssh"
     enter = " ".join(idle_node.host.enter(["sh", "-c"]))
     ssh.write_text(f'#!/bin/sh\nfor last; do :; done\nexec {enter} "$last"\n')

@@ -12,7 +12,7 @@ from manager.alerts.metrics import build_alert_family
 from manager.certificates.reports import certificate_families
 from manager.store import View
 from tests.integration.node.conftest import running_node
-from tests.packages import ROOT
+from tests.support.packages import ROOT
 
 ADDRESS = "127.0.0.1:9323"
 # Words of the query language, which stand where names of figures may stand.

@@ -11,7 +11,7 @@ import pytest
 from lab.host import HOST_ADDRESS
 from lab.processes import ProcessRef, first_child
 from tests.integration.node.conftest import eventually
-from tests.registries import serving
+from tests.support.registries import serving
 
 pytestmark = pytest.mark.long
 
@@ -115,7 +115,7 @@ def test_tasks_have_the_settings_too(configured):
 def plugin(idle_node):
     """A volume plugin in the host, by the name `disks`; returns its directory, and ends it."""
     directory = idle_node.host.root / "disks"
-    command = [sys.executable, "-m", "tests.plugins", "/run/docker/plugins/disks.sock"]
+    command = [sys.executable, "-m", "tests.support.plugins", "/run/docker/plugins/disks.sock"]
     process = subprocess.Popen(idle_node.host.enter([*command, str(directory)]), cwd=PROJECT)
 
     def end():

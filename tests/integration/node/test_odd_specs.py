@@ -12,10 +12,10 @@ from urllib.parse import quote
 
 import pytest
 
-from tests import needs
 from tests.integration.node import oddspecs
 from tests.integration.node.client import Client
 from tests.integration.node.conftest import NodeUnderTest, eventually
+from tests.support import needs
 
 COUNT = int(os.environ.get("SWARM_SPECS", "40"))
 SEED = int(os.environ.get("SWARM_SEED", "1"))

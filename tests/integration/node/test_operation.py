@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from tests.repetitions import choose_cases
+from tests.support.repetitions import choose_cases
 
 pytestmark = pytest.mark.long
 

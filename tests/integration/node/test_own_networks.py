@@ -10,7 +10,7 @@ import docker
 import pytest
 
 from lab.host import HOST_ADDRESS
-from tests import needs
+from tests.support import needs
 
 pytestmark = pytest.mark.long
 

@@ -27,10 +27,9 @@ from nodeport.remotes import Remotes
 from nodeport.sessions.client import DispatcherClient
 from nodeport.sessions.service import DispatcherService
 from pki.identity import MANAGER_ROLE, WORKER_ROLE, Credentials
+from proto.access.csr import new_key_and_csr
 from proto.clock import SystemClock
-from proto.csr import new_key_and_csr
 from proto.errors import NotLeaderError
-from proto.managers import ManagerPeer
 from proto.objects import (
     Cluster,
     ClusterSpec,
@@ -41,6 +40,7 @@ from proto.objects import (
     NodeState,
     RemovedNode,
 )
+from proto.sessions.managers import ManagerPeer
 from proto.v1 import (
     ca_pb2,
     ca_pb2_grpc,
@@ -52,7 +52,7 @@ from proto.v1 import (
 )
 from raft.keys import KeyRing
 from raft.node import RaftNode
-from tests.ports import free_port
+from tests.support.ports import free_port
 
 CLUSTER = "cluster1"
 

@@ -23,9 +23,9 @@ from proto.errors import (
     NotImplementedYetError,
     UnavailableError,
 )
-from proto.hosting import Beats
-from proto.managers import ManagerPeer
 from proto.objects import NodeDescription, NodeRole, RemovedNode
+from proto.sessions.hosting import Beats
+from proto.sessions.managers import ManagerPeer
 from proto.v1 import (
     ca_pb2,
     ca_pb2_grpc,

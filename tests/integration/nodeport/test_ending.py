@@ -10,8 +10,8 @@ from grpc import aio
 from manager.dispatcher.loop import OpenSession
 from nodeport import errors, streams
 from nodeport.sessions import service, wire
-from proto.assignments import FileContent, FileUpdate
 from proto.objects import NodeDescription
+from proto.sessions.assignments import FileContent, FileUpdate
 from proto.v1 import dispatcher_pb2_grpc
 
 pytestmark = pytest.mark.integration

@@ -7,7 +7,6 @@ import structlog
 from engine.convert.node import node_to_json
 from engine.convert.task import task_to_json
 from nodeport.sessions import wire
-from proto.assignments import StatusUpdate
 from proto.objects import (
     NodeDescription,
     NodeState,
@@ -17,6 +16,7 @@ from proto.objects import (
     Task,
     TaskStatus,
 )
+from proto.sessions.assignments import StatusUpdate
 from proto.states import TaskState
 from proto.v1 import dispatcher_pb2 as pb
 from proto.v1 import dispatcher_pb2_grpc

@@ -10,8 +10,8 @@ from nodeport.remotes import Remotes
 from nodeport.sessions import client as clients
 from proto.errors import SwarmError, UnavailableError
 from proto.ids import ClusterID
-from proto.managers import ManagerPeer
 from proto.objects import NodeDescription
+from proto.sessions.managers import ManagerPeer
 from proto.v1 import ca_pb2, ca_pb2_grpc
 
 pytestmark = pytest.mark.integration

@@ -13,9 +13,9 @@ from nodeport.remotes import Remotes
 from nodeport.sessions.client import DispatcherClient
 from proto.clock import SystemClock
 from proto.errors import RuntimeFailedError, UnavailableError
-from proto.logs import LogOptions, LogRecord
-from proto.managers import ManagerPeer
 from proto.objects import NodeDescription, ServiceSpec, ServiceSpecVersion, Task, TaskStatus
+from proto.sessions.logs import LogOptions, LogRecord
+from proto.sessions.managers import ManagerPeer
 from proto.states import TaskState
 
 pytestmark = pytest.mark.integration

@@ -8,9 +8,9 @@ import pytest
 
 from nodeport.relay.api import CONNECTIONS_MAX
 from nodeport.relay.offering import ConnectionOffers
-from proto.connections import ConnectionRequest
 from proto.errors import UnavailableError
 from proto.objects import Task
+from proto.sessions.connections import ConnectionRequest
 
 pytestmark = pytest.mark.integration
 

@@ -10,10 +10,8 @@ import pytest
 from manager.dispatcher.loop import OpenSession
 from nodeport.sessions import client as clients
 from nodeport.streams import admit
-from proto.assignments import AssignmentChanges, CompleteAssignments, StatusUpdate
-from proto.autoscaling import AUTOSCALE
 from proto.errors import DeniedError, ResourceExhaustedError, UnavailableError
-from proto.managers import ManagerPeer
+from proto.monitoring.usage import TaskUsage
 from proto.objects import (
     Node,
     NodeDescription,
@@ -24,8 +22,10 @@ from proto.objects import (
     Task,
     TaskStatus,
 )
+from proto.services.autoscaling import AUTOSCALE
+from proto.sessions.assignments import AssignmentChanges, CompleteAssignments, StatusUpdate
+from proto.sessions.managers import ManagerPeer
 from proto.states import TaskState
-from proto.usage import TaskUsage
 
 pytestmark = pytest.mark.integration
 

@@ -21,7 +21,7 @@ from nodeport.raft.transport import Transport
 from pki.identity import MANAGER_ROLE, Credentials, subject_alternative_names
 from proto.clock import SystemClock
 from raft.limits import Lane, Limits
-from tests.ports import free_port
+from tests.support.ports import free_port
 
 CLUSTER = "cluster1"
 

@@ -9,7 +9,7 @@ import pytest
 from lab.image import make_web_archive
 from lab.lab import Lab
 from tests.integration.cluster.conftest import Cluster, _eventually, eventually, rootfs
-from tests.labnames import own_name, remove_leftovers
+from tests.support.labnames import own_name, remove_leftovers
 
 __all__ = ["eventually", "rootfs"]
 

@@ -5,7 +5,7 @@ import os
 from lab.image import make_web_archive
 from lab.lab import Lab
 from tests.integration.proxy.conftest import ProxyCluster
-from tests.labnames import own_name
+from tests.support.labnames import own_name
 
 PHRASE = ("--passphrase-file", "-")
 URL = "https://shop.example.com/"

@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from overlay.proxy.rules import listed_targets
-from proto.proxy import PROXY_UID
+from proto.routing.proxy import PROXY_UID
 from tests.integration.cluster.test_encrypted import CAPTURE
 
 # `held` answers when /tmp/go exists. The stop signal ends the server with all its requests.

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests import needs
+from tests.support import needs
 
 pytestmark = pytest.mark.integration
 

@@ -18,7 +18,7 @@ from cryptography.x509.oid import NameOID
 
 from manager.authority.root import create_root
 from pki.identity import MANAGER_ROLE, subject_alternative_names
-from tests.ports import free_port
+from tests.support.ports import free_port
 
 CLUSTER = "cluster1"
 MEMBER = Path(__file__).with_name("member.py")

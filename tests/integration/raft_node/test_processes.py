@@ -8,7 +8,7 @@ import signal
 
 import pytest
 
-from tests.ports import free_port
+from tests.support.ports import free_port
 
 from .harness import Failed
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests import needs
+from tests.support import needs
 
-FOLDER = Path(__file__).parents[2] / "torture" / "raft"
+FOLDER = Path(__file__).parents[2] / "long" / "torture" / "raft"
 
 pytestmark = pytest.mark.integration
 

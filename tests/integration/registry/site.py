@@ -18,7 +18,7 @@ from typing import NamedTuple
 from lab.lab import Lab
 from overlay.netns import enter_namespace
 from tests.integration.cluster.conftest import Cluster
-from tests.labnames import own_name
+from tests.support.labnames import own_name
 
 PORT = 8443
 PASSWORD = "correct horse battery"

@@ -11,7 +11,6 @@ from urllib.parse import quote
 
 import pytest
 
-from tests import needs
 from tests.integration.cluster.conftest import _eventually as eventually
 from tests.integration.registry.site import (
     INDEX,
@@ -27,7 +26,8 @@ from tests.integration.registry.site import (
     small_image,
     tar_of,
 )
-from tests.livefiles import stat_files
+from tests.support import needs
+from tests.support.livefiles import stat_files
 
 pytestmark = pytest.mark.integration
 MANAGERS = ("m1", "m2", "m3")

@@ -13,9 +13,9 @@ from manager.controllers.storage.s3client import S3Client
 from proto.errors import UnavailableError
 from proto.objects import ImageBlob
 from proto.objects.storage import Bucket
-from tests.buckets import ACCESS_KEY, BUCKET, SECRET_KEY, MemoryS3
-from tests.certificates import issue
-from tests.mockregistry import digest
+from tests.support.buckets import ACCESS_KEY, BUCKET, SECRET_KEY, MemoryS3
+from tests.support.certificates import issue
+from tests.support.mockregistry import digest
 
 replace = msgspec.structs.replace
 DATA = os.urandom(3 << 20)

@@ -21,7 +21,7 @@ from tests.integration.registry.site import (
     in_network_of,
     index_of,
 )
-from tests.scansamples import (
+from tests.support.scansamples import (
     CRITICAL,
     DEBIAN_12,
     MEDIUM,

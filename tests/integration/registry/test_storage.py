@@ -1,15 +1,15 @@
 """The bucket and the pull-through cache with a manager and a worker.
 
-`tests/peers` has the longer tests, with SeaweedFS and failing managers.
+`tests/long/peers` has the longer tests, with SeaweedFS and failing managers.
 """
 
 import pytest
 
-from tests.buckets import MemoryS3
 from tests.integration.cluster.conftest import make_cluster  # noqa: F401 -- a fixture
-from tests.registries import running_registry
-from tests.relays import Relay
-from tests.storagelab import (
+from tests.support.buckets import MemoryS3
+from tests.support.registries import running_registry
+from tests.support.relays import Relay
+from tests.support.storagelab import (
     blobs_on,
     create,
     move,

@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from proto.signatures.keys import public_pem
 from tests.integration.cluster.conftest import eventually
 from tests.integration.registry.site import SHOP, image_of, registry_site, small_image, tar_of
-from tests.registries import PASSWORD, USER, serving
+from tests.support.registries import PASSWORD, USER, serving
 
 __all__ = ["eventually"]
 pytestmark = pytest.mark.integration

@@ -7,11 +7,11 @@ import functools
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
-from tests import needs
+from tests.support import needs
 from worker.replication.image import ALIAS, LIVE, Image
 from worker.replication.streams import Receiver
 from worker.replication.trees import digest_tree, read_output
-from worker.volumes import DATA
+from worker.volume.store import DATA
 
 MIB = 1 << 20
 SIZE_BYTES = 256 * MIB

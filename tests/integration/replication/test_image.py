@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests import needs
+from tests.support import needs
 from worker.replication import btrfs
 from worker.replication.image import BUILDING, LIVE, Image
 from worker.runtime import syscalls

@@ -2,7 +2,6 @@
 
 import pytest
 
-from tests import needs
 from tests.integration.backups.conftest import (
     create_service,
     list_running,
@@ -10,6 +9,7 @@ from tests.integration.backups.conftest import (
     set_directory_target,
 )
 from tests.integration.replication.conftest import OPTIONS, run_in_task, wait_for_copies
+from tests.support import needs
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 

@@ -2,7 +2,6 @@
 
 import pytest
 
-from tests import needs
 from tests.integration.backups.conftest import (
     create_service,
     run_cluster,
@@ -16,6 +15,7 @@ from tests.integration.replication.conftest import (
     run_in_task,
     wait_for_copies,
 )
+from tests.support import needs
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 

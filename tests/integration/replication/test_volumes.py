@@ -6,7 +6,6 @@ import subprocess
 
 import pytest
 
-from tests import needs
 from tests.integration.access.teams import SHOP, user
 from tests.integration.backups.conftest import (
     create_service,
@@ -24,6 +23,7 @@ from tests.integration.replication.conftest import (
     run_in_task,
     wait_for_copies,
 )
+from tests.support import needs
 
 pytestmark = pytest.mark.integration
 

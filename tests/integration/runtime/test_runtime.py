@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.repetitions import choose_cases
+from tests.support.repetitions import choose_cases
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 

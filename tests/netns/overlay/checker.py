@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from overlay.api import Attachment
 from overlay.service_rules import assigned
-from proto.networks import Endpoint
+from proto.networking.networks import Endpoint
 from tests.netns.overlay.shell import sh
 
 if TYPE_CHECKING:

@@ -25,7 +25,7 @@ from overlay import netns
 from overlay.api import Attachment
 from overlay.node import BridgeNetwork
 from proto.ids import ContainerID
-from tests.listeners import stop_accepting
+from tests.support.listeners import stop_accepting
 
 NODE, CLIENT = "192.0.2.1", "192.0.2.100"
 _NEW_NETWORK_AND_MOUNTS = 0x40000000 | 0x00020000

@@ -25,7 +25,7 @@ from overlay.instance import Instance
 from overlay.networks import OverlayNetworks
 from overlay.node import BridgeNetwork
 from proto.ids import ContainerID, NetworkID, NodeID
-from proto.networks import (
+from proto.networking.networks import (
     Endpoint,
     MeshPort,
     NetworkPlace,

@@ -8,7 +8,7 @@ import pytest
 
 from overlay.arp import Claim
 from overlay.links import HALF_CLOSED_SECONDS
-from proto.networks import Subnet
+from proto.networking.networks import Subnet
 from tests.netns.overlay.hosts import eventually, offer, overlay, play, publish, visit
 from tests.netns.overlay.shell import sh
 

@@ -24,7 +24,7 @@ from proto.errors import ConflictError, UnavailableError
 from tests.netns.overlay.conftest import in_thread
 from tests.netns.overlay.hosts import Cluster, Host, eventually, offer, overlay, play
 from tests.netns.overlay.shell import sh
-from tests.repetitions import choose_cases
+from tests.support.repetitions import choose_cases
 
 pytestmark = pytest.mark.netns
 

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from node.formernames import claim_former_names
-from node.options import read_options
+from node.process.formernames import claim_former_names
+from node.settings.options import read_options
 from overlay.api import PublishedPort
 
 pytestmark = pytest.mark.netns

@@ -22,8 +22,8 @@ from proto.errors import RuntimeFailedError
 from proto.ids import NodeID
 from tests.netns.overlay.hosts import eventually
 from tests.netns.overlay.test_lifecycle import STEPS, web_port
-from worker import networking
-from worker.networking import Networking
+from worker.network import networking
+from worker.network.networking import Networking
 
 pytestmark = pytest.mark.netns
 

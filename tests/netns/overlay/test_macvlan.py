@@ -14,7 +14,7 @@ from overlay.instance import Instance
 from overlay.macvlan import ParentLinks, supported_drivers
 from overlay.netns import in_new_thread
 from proto.errors import ConflictError, InvalidError
-from proto.networks import NetworkPlace, OverlayNetwork, ParentLink, Subnet
+from proto.networking.networks import NetworkPlace, OverlayNetwork, ParentLink, Subnet
 from tests.netns.overlay.hosts import Cluster, eventually, overlay, visit
 from tests.netns.overlay.shell import sh
 

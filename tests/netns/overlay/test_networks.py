@@ -15,7 +15,7 @@ import structlog
 from overlay import segment
 from overlay.api import PublishedPort
 from proto.ids import NodeID
-from proto.networks import Endpoint, NetworkUpdate, OverlayPeer, Subnet
+from proto.networking.networks import Endpoint, NetworkUpdate, OverlayPeer, Subnet
 from tests.netns.overlay.conftest import Answer
 from tests.netns.overlay.hosts import Cluster, eventually, offer, overlay, play, publish
 from tests.netns.overlay.shell import sh

@@ -10,7 +10,7 @@ from overlay.api import PublishedPort
 from overlay.instance import Instance, is_own_table
 from overlay.node import BridgeNetwork
 from proto.errors import ConflictError
-from proto.networks import MeshPort
+from proto.networking.networks import MeshPort
 from tests.netns.overlay.hosts import eventually, visit
 
 pytestmark = pytest.mark.netns

@@ -11,7 +11,7 @@ PROGRAM = """
     import json, os, subprocess, sys
     from concurrent.futures import ThreadPoolExecutor
     from overlay import probing
-    from proto.examination import NetworkExamination
+    from proto.networking.examination import NetworkExamination
 
     def ip(command):
         subprocess.run(["ip", *command.split()], check=True)

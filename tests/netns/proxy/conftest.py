@@ -6,8 +6,8 @@ import subprocess
 
 import pytest
 
-from tests import needs
 from tests.netns.proxy.harness import Site
+from tests.support import needs
 
 CLONE_NEWNET = 0x40000000
 

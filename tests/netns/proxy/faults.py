@@ -7,8 +7,8 @@ import re
 import socket
 import struct
 
-from proto.proxy import Server
-from tests.listeners import stop_accepting
+from proto.routing.proxy import Server
+from tests.support.listeners import stop_accepting
 
 FAULTS = ("unread", "closed", "reset", "garbage", "partial", "silent")
 HTTP2_FAULTS = ("closed", "refused")

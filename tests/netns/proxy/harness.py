@@ -12,9 +12,16 @@ from typing import NamedTuple
 
 from aiohttp import web
 
-from proto.proxy import Backend, HostCertificate, ProxyConfig, ProxyRoute, ProxyState, Server
-from proto.routes import parse_routes
-from tests.certificates import issue
+from proto.routing.proxy import (
+    Backend,
+    HostCertificate,
+    ProxyConfig,
+    ProxyRoute,
+    ProxyState,
+    Server,
+)
+from proto.routing.routes import parse_routes
+from tests.support.certificates import issue
 from worker.proxy.supervisor import Proxy
 from worker.runtime import procfs
 

@@ -7,10 +7,10 @@ from urllib.parse import urljoin
 
 import pytest
 
-from proto.proxy import ProxyConfig
-from tests import needs
+from proto.routing.proxy import ProxyConfig
 from tests.netns.proxy.faults import FAULTS, HTTP2_FAULTS, FaultyTasks
 from tests.netns.proxy.harness import DEADLINE_SECONDS, until
+from tests.support import needs
 
 pytestmark = pytest.mark.netns
 

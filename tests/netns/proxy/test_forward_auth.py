@@ -6,7 +6,7 @@ import hashlib
 import pytest
 from aiohttp import web
 
-from proto.routes import PAGE_BYTES_MAX
+from proto.routing.routes import PAGE_BYTES_MAX
 from tests.netns.proxy.harness import AUTHENTICATOR, Task, get
 from tests.netns.proxy.test_at_most_once import PROTOCOLS, REQUESTS, start_curl, status_of
 from worker.proxy.target import authenticator_name

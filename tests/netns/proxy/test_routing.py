@@ -15,9 +15,9 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from proto.proxy import ProxyConfig, Server
-from tests import needs
+from proto.routing.proxy import ProxyConfig, Server
 from tests.netns.proxy.harness import Client, Task, certificate, get, until
+from tests.support import needs
 from worker.proxy import accesslog
 from worker.proxy.supervisor import ProxyStatus
 

@@ -13,9 +13,9 @@ import msgspec
 import pytest
 from cryptography import x509
 
-from proto.proxy import PROXY_UID, HostCertificate, ProxyConfig, Server
-from tests import needs
+from proto.routing.proxy import PROXY_UID, HostCertificate, ProxyConfig, Server
 from tests.netns.proxy.harness import Client, certificate, get, until
+from tests.support import needs
 from worker.proxy import launch, plan
 from worker.proxy.supervisor import ProxyStatus
 

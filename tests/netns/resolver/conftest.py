@@ -23,7 +23,13 @@ import pytest
 
 from overlay import netns
 from proto.ids import ContainerID, NetworkID, NodeID
-from proto.networks import Endpoint, NetworkUpdate, OverlayNetwork, ServiceAddress, Subnet
+from proto.networking.networks import (
+    Endpoint,
+    NetworkUpdate,
+    OverlayNetwork,
+    ServiceAddress,
+    Subnet,
+)
 from resolver.api import Asker
 from resolver.client import ResolverProcess
 

@@ -13,7 +13,7 @@ from typing import Any
 import dnslib
 import pytest
 
-from proto.networks import NetworkUpdate
+from proto.networking.networks import NetworkUpdate
 
 from .conftest import MESSAGES, converse, copy, service
 from .test_continuity import processes

@@ -21,7 +21,7 @@ from manager.store.codec import (
 )
 from manager.store.tables import TABLES
 from proto.errors import CorruptError, PreconditionError
-from tests.examples import examples
+from tests.support.examples import examples
 
 replace = msgspec.structs.replace
 _POSITIONS = pytest.mark.parametrize("position", range(len(TABLES)))

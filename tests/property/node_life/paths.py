@@ -4,8 +4,8 @@ import copy
 
 import msgspec
 
-from node import events as on
-from node.lifecycle import Lifecycle
+from node.statemachine import events as on
+from node.statemachine.lifecycle import Lifecycle
 from nodeport.admission import Admission
 from proto.errors import LockedError, UnavailableError
 from raft.core import NOBODY

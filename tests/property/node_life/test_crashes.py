@@ -2,8 +2,8 @@
 
 import pytest
 
-from node import events as on
-from node.states import State
+from node.statemachine import events as on
+from node.statemachine.states import State
 
 from .world import FORCE, INIT, JOIN, LEAVE, World, broke
 

@@ -4,9 +4,9 @@ from collections import defaultdict
 
 import pytest
 
-from node import events as on
-from node.lifecycle import Lifecycle
-from node.states import STATES, State
+from node.statemachine import events as on
+from node.statemachine.lifecycle import Lifecycle
+from node.statemachine.states import STATES, State
 
 from .paths import walk
 from .world import REQUESTS

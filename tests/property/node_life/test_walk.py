@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node import events as on
-from node.states import State
+from node.statemachine import events as on
+from node.statemachine.states import State
 from proto.errors import UnavailableError
 
 from .world import INIT, JOIN, REQUESTS, World, broke

@@ -8,18 +8,18 @@ import copy
 
 import msgspec
 
-from engine.backend import InitRequest, JoinRequest
-from node import events as on
-from node.addresses import InterfaceAddress
-from node.identity import Identity
-from node.lifecycle import Lifecycle
-from node.states import State
+from engine.interfaces.backend import InitRequest, JoinRequest
+from node.host.addresses import InterfaceAddress
+from node.statemachine import events as on
+from node.statemachine.lifecycle import Lifecycle
+from node.statemachine.states import State
+from node.stored.identity import Identity
 from nodeport.admission import Admission
 from pki.identity import Credentials
 from pki.kek import Kek
 from proto.errors import LockedError, UnavailableError
 from proto.ids import ClusterID, NodeID
-from proto.managers import ManagerPeer
+from proto.sessions.managers import ManagerPeer
 from raft.core import NOBODY
 
 MACHINE = (InterfaceAddress("eth0", "10.0.0.5"),)

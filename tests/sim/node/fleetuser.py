@@ -8,9 +8,9 @@ import msgspec
 from typing_extensions import override
 
 from manager.control import Control
-from proto.choices import PRIORITY
 from proto.ids import NodeID
 from proto.objects import GlobalMode, NodeAvailability, ReplicatedMode, ServiceSpec
+from proto.services.choices import PRIORITY
 
 from .user import NAMES, Operation, User, changed
 

@@ -23,18 +23,18 @@ from manager.authority.root import RootCA, create_root
 from manager.control import Control
 from manager.orchestrator.loop import Orchestrator
 from manager.store import Store, View
-from node import manager as manager_module
-from node.config import DaemonConfig
-from node.identity import Identity, write_identity
-from node.machine import Machine as MachineFacts
-from node.machine import RuntimeFacts
-from node.managing import Managing
+from node.host.machine import Machine as MachineFacts
+from node.host.machine import RuntimeFacts
+from node.managers import manager as manager_module
+from node.managers.managing import Managing
 from node.node import SwarmNode
-from node.tlskey import TLS_KEY
+from node.settings.config import DaemonConfig
+from node.stored.identity import Identity, write_identity
+from node.stored.tlskey import TLS_KEY
 from pki.credentials import NodeCredentials
 from pki.identity import MANAGER_ROLE
 from pki.kek import KEY_BYTES
-from proto.csr import new_key_and_csr
+from proto.access.csr import new_key_and_csr
 from proto.errors import (
     NotLeaderError,
     ResourceExhaustedError,
@@ -53,8 +53,8 @@ from proto.objects import (
 from raft.keys import Kek, KeyRing
 from raft.node import RaftNode
 from worker import agent as agent_module
-from worker import db as db_module
-from worker.db import WorkerDB
+from worker.execution import db as db_module
+from worker.execution.db import WorkerDB
 
 from . import checks
 from .loop import LoopClock, VirtualLoop

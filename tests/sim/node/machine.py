@@ -20,7 +20,7 @@ from proto.clock import Clock
 from proto.errors import NotFoundError, RuntimeFailedError
 from proto.ids import ContainerID, ImageID, NodeID
 from worker.images.api import Image, ImageConfig, ProgressMessage
-from worker.networking import NOBODY
+from worker.network.networking import NOBODY
 from worker.runtime.api import ContainerConfig, ContainerFile, ContainerState
 from worker.runtime.sim import SimNetwork, SimRuntime, SimScript, _Container
 

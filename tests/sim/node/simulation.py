@@ -15,9 +15,9 @@ from typing import Any
 import msgspec
 
 from manager.control import Control
-from proto.assignments import StatusUpdate
 from proto.errors import SequenceConflictError, SwarmError
 from proto.objects import NodeAvailability
+from proto.sessions.assignments import StatusUpdate
 
 from . import checks
 from .host import NODE, Host, KilledError, installed

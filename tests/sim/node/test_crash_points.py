@@ -5,8 +5,8 @@ import itertools
 
 import pytest
 
-from engine.backend import InitRequest
-from node import events as on
+from engine.interfaces.backend import InitRequest
+from node.statemachine import events as on
 from node.steps import Steps
 
 from .simulation import Simulation, simulate

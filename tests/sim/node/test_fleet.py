@@ -10,7 +10,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from proto.choices import PREEMPTION
 from proto.objects import (
     NANOSECONDS,
     ClusterSpec,
@@ -21,8 +20,9 @@ from proto.objects import (
     TaskSpec,
     UpdateConfig,
 )
+from proto.services.choices import PREEMPTION
+from proto.services.updatesteps import UPDATE_STEPS
 from proto.states import TaskState
-from proto.updatesteps import UPDATE_STEPS
 
 from .fleet import Fleet, run_fleet
 from .machine import GOOD_IMAGES

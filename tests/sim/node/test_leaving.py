@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from node.protection import PortProtection
+from node.managers.protection import PortProtection
 from proto.objects import ContainerSpec, ServiceSpec, TaskSpec
 
 from .machine import GOOD_IMAGES

@@ -31,8 +31,6 @@ from manager.store.replicated import find_pin, is_up
 from manager.store.volumes import holders, resolve
 from manager.store.volumes.reports import forget_orphan, store_absence, store_report
 from manager.store.volumes.upgrade import convert_homes
-from proto.assignments import StatusUpdate
-from proto.backupwire import VolumeChoice
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError, PreconditionError
 from proto.levels import VOLUMES_LEVEL
 from proto.names import NAMESPACE_LABEL
@@ -53,8 +51,10 @@ from proto.objects import (
     VolumeUser,
     spec_version_id,
 )
+from proto.sessions.assignments import StatusUpdate
 from proto.states import TaskState
-from proto.volumereports import VolumeReport
+from proto.volumes.backupwire import VolumeChoice
+from proto.volumes.volumereports import VolumeReport
 from scheduler import Needs, Usage, meets_constraints
 from scheduler.filters import may_use_node
 from tests.unit.access.conftest import SHOP, World, node_of, spec_of

@@ -15,12 +15,12 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any, Protocol
 
 from manager.dispatcher.loop import Dispatcher, OpenSession
-from proto.assignments import AssignmentMessage, SessionInfo, StatusUpdate
 from proto.errors import SwarmError, UnavailableError
 from proto.ids import NodeID
-from proto.networks import NetworkUpdate
+from proto.monitoring.usage import TaskUsage
+from proto.networking.networks import NetworkUpdate
 from proto.objects import Node, NodeDescription
-from proto.usage import TaskUsage
+from proto.sessions.assignments import AssignmentMessage, SessionInfo, StatusUpdate
 
 # After so long without a sign of life an agent gives a session up.
 SILENCE_SECONDS = 2.0

@@ -14,7 +14,7 @@ import pytest
 from disk import jobthread
 from proto.objects import ReplicatedVolume, VolumeStandby
 from proto.replication.cuts import find_whole_cut
-from proto.waiting import until_first
+from proto.system.waiting import until_first
 from worker.replication import btrfs, capturing, groups
 from worker.replication import copy as copies
 from worker.replication.image import CopyRecord, Moment

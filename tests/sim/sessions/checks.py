@@ -4,9 +4,9 @@ from collections import Counter
 
 from manager.dispatcher.mesh import is_serving
 from manager.dispatcher.networks import is_unheard
-from proto.choices import DRAIN_TIMEOUT
 from proto.objects import NodeState
-from proto.spread import return_seconds
+from proto.services.choices import DRAIN_TIMEOUT
+from proto.sessions.spread import return_seconds
 from proto.states import TaskState
 
 BACKWARDS = "an assignment went backwards"

@@ -14,14 +14,14 @@ from nodeport.channel import ChannelLimits
 from nodeport.remotes import Remotes
 from nodeport.sessions import client, service, uplink
 from pki.identity import WORKER_ROLE, CertificateIdentity
-from proto.assignments import AssignmentChanges, CompleteAssignments, StatusUpdate
 from proto.errors import NotLeaderError, RemovedError, UnavailableError
 from proto.levels import FEATURE_LEVEL
-from proto.managers import ManagerPeer
-from proto.networks import NetworkUpdate
+from proto.networking.networks import NetworkUpdate
 from proto.objects import NodeDescription, TaskStatus
+from proto.sessions.assignments import AssignmentChanges, CompleteAssignments, StatusUpdate
+from proto.sessions.managers import ManagerPeer
 from proto.states import TaskState
-from proto.waiting import closing, until_first
+from proto.system.waiting import closing, until_first
 from tests.sim.managers.world import NAMES
 from tests.sim.node.loop import PROGRAM, LoopClock
 from worker.agent import SESSION_PAUSE_SECONDS_MAX

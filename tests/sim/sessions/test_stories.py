@@ -14,8 +14,8 @@ from manager.dispatcher.hosting.hosts import IMBALANCE, SETTLE_SECONDS
 from manager.dispatcher.hosting.session import HostedSession
 from manager.dispatcher.machine import DispatcherMachine
 from nodeport.sessions.client import DispatcherClient
-from proto import resuming
-from proto.hosting import Report, Ticket
+from proto.sessions import resuming
+from proto.sessions.hosting import Report, Ticket
 
 from . import checks, scripts
 from .story import LARGE, SMALL, random_faults, run

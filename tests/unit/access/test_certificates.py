@@ -13,10 +13,10 @@ from manager.controllers.certificates.acmeclient import retry_after
 from manager.proxy.table import route_table
 from pki.chain import load_signing_key
 from proto.errors import InvalidError
-from proto.issuer import LETS_ENCRYPT, DnsChange, IssuerChange
 from proto.objects import FileSpec, IssuerSettings, ManagedCertificate
 from proto.objects.certificates import AcmeRetry
-from proto.proxywire import ProxySpec
+from proto.routing.issuer import LETS_ENCRYPT, DnsChange, IssuerChange
+from proto.routing.proxywire import ProxySpec
 from tests.unit.access.conftest import replace
 from tests.unit.access.test_routes import plant, routed
 

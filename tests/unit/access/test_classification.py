@@ -22,7 +22,7 @@ from proto.objects import (
     ServiceSpec,
     Ulimit,
 )
-from tests.packages import PACKAGES, ROOT
+from tests.support.packages import PACKAGES, ROOT
 from tests.unit.access.conftest import spec_of
 
 SETS = (actions.OPEN, actions.SELF_SERVICE, actions.ADMIN_ONLY, actions.GRANTABLE)

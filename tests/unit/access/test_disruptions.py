@@ -5,6 +5,7 @@ import pytest
 from manager.control.nodes import demote_others
 from manager.control.services import write_update
 from proto.errors import DeniedError, PreconditionError
+from proto.images.storenames import BUILT, STORE_LABEL
 from proto.objects import (
     Mount,
     Node,
@@ -18,7 +19,6 @@ from proto.objects import (
     TaskStatus,
 )
 from proto.states import TaskState
-from proto.storenames import BUILT, STORE_LABEL
 from tests.unit.access.conftest import BANK, SHOP, node_of, replace, spec_of, with_container
 
 DATA = (Mount(source="data", target="/data"),)

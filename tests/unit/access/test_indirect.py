@@ -4,7 +4,6 @@ import pytest
 
 from manager.control.stacks.revisions import Origin
 from manager.dispatcher.files import file_update
-from proto.assignments import registry_auth_id
 from proto.errors import DeniedError, PreconditionError
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
@@ -21,6 +20,7 @@ from proto.objects import (
     UpdateConfig,
     ownership_of,
 )
+from proto.sessions.assignments import registry_auth_id
 from proto.states import TaskState
 from tests.unit.access.conftest import SHOP, replace, spec_of, with_container
 from tests.unit.access.test_services import HOST_ROOT, collection_of, nodes_of, with_secret

@@ -25,7 +25,7 @@ from proto.objects import (
     Service,
     UpdateConfig,
 )
-from proto.proxywire import ProxySpec
+from proto.routing.proxywire import ProxySpec
 from tests.unit.access.conftest import BANK, SHOP, World, node_of, replace, spec_of, with_container
 from tests.unit.access.test_stacks import deploy
 

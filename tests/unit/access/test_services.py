@@ -5,7 +5,7 @@ import pytest
 from manager.access.caller import Caller
 from manager.control.access.grants import remove_grant
 from manager.control.services import write_update
-from proto.collections import COLLECTION_LABEL
+from proto.access.collections import COLLECTION_LABEL
 from proto.errors import (
     DeniedError,
     InvalidError,

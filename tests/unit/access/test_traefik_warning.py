@@ -4,7 +4,7 @@ import pytest
 
 from manager.control import proxy
 from manager.proxy.traefik import traefik_warnings
-from proto.proxywire import ProxySpec
+from proto.routing.proxywire import ProxySpec
 from tests.unit.access.conftest import spec_of
 
 

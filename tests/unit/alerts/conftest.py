@@ -30,7 +30,7 @@ from proto.objects import (
     TaskStatus,
     spec_version_id,
 )
-from proto.routefailures import RouteFailures
+from proto.routing.routefailures import RouteFailures
 from proto.states import TaskState
 from tests.unit.access.conftest import node_of, spec_of
 

@@ -4,8 +4,8 @@ import pytest
 
 from manager.alerts.rules.routes import find_rejected_routes
 from manager.alerts.situation import Checkup
-from proto.checks import Check
 from proto.levels import SERVING_LEVEL
+from proto.monitoring.checks import Check
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     AlertSilence,

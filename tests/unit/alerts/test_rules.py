@@ -31,7 +31,7 @@ from proto.objects import (
     UpdateStatus,
 )
 from proto.objects.absence import DOWN_REASONS
-from proto.routes import with_closed_ports
+from proto.routing.routes import with_closed_ports
 from proto.states import MEMORY_LIMIT_REACHED, TaskState
 from tests.unit.alerts.conftest import SHOP, replace
 

@@ -22,7 +22,7 @@ from manager.allocator.subnets import (
 from manager.store.tables import TABLES, TableView, View
 from proto.errors import ConflictError, InvalidError, ResourceExhaustedError
 from proto.ids import ClusterID, NetworkID, NodeID, ServiceID, TaskID
-from proto.networks import mesh_network
+from proto.networking.networks import mesh_network
 from proto.objects import (
     Cluster,
     Network,

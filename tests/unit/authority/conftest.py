@@ -16,7 +16,7 @@ from manager.store import LogEntry, Store
 from pki.credentials import NodeCredentials
 from pki.identity import WORKER_ROLE, Credentials
 from pki.tokens import new_join_token
-from proto.csr import new_key_and_csr
+from proto.access.csr import new_key_and_csr
 from proto.errors import NotLeaderError
 from proto.ids import ClusterID, NodeID
 from proto.objects import Cluster, JoinTokens

@@ -12,7 +12,7 @@ from manager.authority.issue import is_issuer_named, issuer_names
 from manager.authority.root import create_root
 from pki.identity import MANAGER_ROLE, WORKER_ROLE, read_identity
 from pki.tokens import new_join_token
-from proto.csr import new_key_and_csr
+from proto.access.csr import new_key_and_csr
 from proto.errors import (
     ConflictError,
     DeniedError,

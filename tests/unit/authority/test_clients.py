@@ -13,7 +13,7 @@ from manager.authority.clients import is_host_to_certify, issue_for_hosts
 from manager.control.clients import ClientControl, is_trusted
 from pki.chain import check_chain
 from pki.identity import CLIENT_ROLE, MANAGER_ROLE, Credentials, read_identity
-from proto.csr import new_key_and_csr
+from proto.access.csr import new_key_and_csr
 from proto.errors import (
     InvalidError,
     NameConflictError,

@@ -22,7 +22,7 @@ from manager.authority.root import RootCA, create_root
 from pki.chain import check_chain, leads_to_root, load_certificates
 from pki.identity import MANAGER_ROLE, WORKER_ROLE, CertificateIdentity, read_identity
 from pki.tokens import root_digest
-from proto.csr import new_key_and_csr
+from proto.access.csr import new_key_and_csr
 from proto.errors import InvalidError
 from proto.ids import ClusterID, NodeID
 from proto.objects import RootRotation, root_certificates_pem

@@ -30,7 +30,7 @@ from manager.authority.rootchange import (
 from manager.authority.rotation import RootRotator, prepare_rotation
 from pki.chain import check_chain, load_certificates
 from pki.tokens import is_same_token, parse_join_token
-from proto.csr import new_key_and_csr
+from proto.access.csr import new_key_and_csr
 from proto.errors import DeniedError, InvalidError
 from proto.ids import NodeID
 from proto.objects import (

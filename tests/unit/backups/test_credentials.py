@@ -3,8 +3,8 @@
 import pytest
 
 from manager.backups.targets import build_target
-from proto.backupwire import TargetAccess
 from proto.errors import InvalidError
+from proto.volumes.backupwire import TargetAccess
 
 WORDS = {"endpoint": "http://127.0.0.1:9", "region": "r", "access_key": "a", "secret_key": "s t"}
 

@@ -9,9 +9,9 @@ from manager.backups.problems import find_set_problems
 from manager.backups.recovery import plan_recovery
 from manager.backups.retention import apply_retention, find_last_good
 from manager.backups.states import rank_states
-from proto.backuplabels import parse_policy
 from proto.errors import InvalidError
 from proto.objects import BackupEntry, BackupJob, BackupSet
+from proto.volumes.backuplabels import parse_policy
 from tests.unit.backups.conftest import DAY, KEYS, TARGET
 from worker.backups.retries import find_lasting_error
 

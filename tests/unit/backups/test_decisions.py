@@ -17,7 +17,6 @@ from manager.controllers.alerts import heartbeat
 from manager.controllers.alerts.delivery import Deliverer
 from manager.orchestrator.dependencies import obstacle_of
 from manager.store.left_data import homes_of
-from proto.backupwire import TargetAccess, VolumeChoice
 from proto.clock import SystemClock
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError, PreconditionError
 from proto.objects import (
@@ -33,6 +32,7 @@ from proto.objects import (
     with_ownership,
 )
 from proto.states import TaskState
+from proto.volumes.backupwire import TargetAccess, VolumeChoice
 from tests.unit.access.conftest import BANK, SHOP, node_of
 from tests.unit.backups.conftest import DAY, HOUR, KEYS, TARGET
 from worker.backups.messages import VolumeFacts

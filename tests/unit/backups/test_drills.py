@@ -12,10 +12,10 @@ from manager.backups.problems import find_problems
 from manager.backups.runners import find_runner
 from manager.dispatcher.assignments import complete_assignments
 from manager.store.backups import get_target
-from proto.choices import BACKUP_CHECK_LABEL, backup_commands_in
 from proto.errors import NotFoundError, PreconditionError, RuntimeFailedError
-from proto.labellevels import require_label_level
 from proto.objects import Mount, NodeAvailability, spec_version_id
+from proto.services.choices import BACKUP_CHECK_LABEL, backup_commands_in
+from proto.volumes.labellevels import require_label_level
 from tests.unit.access.conftest import spec_of
 from tests.unit.backups.conftest import DAY, HOUR
 

@@ -12,7 +12,7 @@ from worker.backups import changes, swapping
 from worker.backups.holes import dig_holes
 from worker.backups.messages import name_staging_volume
 from worker.options.mounts import VolumeRequest
-from worker.volumes import VolumeStore
+from worker.volume.store import VolumeStore
 
 
 def wait_for_next_tick(directory):

@@ -5,9 +5,9 @@ from msgspec.structs import replace
 
 from manager.backups import jobs, moments, placement
 from manager.backups.retention import apply_retention
-from proto.backuplabels import parse_retention
 from proto.levels import VOLUMES_LEVEL
 from proto.objects import BackupJob, Mount, Node, Service, VolumeUser
+from proto.volumes.backuplabels import parse_retention
 from tests.unit.access.conftest import BANK, spec_of
 from tests.unit.backups.conftest import DAY, HOUR
 from tests.unit.backups.test_decisions import fail, place_awaited, recover

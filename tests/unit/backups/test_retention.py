@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from manager.backups.retention import apply_retention, find_last_good
-from proto.backuplabels import KEEP_DEFAULT, KEPT_MAX, parse_policy, parse_retention
 from proto.errors import InvalidError
 from proto.objects import BackupEntry
+from proto.volumes.backuplabels import KEEP_DEFAULT, KEPT_MAX, parse_policy, parse_retention
 
 DAY = 86_400
 NEW_YEAR = datetime(2026, 1, 1, 3, tzinfo=UTC).timestamp()

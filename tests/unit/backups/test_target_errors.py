@@ -1,4 +1,4 @@
-"""Errors as rclone 1.60 writes them; tests/restores gets them from real servers."""
+"""Errors as rclone 1.60 writes them; tests/long/restores gets them from real servers."""
 
 import pytest
 

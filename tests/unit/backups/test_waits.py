@@ -10,9 +10,9 @@ from manager.backups import jobs, placement, requests, waits
 from manager.backups.requestfilter import Access
 from manager.controllers.backups import orders
 from manager.controllers.backups.backends import rest
-from proto.backupwire import VolumeChoice
 from proto.errors import DeniedError, InvalidError, NotFoundError, PreconditionError
 from proto.objects import BackupJob, BackupSet
+from proto.volumes.backupwire import VolumeChoice
 from tests.unit.access.conftest import BANK, SHOP
 from tests.unit.backups.conftest import DAY, HOUR
 from tests.unit.backups.test_decisions import list_due, restore, rights_on

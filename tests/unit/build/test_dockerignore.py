@@ -2,7 +2,7 @@
 
 import pytest
 
-from proto.dockerignore import DockerIgnore, Patterns
+from proto.deployments.dockerignore import DockerIgnore, Patterns
 from proto.errors import InvalidError
 
 

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from node.options import parse_options
+from node.settings.options import parse_options
 from proto.errors import InvalidError, UnavailableError
 from worker.build.channel import HostChannel, serve_calls
 from worker.build.host.cgroup import limit_files

@@ -11,7 +11,7 @@ import threading
 import pytest
 
 from proto.errors import DeniedError, InvalidError, ResourceExhaustedError, UnavailableError
-from tests import needs
+from tests.support import needs
 from worker.build.dockerfile.sources import git_source
 from worker.build.plan import GitSource, UrlSource
 from worker.build.remote import checkout, download, git_token

@@ -1,6 +1,6 @@
-"""The plan of `swarm adopt`; `tests/migration` carries one out with a real Docker Swarm."""
+"""The plan of `swarm adopt`; `tests/long/migration` carries one out with a real Docker Swarm."""
 
-from cli.adoption import KINDS, plan_adoption
+from cli.plans.adoption import KINDS, plan_adoption
 
 EMPTY = dict.fromkeys(KINDS, ())
 

@@ -6,11 +6,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from cli import backupdirectory, backupfile
-from cli.commands.backup import BACKUP
+from cli.commands.backups.backup import BACKUP
 from cli.errors import CommandError, DaemonError
-from cli.flags import Flags
-from proto.backups import FRAME_LENGTH
+from cli.files import backupdirectory, backupfile
+from cli.parsing.flags import Flags
+from proto.volumes.backups import FRAME_LENGTH
 from worker.diskspace import RESERVE_BYTES_MAX, RESERVE_PERCENT
 
 STATE, IMAGES = b"state" * 10, b"i" * 5000

@@ -2,8 +2,8 @@
 
 import pytest
 
-from cli import backupfile
 from cli.errors import CommandError
+from cli.files import backupfile
 
 KEY = bytes(range(32))
 

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from cli.commands.top import TOP
+from cli.commands.monitoring.top import TOP
 from cli.errors import CommandError
-from cli.flags import Flags
+from cli.parsing.flags import Flags
 from cli.program import Console
 from cli.top.board import (
     IDLE_SHARE,

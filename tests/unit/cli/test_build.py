@@ -15,7 +15,7 @@ from cli.build.progress import Display, PlainDisplay, TerminalDisplay, excerpt
 from cli.build.proxies import proxy_arguments
 from cli.build.sources import Sources
 from cli.errors import CommandError
-from cli.flags import parse
+from cli.parsing.flags import parse
 
 
 def options(line):

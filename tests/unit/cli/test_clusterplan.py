@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from cli.clusterplan import described, facts_of, host_of, plan, targets
+from cli.plans.clusterplan import described, facts_of, host_of, plan, targets
 from proto.errors import SwarmError
 
 PACKAGES = ["dist/s_1~trixie_amd64.deb", "dist/s_1~bookworm_amd64.deb"]

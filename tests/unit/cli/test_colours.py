@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from cli.colours import colour_of
-from cli.format_task import VIEW
+from cli.formats.task import VIEW
+from cli.output.colours import colour_of
+from cli.output.views import render
 from cli.program import Console
-from cli.views import render
 
 ROW = dict.fromkeys(VIEW.headers, "x") | {"CurrentState": "Failed 2 minutes ago"}
 

@@ -12,11 +12,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cli import main, proposals
-from cli.commands import completion, service, service_flags
+from cli import main
+from cli.commands import completion
+from cli.commands.services import flags as service_flags
+from cli.commands.services import service
 from cli.program import Command, LazyGroup
-from cli.proposals import Possibilities, possibilities
-from cli.typed import Proposal, Typed, for_bash, for_fish, for_zsh, read_line
+from cli.shells import proposals
+from cli.shells.proposals import Possibilities, possibilities
+from cli.shells.typed import Proposal, Typed, for_bash, for_fish, for_zsh, read_line
 
 BREAKS = "\"'><=;|&(:"
 

@@ -5,8 +5,8 @@ import threading
 
 import pytest
 
-from cli import contentfile
-from cli.contentfile import read_content
+from cli.files import contentfile
+from cli.files.contentfile import read_content
 
 
 def test_a_file_that_changes_while_it_is_read_is_read_again(tmp_path, monkeypatch):

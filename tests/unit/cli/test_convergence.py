@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from cli.convergence import Convergence, Line, ServiceSnapshot, UpdateStoppedError, latest_by
-from cli.progress import ProgressDisplay
-from proto.updates import UPDATE_PAUSED_AS_ASKED
+from cli.output.convergence import Convergence, Line, ServiceSnapshot, UpdateStoppedError, latest_by
+from cli.output.progress import ProgressDisplay
+from proto.services.updates import UPDATE_PAUSED_AS_ASKED
 
 NODES = frozenset({"n1", "n2"})
 

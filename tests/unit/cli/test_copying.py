@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from cli.commands.copy import unpack as unpack_archive
-from cli.copying import CopiedEntries, CopyPlace, Kind, place_of, split_target
+from cli.commands.containers.copy import unpack as unpack_archive
 from cli.errors import CommandError
+from cli.plans.copying import CopiedEntries, CopyPlace, Kind, place_of, split_target
 
 
 @pytest.mark.parametrize(

@@ -7,13 +7,13 @@ import json
 
 import pytest
 
-from cli.convergence import Line
-from cli.format_node import VIEW, node_rows
-from cli.logstream import task_prefix
+from cli.formats.node import VIEW, node_rows
 from cli.main import run
+from cli.output.convergence import Line
+from cli.output.logstream import task_prefix
+from cli.output.progress import ProgressDisplay
+from cli.output.views import inspect, render
 from cli.program import Console
-from cli.progress import ProgressDisplay
-from cli.views import inspect, render
 
 ESCAPE = "\x1b]0;owned\x07\x9b2J\u202e"
 

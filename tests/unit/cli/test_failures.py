@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from cli.convergence import ServiceSnapshot
-from cli.failures import FAILURES_MAX, Failures, rollback_reason, update_began
+from cli.output.convergence import ServiceSnapshot
+from cli.output.failures import FAILURES_MAX, Failures, rollback_reason, update_began
 
 
 def view(*tasks: tuple[str, str, int], **policy: Any) -> ServiceSnapshot:

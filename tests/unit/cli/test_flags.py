@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cli.commands.service_flags import CREATE, UPDATE
+from cli.commands.services.flags import CREATE, UPDATE
 from cli.errors import FLAG_EXIT_CODE
-from cli.flags import Flag, FlagError, parse, process_count, unsigned
+from cli.parsing.flags import Flag, FlagError, parse, process_count, unsigned
 
 FLAGS = (
     Flag("detach", "", "", "d"),

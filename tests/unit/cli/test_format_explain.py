@@ -1,6 +1,6 @@
 """The summary of `service explain`."""
 
-from cli.format_explain import summary
+from cli.formats.explain import summary
 
 
 def test_slots_without_a_wanted_task_are_counted() -> None:

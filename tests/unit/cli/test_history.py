@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from cli.format_history import history_rows
+from cli.formats.history import history_rows
 
 
 def _version(number: int, image: str, **container: Any) -> dict[str, Any]:

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cli.http import ClosedError, Connection, HttpError, Response
+from cli.connection.http import ClosedError, Connection, HttpError, Response
 
 
 @contextmanager

@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from cli.endpoint import DaemonAddress, _tls_context
-from proto.logtargets import LogTarget
+from cli.connection.endpoint import DaemonAddress, _tls_context
+from proto.containers.logtargets import LogTarget
 from worker.runtime.logservers.connections import _tls
 
 MAKE = """

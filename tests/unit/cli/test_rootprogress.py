@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from cli.progress import ProgressDisplay
-from cli.rootprogress import NAMES_MAX, missing, observe
+from cli.output.progress import ProgressDisplay
+from cli.output.rootprogress import NAMES_MAX, missing, observe
 
 OLD = {"TrustRoot": "old", "CertIssuerSubject": "s", "CertIssuerPublicKey": "1"}
 NEW = {"TrustRoot": "new", "CertIssuerSubject": "s", "CertIssuerPublicKey": "2"}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cli.errors import CommandError
-from cli.format_runs import run_rows
+from cli.formats.runs import run_rows
 
 
 def test_the_next_run_comes_before_the_latest() -> None:

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from cli.errors import CommandError
-from cli.selection import container_id, running_task, split_place
+from cli.plans.selection import container_id, running_task, split_place
 
 
 def task(slot: int, created: str, state: str = "running", **more: object) -> dict[str, Any]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from cli.format_service import service_rows
+from cli.formats.service import service_rows
 
 
 def test_a_crash_loop_says_when_it_tries_again() -> None:

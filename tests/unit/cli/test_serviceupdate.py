@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from cli.commands.service_flags import UPDATE
-from cli.flags import parse
-from cli.servicespec import References
-from cli.serviceupdate import update_spec
+from cli.commands.services.flags import UPDATE
+from cli.parsing.flags import parse
+from cli.specs.servicespec import References
+from cli.specs.serviceupdate import update_spec
 
 INGRESS = {"Protocol": "tcp", "TargetPort": 80, "PublishedPort": 8080, "PublishMode": "ingress"}
 HOST = {"Protocol": "tcp", "TargetPort": 80, "PublishedPort": 8081, "PublishMode": "host"}

@@ -4,8 +4,8 @@ import shlex
 
 import pytest
 
+from cli.connection.sshstream import ssh_command
 from cli.errors import CommandError
-from cli.sshstream import ssh_command
 
 
 def test_parts_of_the_address_become_arguments():

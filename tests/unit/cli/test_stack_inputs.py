@@ -3,8 +3,8 @@
 import os
 
 from cli.build.directory import Directory
-from cli.commands.stack_inputs import WatchedInputs
-from proto.dockerignore import Patterns
+from cli.commands.stacks.inputs import WatchedInputs
+from proto.deployments.dockerignore import Patterns
 
 
 def test_only_what_was_read_counts(tmp_path, monkeypatch):

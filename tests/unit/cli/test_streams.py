@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cli.convergence import Line
-from cli.jsonstream import MessageReader, message_error, message_line
-from cli.logstream import FrameReader, Origin, format_line, parse_line, task_prefix
+from cli.output.convergence import Line
+from cli.output.jsonstream import MessageReader, message_error, message_line
+from cli.output.logstream import FrameReader, Origin, format_line, parse_line, task_prefix
 from proto.errors import InvalidError
 
 DETAILS = (

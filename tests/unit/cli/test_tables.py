@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from cli import shapes
-from cli.format_service import natural_key, published
-from cli.tables import capitalised, ellipsis, layout
-from cli.views import Listing, inspect, render
+from cli.formats.service import natural_key, published
+from cli.output import shapes
+from cli.output.tables import capitalised, ellipsis, layout
+from cli.output.views import Listing, inspect, render
 from proto.errors import InvalidError
 
 VIEW = Listing({"ID": "ID", "Name": "NAME", "_Hidden": "X"}, ("ID", "Name"), (("id", "ID"),))

@@ -16,9 +16,9 @@ from pathlib import Path
 import pytest
 
 from cli import main
-from cli.endpoint import DaemonAddress
+from cli.connection.endpoint import DaemonAddress
+from cli.connection.transport import Engine, decoded, filters, quoted
 from cli.errors import CommandError, DaemonError
-from cli.transport import Engine, decoded, filters, quoted
 from manager.authority.root import create_root
 
 Answer = Callable[[socket.socket], None]

@@ -8,11 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cli import keyvalues
-from cli import parse_values as values
-from cli.format_service import shown_image
-from cli.parse_mounts import parse_mount
-from cli.parse_ports import Port, parse_forwarded, parse_publish
+from cli.formats.service import shown_image
+from cli.parsing import keyvalues, values
+from cli.parsing.mounts import parse_mount
+from cli.parsing.ports import Port, parse_forwarded, parse_publish
 from gotext import units
 from gotext.durations import (
     format_duration,
@@ -25,7 +24,7 @@ from gotext.durations import (
 )
 from gotext.words import command_words
 from proto.errors import InvalidError
-from proto.references import parse_reference
+from proto.images.references import parse_reference
 from stack.envfile import env_lines
 
 SECOND = 1_000_000_000

@@ -7,7 +7,6 @@ import pytest
 
 from manager.control import Control
 from manager.store import Store
-from proto.choices import DRAIN_ORDER
 from proto.errors import InvalidError, PreconditionError
 from proto.ids import NodeID, TaskID
 from proto.objects import (
@@ -21,6 +20,7 @@ from proto.objects import (
     UpdateState,
     UpdateStatus,
 )
+from proto.services.choices import DRAIN_ORDER
 from proto.states import TaskState
 
 

@@ -10,7 +10,6 @@ import pytest
 from manager.control import Control
 from manager.store import Store
 from manager.store.history import unused_specs
-from proto.choices import SPECS_KEPT
 from proto.errors import PreconditionError, SequenceConflictError
 from proto.objects import (
     EndpointSpec,
@@ -21,6 +20,7 @@ from proto.objects import (
     SecretReference,
     ServiceSpec,
 )
+from proto.services.choices import SPECS_KEPT
 
 replace = msgspec.structs.replace
 

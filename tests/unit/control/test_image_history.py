@@ -4,7 +4,7 @@ import pytest
 
 from manager.doctor.images import image_checks
 from proto.errors import ConflictError, NotFoundError
-from proto.imagestore import CopyReport
+from proto.images.imagestore import CopyReport
 from tests.unit.control import test_images
 
 _managers, deploy, publish = test_images._managers, test_images.deploy, test_images.publish

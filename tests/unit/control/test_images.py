@@ -8,9 +8,10 @@ from manager.control.images.usage import GRACE_SECONDS, garbage, is_used, may_re
 from manager.control.stacks.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
 from manager.doctor.images import image_checks
-from node.roles import Expel, needed_for_images, plan
+from node.managers.roles import Expel, needed_for_images, plan
 from proto.errors import DeniedError, InvalidError, NotFoundError, PreconditionError
-from proto.imagestore import CopyReport, SetName, Upload
+from proto.images.imagestore import CopyReport, SetName, Upload
+from proto.images.storenames import STORE_LABEL
 from proto.levels import IMAGE_STORE_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
@@ -31,7 +32,6 @@ from proto.objects import (
     TaskSpec,
 )
 from proto.states import TaskState
-from proto.storenames import STORE_LABEL
 from raft.members import MemberStatus
 from scheduler import eligible
 

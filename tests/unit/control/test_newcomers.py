@@ -10,10 +10,10 @@ import pytest
 
 from manager.control import newcomers as module
 from manager.control.newcomers import SETTLED_SECONDS, NewcomerLoop, newcomers
-from proto.choices import JOINED_MOVES
 from proto.errors import InvalidError
 from proto.ids import NodeID
 from proto.objects import Node, NodeState, NodeStatus, Rebalance, ReplicatedMode
+from proto.services.choices import JOINED_MOVES
 
 from .conftest import StandingClock
 from .test_balance import with_tasks

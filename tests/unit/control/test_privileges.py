@@ -8,8 +8,7 @@ import msgspec
 import pytest
 
 from manager.control import Control
-from proto.errors import InvalidError, PreconditionError
-from proto.hostaccess import (
+from proto.containers.hostaccess import (
     DEVICES,
     GPUS,
     NAMESPACES,
@@ -18,6 +17,7 @@ from proto.hostaccess import (
     HostAccess,
     host_access_of,
 )
+from proto.errors import InvalidError, PreconditionError
 from proto.objects import ReplicatedMode
 
 replace = msgspec.structs.replace

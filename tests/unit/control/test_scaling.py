@@ -10,12 +10,12 @@ import pytest
 
 from manager.orchestrator import scaler
 from manager.orchestrator.scaler import Autoscaler
-from proto.autoscaling import AUTOSCALE
-from proto.choices import STOPPED
 from proto.errors import InvalidError
 from proto.ids import TaskID
+from proto.monitoring.usage import LatestUsage, TaskUsage
 from proto.objects import NANOSECONDS, GlobalMode, ReplicatedMode
-from proto.usage import LatestUsage, TaskUsage
+from proto.services.autoscaling import AUTOSCALE
+from proto.services.choices import STOPPED
 
 from .test_balance import with_tasks
 

@@ -7,6 +7,7 @@ from engine.stackplan import described, plan_of
 from manager.control.stacks.request import Deployment, WantedService
 from manager.control.stacks.revisions import FOUND, FOUND_FIRST, Origin
 from manager.store.history import lasting_contents
+from proto.deployments.stacks import IMAGE_LABEL, REVISIONS_KEPT
 from proto.errors import InvalidError, NotImplementedYetError, PreconditionError
 from proto.levels import STACK_LEVEL
 from proto.names import NAMESPACE_LABEL
@@ -34,7 +35,6 @@ from proto.objects import (
     contents_of,
     file_version_id,
 )
-from proto.stacks import IMAGE_LABEL, REVISIONS_KEPT
 
 replace = msgspec.structs.replace
 OWN = {NAMESPACE_LABEL: "shop"}

@@ -10,11 +10,12 @@ from manager.control.storage.cache import Admission
 from manager.doctor.images import image_checks
 from manager.store.bucket import StoredObject, generation_of, key_of, object_at, storage_of
 from manager.store.imagecopies import awaited_images, cached_blobs, evicted, plan_replica
-from proto.bucket import BucketChange, ImageStored, ObjectLost
+from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.errors import ConflictError, InvalidError, PreconditionError
-from proto.imageaccess import FULL_ACCESS, ImageAccess
-from proto.imagecache import CacheChange, CacheRequest
-from proto.imagestore import CopyReport
+from proto.images.bucket import BucketChange, ImageStored, ObjectLost
+from proto.images.imagecache import CacheChange, CacheRequest
+from proto.images.imagestore import CopyReport
+from proto.images.references import parse_reference
 from proto.levels import REGISTRY_LEVEL
 from proto.objects import (
     CachedImage,
@@ -30,7 +31,6 @@ from proto.objects import (
     Task,
     TaskSpec,
 )
-from proto.references import parse_reference
 
 replace = msgspec.structs.replace
 CHANGE = BucketChange(

@@ -10,9 +10,9 @@ from manager.control import proxy
 from manager.orchestrator import errorwatch, scaler
 from manager.orchestrator.errorrates import closed_port, error_rise
 from manager.proxy.reports import note_report
-from proto.autoscaling import scaling_rule
 from proto.errors import InvalidError
 from proto.levels import FEATURE_LEVEL
+from proto.monitoring.usage import LatestUsage, TaskUsage
 from proto.objects import (
     Service,
     ServiceSpec,
@@ -22,12 +22,12 @@ from proto.objects import (
     UpdateState,
     UpdateStatus,
 )
-from proto.proxy import RouteCounters
-from proto.proxywire import ProxySpec
-from proto.routes import with_closed_ports
+from proto.routing.proxy import RouteCounters
+from proto.routing.proxywire import ProxySpec
+from proto.routing.routes import with_closed_ports
+from proto.routing.traffic import Source, Traffic, TrafficLog
+from proto.services.autoscaling import scaling_rule
 from proto.states import TaskState
-from proto.traffic import Source, Traffic, TrafficLog
-from proto.usage import LatestUsage, TaskUsage
 
 from .conftest import StandingClock
 from .test_balance import with_tasks

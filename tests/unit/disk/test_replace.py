@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from disk.replace import replace_file
-from node.identity import Identity, read_identity, write_identity
-from node.remembered import RememberedMember, read_remembered, write_remembered
+from node.stored.identity import Identity, read_identity, write_identity
+from node.stored.remembered import RememberedMember, read_remembered, write_remembered
 from proto.errors import ResourceExhaustedError, RuntimeFailedError
 from worker.images.disk import StoreDirectory
 from worker.images.state import StoreState
-from worker.volumes import VolumeStore
+from worker.volume.store import VolumeStore
 
 IDENTITY = Identity(
     node_id="n1", cluster_id="c1", role="worker", advertise_addr="a:1", listen_addr="b:1"

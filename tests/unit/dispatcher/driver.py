@@ -33,9 +33,9 @@ from manager.dispatcher.machine import DispatcherMachine
 from manager.dispatcher.writes import operations_of
 from manager.store.tables import View
 from manager.store.transaction import Transaction
-from proto.assignments import Chain, CompleteAssignments, Numbered
 from proto.errors import SwarmError, UnavailableError
 from proto.objects import Cluster, Node, NodeDescription, ServiceSpec, ServiceSpecVersion
+from proto.sessions.assignments import Chain, CompleteAssignments, Numbered
 
 WALL_OFFSET = 1_700_000_000.0
 

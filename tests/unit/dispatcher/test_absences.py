@@ -11,7 +11,6 @@ from manager.dispatcher.mesh import is_serving
 from manager.doctor.cluster import slowness_checks
 from manager.orchestrator.plan import ServicePlan
 from manager.orchestrator.storing import write
-from proto.assignments import AgentState
 from proto.levels import ABSENCE_LEVEL
 from proto.objects import (
     Attempts,
@@ -27,6 +26,7 @@ from proto.objects import (
     Task,
     TaskStatus,
 )
+from proto.sessions.assignments import AgentState
 from proto.states import TaskState
 from tests.unit.dispatcher.driver import WALL_OFFSET, Driver, node
 

@@ -16,7 +16,6 @@ from manager.dispatcher.assignments import (
 from manager.store import Created, Deleted, Updated
 from manager.store.tables import View
 from manager.store.transaction import Transaction
-from proto.assignments import Chain
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects import (
     ContainerSpec,
@@ -30,6 +29,7 @@ from proto.objects import (
     TaskSpec,
     TaskStatus,
 )
+from proto.sessions.assignments import Chain
 from proto.states import TaskState
 
 ME = NodeID("me")

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from proto.errors import RuntimeFailedError, SwarmError, UnavailableError
-from proto.examination import (
+from proto.networking.examination import (
     ExaminationAnswer,
     ExaminationRequest,
     NetworkExamination,

@@ -13,13 +13,13 @@ from manager.dispatcher.hosting.tickets import TicketSession
 from manager.dispatcher.liveness import JITTER, HeartbeatSettings
 from manager.dispatcher.networks import NetworkDirectory
 from manager.store.transaction import Transaction
-from proto.assignments import AssignmentChanges, CompleteAssignments, Numbered, SessionInfo
 from proto.errors import RemovedError, UnavailableError
-from proto.hosting import ANY_MANAGER, Greeting, Ticket
-from proto.networks import NetworkUpdate
+from proto.networking.networks import NetworkUpdate
 from proto.objects import Network, Node, NodeDescription, NodeState, Task, TaskStatus
-from proto.resuming import fingerprint
-from proto.spread import return_seconds, spread_seconds
+from proto.sessions.assignments import AssignmentChanges, CompleteAssignments, Numbered, SessionInfo
+from proto.sessions.hosting import ANY_MANAGER, Greeting, Ticket
+from proto.sessions.resuming import fingerprint
+from proto.sessions.spread import return_seconds, spread_seconds
 from proto.states import TaskState
 from tests.unit.dispatcher.driver import Driver
 from tests.unit.dispatcher.test_networks import RUNNING, view_of

@@ -13,7 +13,6 @@ from manager.dispatcher.liveness import REGISTRATIONS_BURST, HeartbeatSettings
 from manager.dispatcher.machine import UPDATES_MAX
 from manager.dispatcher.writer import Writer
 from pki.identity import WORKER_ROLE
-from proto.assignments import CompleteAssignments, Numbered, SessionInfo, StatusUpdate
 from proto.errors import (
     DeniedError,
     DuplicateNodeError,
@@ -22,7 +21,6 @@ from proto.errors import (
     ResourceExhaustedError,
     UnavailableError,
 )
-from proto.managers import ManagerPeer
 from proto.objects import (
     NANOSECONDS,
     NodeAvailability,
@@ -35,6 +33,8 @@ from proto.objects import (
     RootRotation,
     TaskStatus,
 )
+from proto.sessions.assignments import CompleteAssignments, Numbered, SessionInfo, StatusUpdate
+from proto.sessions.managers import ManagerPeer
 from proto.states import TaskState
 
 

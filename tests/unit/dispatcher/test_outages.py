@@ -6,7 +6,6 @@ import pytest
 from manager.control.nodes import forget_states
 from manager.dispatcher.mesh import is_serving
 from manager.store.replicated import is_up
-from proto.assignments import AgentState
 from proto.levels import OUTAGES_LEVEL
 from proto.objects import (
     ClusterSpec,
@@ -19,6 +18,7 @@ from proto.objects import (
     NodeState,
     Service,
 )
+from proto.sessions.assignments import AgentState
 from tests.unit.dispatcher.driver import Driver, node
 from tests.unit.dispatcher.test_absences import next_leader, replace, task
 

@@ -14,10 +14,9 @@ from manager.dispatcher.machine import DispatcherMachine
 from manager.dispatcher.networks import PROXY_KINDS
 from manager.doctor.proxies import proxy_checks
 from manager.proxy import table
-from proto import proxy
 from proto.errors import PreconditionError
 from proto.levels import PROXY_LEVEL
-from proto.networks import NetworkUpdate, PartsReader, merged
+from proto.networking.networks import NetworkUpdate, PartsReader, merged
 from proto.objects import (
     EndpointSpec,
     EngineDescription,
@@ -40,10 +39,11 @@ from proto.objects import (
     TaskStatus,
 )
 from proto.objects.certificates import certificate_id
-from proto.proxy import ProxyState
+from proto.routing import proxy
+from proto.routing.proxy import ProxyState
 from proto.states import TaskState
 from tests.unit.dispatcher import driver
-from worker.proxying import updated
+from worker.proxy.proxying import updated
 
 NODES = ("n1", "n2", "n3")
 RUNNING, SHUTDOWN = TaskState.RUNNING, TaskState.SHUTDOWN

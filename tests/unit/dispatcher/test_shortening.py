@@ -4,7 +4,7 @@ import msgspec
 
 from manager.dispatcher.networks import KnownNetworks, NetworkDirectory
 from manager.store.transaction import Transaction
-from proto.networkchanges import KnownNetworkState
+from proto.networking.networkchanges import KnownNetworkState
 from proto.objects import (
     Node,
     NodeState,

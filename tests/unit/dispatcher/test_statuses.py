@@ -6,8 +6,8 @@ import pytest
 from manager.dispatcher.statuses import Ignored, IgnoredStatuses, merge_status, orphan, write_status
 from manager.store.tables import View
 from manager.store.transaction import Transaction
-from proto.assignments import StatusUpdate
 from proto.objects import Task, TaskStatus
+from proto.sessions.assignments import StatusUpdate
 from proto.states import TaskState
 
 

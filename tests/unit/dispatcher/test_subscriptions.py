@@ -7,9 +7,9 @@ import msgspec
 import pytest
 
 from manager.dispatcher import machine, subscriptions
-from proto.assignments import Numbered, SessionInfo
 from proto.errors import NotLeaderError
-from proto.logs import LogOptions, LogRequest
+from proto.sessions.assignments import Numbered, SessionInfo
+from proto.sessions.logs import LogOptions, LogRequest
 
 
 def request(number=1, task="t1"):

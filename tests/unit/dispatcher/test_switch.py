@@ -5,7 +5,6 @@ import asyncio
 import pytest
 
 from manager.dispatcher.switch import DispatcherSwitch
-from proto.assignments import CompleteAssignments
 from proto.errors import NotLeaderError, UnavailableError
 from proto.objects import (
     Listener,
@@ -16,6 +15,7 @@ from proto.objects import (
     ServiceEndpoint,
     ServiceSpec,
 )
+from proto.sessions.assignments import CompleteAssignments
 
 
 class Client:

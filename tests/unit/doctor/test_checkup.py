@@ -8,10 +8,10 @@ from manager.authority.root import create_root
 from manager.doctor.checkup import check_cluster
 from manager.doctor.networks import NetworkDoctor
 from manager.store import Store
-from node.checks import NodeReadings, checks_of
+from node.doctor.checks import NodeReadings, checks_of
 from proto.clock import SystemClock
-from proto.examination import MachineReport
 from proto.levels import FEATURE_LEVEL
+from proto.networking.examination import MachineReport
 from proto.objects import Cluster, EngineDescription, Node, NodeDescription
 from tests.unit.authority.conftest import MemoryLog
 

@@ -6,7 +6,7 @@ import pytest
 
 from manager.doctor.findings import ExaminedNetwork, ExaminedNode, findings_of, lossy_ways
 from manager.doctor.networks import accepted, lasting_faults, seconds_ahead
-from proto.examination import (
+from proto.networking.examination import (
     DIFFERENCES_MAX,
     KernelDifference,
     NetworkExamination,

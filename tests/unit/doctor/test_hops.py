@@ -4,7 +4,7 @@ import pytest
 
 from manager.doctor.findings import Finding
 from manager.doctor.hops import Holder, Hop, Trip, has_broken_tunnel, hops_of
-from proto.examination import KernelDifference, ProgramPort, TracedContainer, TraceReport
+from proto.networking.examination import KernelDifference, ProgramPort, TracedContainer, TraceReport
 
 HOLDERS = {
     "10.0.1.2": Holder("web"),

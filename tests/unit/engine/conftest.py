@@ -10,15 +10,14 @@ from typing import Any, NamedTuple
 import msgspec
 import pytest
 
-from engine.backend import InitRequest, JoinRequest, NodeInfo, SwarmFacts
+from engine.interfaces.backend import InitRequest, JoinRequest, NodeInfo, SwarmFacts
 from engine.server import Listener, make_app, serve_unix
 from manager.control import AuthSource
 from manager.store import Watch
 from proto.errors import NotFoundError, UnavailableError
 from proto.ids import ContainerID, ImageID, NodeID, ServiceID, TaskID
 from proto.levels import FEATURE_LEVEL
-from proto.logs import LogOptions, LogRecord
-from proto.metrics import Family, single
+from proto.monitoring.metrics import Family, single
 from proto.objects import (
     Cluster,
     ClusterSpec,
@@ -30,12 +29,13 @@ from proto.objects import (
     ServiceSpec,
     Task,
 )
+from proto.sessions.logs import LogOptions, LogRecord
 from worker.images.api import Deletion, Image, ProgressMessage
 from worker.images.content import ProgressSink
 from worker.runtime.api import ContainerConfig
 from worker.standalone.containers import Follower, StandaloneContainers
-from worker.summary import ContainerSummary
-from worker.volumes import VolumeStore
+from worker.task.summary import ContainerSummary
+from worker.volume.store import VolumeStore
 
 NOT_A_MANAGER = "This node is not a swarm manager."
 

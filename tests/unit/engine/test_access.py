@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from engine.access import _check_proven, check_caller
+from engine.forwarding.access import _check_proven, check_caller
 from engine.requests import BACKEND, CLOCK
 from pki.identity import CLIENT_ROLE, MANAGER_ROLE, WORKER_ROLE, CertificateIdentity
 from proto.errors import DeniedError, NotFoundError, NotLeaderError

@@ -23,7 +23,6 @@ from proto.errors import (
     UnavailableError,
 )
 from proto.ids import ContainerID, NodeID, ServiceID, TaskID
-from proto.logs import LogRecord
 from proto.objects import (
     ContainerSpec,
     NodeAvailability,
@@ -35,8 +34,9 @@ from proto.objects import (
     TaskSpec,
     TaskStatus,
 )
+from proto.sessions.logs import LogRecord
 from proto.states import TaskState
-from tests.containers import container_of
+from tests.support.containers import container_of
 from tests.unit.engine.conftest import FakeBackend
 from worker.images.api import ProgressMessage
 

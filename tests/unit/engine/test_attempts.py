@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from engine import attempts
-from engine.attempts import (
+from engine.consistency import attempts
+from engine.consistency.attempts import (
     LOST_SECONDS_MAX,
     AttemptHistory,
     Destination,
@@ -17,9 +17,9 @@ from engine.attempts import (
     no_leader,
     place_of,
 )
-from engine.peers import Quorum
+from engine.interfaces.peers import Quorum
 from proto.ids import NodeID
-from proto.managers import ManagerPeer
+from proto.sessions.managers import ManagerPeer
 
 ME, OTHER = NodeID("me"), NodeID("other")
 

@@ -15,11 +15,11 @@ from engine.audit.merge import MergedLog
 from engine.audit.record import AuditRecord, Notice, Selection, lines_of, moment_of
 from engine.audit.settings import SIZE_BYTES_MIN, AuditSettings
 from engine.audit.syslog import SyslogSender
-from node.dockerdkeys import arguments_of
-from node.options import parse_options
+from node.settings.dockerdkeys import arguments_of
+from node.settings.options import parse_options
 from proto.clock import SystemClock
 from proto.errors import InvalidError, ResourceExhaustedError, UnavailableError
-from proto.managers import ManagerPeer
+from proto.sessions.managers import ManagerPeer
 
 EVERYTHING = Selection()
 START = time.time()

@@ -8,8 +8,8 @@ import socket
 import threading
 from typing import Any, cast
 
-from engine.consoles import ConsoleStreams, while_connected
-from engine.takeover import Conversation
+from engine.terminals.consoles import ConsoleStreams, while_connected
+from engine.transport.takeover import Conversation
 from worker.runtime.attaching import MonitorConsole
 
 

@@ -11,7 +11,7 @@ from engine.routes.volumes import _Wanted
 from manager.access.allowlist import AllowList
 from manager.access.containerlist import CONTAINERS, EXEC_FIELDS, OWN_NETWORKS, VOLUME_FIELDS
 from proto.objects import HostSettings, NetworkSpec, StandaloneSpec
-from worker.addressing import EndpointSettings
+from worker.network.addressing import EndpointSettings
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from urllib.parse import quote
 import msgspec
 import pytest
 
-from engine.backend import ContainerPlace
+from engine.interfaces.backend import ContainerPlace
 from proto.errors import NotFoundError, UnavailableError
 from proto.ids import ContainerID, ImageID, NetworkID, TaskID
 from proto.objects import (
@@ -22,7 +22,7 @@ from proto.objects import (
     TaskStatus,
 )
 from proto.states import TaskState
-from tests.containers import container_of
+from tests.support.containers import container_of
 from worker.images.api import Image
 
 if TYPE_CHECKING:

@@ -17,7 +17,7 @@ from engine import uploads
 from proto.ids import ContainerID, TaskID
 from proto.objects import ServiceSpec, Task, TaskStatus
 from proto.states import TaskState
-from tests.containers import DirectoryRuntime, container_of
+from tests.support.containers import DirectoryRuntime, container_of
 from tests.unit.engine.conftest import parse_answer
 from worker.standalone.files import ContainerFiles
 

@@ -6,10 +6,10 @@ import socket
 import pytest
 from aiohttp import web
 
-from engine.earlyinput import UpgradeFilter
 from engine.middleware import add_headers
 from engine.requests import HEADERS
-from engine.takeover import Answered, taken_over
+from engine.transport.earlyinput import UpgradeFilter
+from engine.transport.takeover import Answered, taken_over
 from engine.uploads import DirectUploads
 
 UPGRADE = (

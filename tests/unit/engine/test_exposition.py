@@ -2,8 +2,8 @@
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from engine.exposition import text_of
-from proto.metrics import SECONDS_BOUNDS, Family, Histogram, Sample, by_label, single
+from engine.monitoring.exposition import text_of
+from proto.monitoring.metrics import SECONDS_BOUNDS, Family, Histogram, Sample, by_label, single
 
 
 def read(*families):

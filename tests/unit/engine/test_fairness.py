@@ -14,13 +14,13 @@ from engine.convert.service import service_to_json
 from engine.fairness import limits
 from engine.fairness.admission import Admission, identify_caller, run_in_thread
 from engine.fairness.lanes import Lane, Ticket
-from engine.figures import ApiFigures
 from engine.gate.call import CALL, Call
 from engine.gate.route import Route
 from engine.gate.targets import DAEMON, listed
-from engine.lists import WrittenServices, list_response
+from engine.interfaces.principal import Principal
+from engine.listing.lists import WrittenServices, list_response
+from engine.monitoring.figures import ApiFigures
 from engine.pipeline import install_gate
-from engine.principal import Principal
 from engine.requests import json_response
 from tests.unit.engine.test_lists import service
 

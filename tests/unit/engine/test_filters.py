@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from engine.filters import (
+from engine.listing.filters import (
     IMAGE_FILTERS,
     NODE_FILTERS,
     SERVICE_FILTERS,

@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from engine.frames import bar, details_of, error_line, frame, log_line, progress_line
-from proto.logs import LogRecord
+from engine.transport.frames import bar, details_of, error_line, frame, log_line, progress_line
+from proto.sessions.logs import LogRecord
 from worker.images.api import ProgressMessage
 
 RECORD = LogRecord(time_ns=1_600_000_000_000_000_000, stream="stderr", data=b"hello world\n")

@@ -10,22 +10,25 @@ import msgspec
 import pytest
 from aiohttp import web
 
-from engine import access, attempts, middleware, quorum, relaylistener
+from engine import middleware
 from engine.app import ROUTES, make_app
-from engine.attempts import Kind
+from engine.consistency import attempts
+from engine.consistency.attempts import Kind
+from engine.forwarding import access, quorum
 from engine.gate.call import principal_of
 from engine.gate.entrances import SocketPeers
 from engine.gate.policy import Resource
 from engine.gate.route import JSON, UPLOAD, Body, Consistency, Place, Route
 from engine.gate.targets import DAEMON, in_path, listed
+from engine.interfaces.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of, voucher_in
+from engine.internode import relaylistener
+from engine.internode.relaylistener import RelayListener
 from engine.openapi import openapi_document
 from engine.pipeline import install_gate
-from engine.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of, voucher_in
-from engine.relaylistener import RelayListener
 from engine.requests import json_body, json_response
 from proto.errors import DeniedError, InvariantViolationError
 from tests.unit.engine.conftest import FakeBackend
-from worker.summary import ContainerSummary
+from worker.task.summary import ContainerSummary
 
 
 async def nothing(_request):

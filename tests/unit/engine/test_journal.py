@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import pytest
 
-from engine.events import container_event, image_event, matches_event
-from engine.journal import AHEAD_MAX, KEPT_MAX, Journal
+from engine.listing.events import container_event, image_event, matches_event
+from engine.listing.journal import AHEAD_MAX, KEPT_MAX, Journal
 from proto.clock import SystemClock
 from proto.ids import TaskID
 from proto.objects import ServiceSpec, Task, TaskStatus
 from proto.states import TaskState
-from tests.containers import container_of
+from tests.support.containers import container_of
 from tests.unit.engine.conftest import FakeBackend
 from worker.images.api import Deletion, Image
 

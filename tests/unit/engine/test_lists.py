@@ -6,7 +6,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
 from engine.convert.service import service_to_json
-from engine.lists import KEPT_MAX, PART_ROWS, WrittenServices, list_response
+from engine.listing.lists import KEPT_MAX, PART_ROWS, WrittenServices, list_response
 from proto.objects import ContainerSpec, ReplicatedMode, Service, ServiceSpec, TaskSpec
 
 

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from engine import metrics
-from engine.figures import ApiFigures
 from engine.metrics import MetricsListener, serve_metrics
+from engine.monitoring.figures import ApiFigures
 from proto.errors import InUseError, InvalidError
 
 if TYPE_CHECKING:

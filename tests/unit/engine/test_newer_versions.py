@@ -14,16 +14,16 @@ from engine.convert.container import container_to_json
 from engine.convert.network import status_to_json
 from engine.convert.stats import stats_to_json
 from engine.convert.wire import decoded
-from engine.events import container_event, image_event
-from engine.journal import JOURNAL
+from engine.listing.events import container_event, image_event
+from engine.listing.journal import JOURNAL
 from proto.errors import InvalidError
 from proto.ids import ContainerID, ImageID, TaskID
 from proto.objects import HostSettings, ServiceSpec, StandaloneSpec, SubnetConfig, Task, TaskStatus
 from proto.states import TaskState
-from tests.containers import container_of
+from tests.support.containers import container_of
 from worker.images.api import Image
 from worker.runtime.api import ContainerConfig, ResourceUsage
-from worker.summary import ContainerSummary
+from worker.task.summary import ContainerSummary
 
 if TYPE_CHECKING:
     from tests.unit.engine.conftest import Served

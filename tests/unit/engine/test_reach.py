@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from engine import relayresponse as exchange
 from engine.app import ROUTES
 from engine.gate.call import CALL, Call
 from engine.gate.mandate import Mandate, header_of, mandate_for, mandate_in
 from engine.reach.receiving import accept_mandate
 from engine.remote import client as remote
+from engine.remote import relayresponse as exchange
 from manager.access.rights import Rights
 from proto.errors import DeniedError, UnavailableError
 

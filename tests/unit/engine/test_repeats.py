@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from engine.repeats import is_gone, settle_removal, settle_update
+from engine.consistency.repeats import is_gone, settle_removal, settle_update
 from proto.errors import NotFoundError, SequenceConflictError, UnavailableError
 
 CONFLICT = SequenceConflictError("service", "s1", 7, 9)

@@ -10,7 +10,7 @@ import pytest
 
 from proto.ids import ContainerID, ImageID
 from worker.images.api import Image
-from worker.volumes import VolumeStore
+from worker.volume.store import VolumeStore
 
 
 @pytest.fixture

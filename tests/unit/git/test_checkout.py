@@ -7,8 +7,8 @@ import pytest
 
 from cli.git.adapt import write_compose_file
 from cli.git.deploy import load_commit
+from proto.deployments.gitwire import CommitJob
 from proto.errors import SwarmError
-from proto.gitwire import CommitJob
 
 PRIVATE = "not-for-commits"
 WEB = "services: {web: {image: web, %s}}"

@@ -10,8 +10,8 @@ from manager.control.stacks.variables import change_variables
 from manager.git import deployments, jobs, previews
 from manager.store.sources import list_previews
 from node.space.images import find_unused, remove_unused
+from proto.deployments.gitwire import VariablesChange, WireVariable
 from proto.errors import ConflictError, DeniedError, InvalidError
-from proto.gitwire import VariablesChange, WireVariable
 from proto.objects import (
     DomainAssignment,
     EndpointSpec,

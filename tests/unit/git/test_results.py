@@ -7,7 +7,7 @@ from engine.git.convert import convert_deployment
 from manager.control.stacks.request import WantedService
 from manager.git import deployments, jobs, settings
 from manager.git.results import shorten_list
-from proto.gitwire import JobOutcome
+from proto.deployments.gitwire import JobOutcome
 from proto.objects import EndpointSpec, Mount, NodeState, NodeStatus, PortConfig
 from tests.unit.access.conftest import replace
 from tests.unit.access.test_stacks import deployment

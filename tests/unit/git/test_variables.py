@@ -5,8 +5,8 @@ import pytest
 from manager.control.contents import content_of
 from manager.control.stacks.revisions import Origin
 from manager.control.stacks.variables import VARIABLES_MAX, change_variables, read_variables
+from proto.deployments.gitwire import VariablesChange, WireVariable
 from proto.errors import DeniedError, InvalidError, NameConflictError, NotFoundError
-from proto.gitwire import VariablesChange, WireVariable
 from proto.objects import StackVariables
 from stack.conversion import Conversion
 from stack.deployment import objects_of

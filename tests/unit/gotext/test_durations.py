@@ -2,8 +2,8 @@
 
 import pytest
 
-from cli.commands.client import expiry
-from cli.flags import decimal, signed, unsigned
+from cli.commands.signin.client import expiry
+from cli.parsing.flags import decimal, signed, unsigned
 from gotext.durations import DURATION_MAX, parse_duration
 from proto.errors import InvalidError
 from proto.text import whole_number

@@ -10,7 +10,7 @@ import sys
 
 import pytest
 
-from proto.history import TIERS, describe_deployment
+from proto.monitoring.history import TIERS, describe_deployment
 from proto.objects import ContainerSpec, ServiceSpec, TaskSpec
 from worker.history import writing
 from worker.history.file import UNSAVED_MAX, HistoryFile

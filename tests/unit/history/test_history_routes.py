@@ -8,7 +8,7 @@ from tests.unit.node.test_memory import WORKER, output_of
 
 def test_an_idle_daemon_loads_no_queries():
     """It has only the recorder and the table of routes."""
-    loaded = set(output_of(f"import node.manager{WORKER}"))
+    loaded = set(output_of(f"import node.managers.manager{WORKER}"))
     late = {"worker.history.queries", "worker.history.salvage", "engine.history.handlers"}
     assert ("worker.history.recorder" in loaded, late & loaded) == (True, set())
 

@@ -5,10 +5,10 @@ import shutil
 
 import pytest
 
-from proto.assignments import Assignment
 from proto.errors import UnavailableError
 from proto.ids import container_id_of
 from proto.objects import NetworkAttachmentConfig, ServiceSpec, Task, TaskSpec
+from proto.sessions.assignments import Assignment
 from worker.history.counters import Kernel
 from worker.history.file import HistoryFile
 from worker.history.recorder import FRESH_SECONDS, Recorder

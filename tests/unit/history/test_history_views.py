@@ -7,7 +7,7 @@ from cli.stats.charts import draw_charts, list_events
 from cli.stats.rows import format_node, format_rate
 from engine.history.merging import ServiceRecords
 from gotext.timestamps import rfc3339
-from proto.history import Capacity, DeploymentMark, History, MeanUsage, NodeStats, Point
+from proto.monitoring.history import Capacity, DeploymentMark, History, MeanUsage, NodeStats, Point
 
 START = 1_800_000_000
 

@@ -13,7 +13,7 @@ from collections.abc import Callable
 import pytest
 
 from proto.errors import InvalidError
-from tests import needs
+from tests.support import needs
 from worker.images.compression import Hashing, decompressed, gzip_to
 
 PLAIN = random.Random(7).randbytes(300_000) + bytes(3_000_000)

@@ -7,8 +7,8 @@ import json
 import pytest
 
 from proto.errors import InvalidError, NotFoundError
+from proto.images.oci import Descriptor, PlatformField
 from proto.objects import HealthConfig
-from proto.oci import Descriptor, PlatformField
 from worker.images import manifests
 from worker.images.api import ImageConfig
 from worker.images.changes import apply_changes

@@ -9,13 +9,13 @@ import pytest
 from yarl import URL
 
 from engine.requests import registry_auth_in
-from node.dockerdkeys import arguments_of
-from node.options import parse_options
-from node.proxies import shown_proxies
+from node.settings.dockerdkeys import arguments_of
+from node.settings.options import parse_options
+from node.settings.proxies import shown_proxies
 from proto.errors import InvalidError, NotFoundError
-from proto.oci import Descriptor, PlatformField
-from proto.references import parse_reference
-from tests.packages import ROOT
+from proto.images.oci import Descriptor, PlatformField
+from proto.images.references import parse_reference
+from tests.support.packages import ROOT
 from worker.images.config import ImagePlatform, host_platform, parse_config, with_cpu_variant
 from worker.images.distribution.auth import Challenge, challenge_of
 from worker.images.distribution.endpoints import RegistryRules

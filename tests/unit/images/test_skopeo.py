@@ -15,8 +15,8 @@ from proto.errors import (
     SwarmError,
     UnavailableError,
 )
+from proto.images.references import parse_tagged
 from proto.objects import RegistryAuth
-from proto.references import parse_tagged
 from worker.images.skopeo import authfile_of, translated
 
 WEB = parse_tagged("host:5000/web:1")

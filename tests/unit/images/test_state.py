@@ -6,7 +6,7 @@ import pytest
 
 from proto.errors import ConflictError, InvalidError, NotFoundError
 from proto.ids import ImageID
-from proto.references import parse_reference
+from proto.images.references import parse_reference
 from worker.images import removal
 from worker.images import state as states
 from worker.images.api import Deletion, ImageConfig

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from manager.logbroker.position import LogPosition
-from proto.logs import LogOptions, LogRecord
+from proto.sessions.logs import LogOptions, LogRecord
 
 
 def record(time_ns, text="x"):

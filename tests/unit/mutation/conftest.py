@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-FOLDER = Path(__file__).parents[2] / "mutation"
+FOLDER = Path(__file__).parents[2] / "long" / "mutation"
 
 
 @pytest.fixture(scope="session")

@@ -2,7 +2,12 @@
 
 import pytest
 
-from node.addresses import InterfaceAddress, resolve_advertise, resolve_data_path, resolve_listen
+from node.host.addresses import (
+    InterfaceAddress,
+    resolve_advertise,
+    resolve_data_path,
+    resolve_listen,
+)
 from proto.errors import InvalidError
 
 ONE = [InterfaceAddress("eth0", "10.0.0.5")]

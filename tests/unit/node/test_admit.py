@@ -8,7 +8,7 @@ import pytest
 
 from manager.control.nodes import NodeControl
 from manager.store import Store
-from node.manager import Manager
+from node.managers.manager import Manager
 from proto.clock import SystemClock
 from proto.errors import ConflictError, DeniedError, NotLeaderError, RemovedError, UnavailableError
 from proto.objects import Cluster, Node, NodeRole, NodeSpec, NodeState

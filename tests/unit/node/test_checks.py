@@ -6,7 +6,7 @@ import pytest
 
 from manager.authority.root import create_root
 from manager.doctor.cluster import clock_check, quorum_checks, root_checks, security_checks
-from node.checks import DiskRoom, NodeReadings, checks_of
+from node.doctor.checks import DiskRoom, NodeReadings, checks_of
 from proto.objects import Cluster, ClusterSpec
 from worker.runtime.api import ContainerConfig, ContainerMount, LogConfig
 

@@ -6,16 +6,16 @@ import random
 import pytest
 
 from manager.dispatcher.switch import DispatcherSwitch
-from node.config import DaemonConfig
-from node.containers import Containers
-from node.identity import Identity
-from node.resources import NodeResources
+from node.settings.config import DaemonConfig
+from node.stored.identity import Identity
+from node.workloads.containers import Containers
+from node.workloads.resources import NodeResources
 from proto.clock import SystemClock
 from proto.objects import NodeDescription
-from worker.container import PREPARED_LABEL, prepared_label
 from worker.images.store import ImageStore
 from worker.runtime.api import ContainerConfig
 from worker.runtime.sim import SimNetwork, SimRuntime, SimScript
+from worker.task.container import PREPARED_LABEL, prepared_label
 from worker.task.events import Prepared
 
 IDENTITY = Identity(

@@ -8,11 +8,11 @@ import pytest
 
 from manager.authority.issue import issue_certificate
 from manager.authority.root import create_root
-from node import copies
-from node.identity import Identity
+from node.stored import copies
+from node.stored.identity import Identity
 from pki.contexts import server_context
 from pki.identity import MANAGER_ROLE, Credentials
-from proto.csr import new_key_and_csr
+from proto.access.csr import new_key_and_csr
 from proto.errors import ConflictError
 
 

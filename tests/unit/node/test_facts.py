@@ -1,8 +1,8 @@
 """What the node says of itself."""
 
-from node.config import DaemonConfig
-from node.facts import engine_id_of, facts_of
-from node.machine import Machine, RuntimeFacts, describe, read_machine
+from node.host.machine import Machine, RuntimeFacts, describe, read_machine
+from node.monitoring.facts import engine_id_of, facts_of
+from node.settings.config import DaemonConfig
 
 
 def test_a_daemon_has_an_id_of_its_own():

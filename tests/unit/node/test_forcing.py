@@ -3,10 +3,10 @@
 import msgspec
 import pytest
 
-from engine.backend import InitRequest
-from node.addresses import InterfaceAddress
-from node.forcing import forced_identity, refuse_beside_force
-from node.identity import Identity
+from engine.interfaces.backend import InitRequest
+from node.host.addresses import InterfaceAddress
+from node.statemachine.forcing import forced_identity, refuse_beside_force
+from node.stored.identity import Identity
 from proto.errors import InvalidError
 from proto.objects import ClusterSpec, NodeAvailability
 

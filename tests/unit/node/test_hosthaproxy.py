@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from node.hosthaproxy import SERVICE_CGROUP, is_haproxy_idle
+from node.host.hosthaproxy import SERVICE_CGROUP, is_haproxy_idle
 from worker.runtime.cgroups import Layout
 
 

@@ -12,7 +12,7 @@ from tests.unit.node.test_memory import PACKAGES, WORKER, output_of
 LIST = Path(__file__).with_name("idle_modules.txt")
 # A manager also starts the controllers that need no more than a cluster.
 MANAGER = f"""
-import node.manager, nodeport.server, nodeport.raft.transport
+import node.managers.manager, nodeport.server, nodeport.raft.transport
 from manager.controllers.table import CONTROLLERS
 from proto.objects import Cluster
 for controller in CONTROLLERS:

@@ -10,7 +10,7 @@ from node.install.installing import writable_by_others
 from node.install.report import explain
 from node.install.units import MARK, UNITS, planned_files
 from proto.errors import InvalidError
-from tests.packages import ROOT
+from tests.support.packages import ROOT
 
 TEXTS = {path.name: path.read_text() for path in (ROOT / "node/install/files").iterdir()}
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from node import limits
+from node.host import limits
 
 INSTANCES, WATCHES = "fs.inotify.max_user_instances", "fs.inotify.max_user_watches"
 
@@ -59,7 +59,8 @@ def test_read_only_sysctls_are_logged(sysctl: Path, monkeypatch: pytest.MonkeyPa
 def test_open_files_are_raised(tmp_path: Path):
     """The soft limit reaches at least the former hard one."""
     program = (
-        "import resource as r, pathlib, node.limits as l; r.setrlimit(r.RLIMIT_NOFILE, (64, 999));"
+        "import resource as r, pathlib, node.host.limits as l;"
+        "r.setrlimit(r.RLIMIT_NOFILE, (64, 999));"
         f"l.raise_limits(pathlib.Path({str(tmp_path)!r})); print(r.getrlimit(r.RLIMIT_NOFILE)[0])"
     )
     output = subprocess.check_output([sys.executable, "-c", program], text=True)

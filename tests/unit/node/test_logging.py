@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 import pytest
 import structlog
 
-from node.logging import LossyLog, Stamp, as_json
+from node.process.logging import LossyLog, Stamp, as_json
 from pki.identity import Credentials
 
 
@@ -102,7 +102,7 @@ def test_a_line_has_its_time_to_the_microsecond() -> None:
 def test_lines_for_the_journal_have_priorities(tmp_path) -> None:
     """Only if standard error is the stream that systemd names."""
     program = (
-        "import structlog; from node.logging import configure_logging; "
+        "import structlog; from node.process.logging import configure_logging; "
         "configure_logging(is_debug=False); log = structlog.get_logger(); "
         "log.info('a'); log.warning('b'); log.exception('c')"
     )

@@ -5,9 +5,9 @@ from __future__ import annotations
 import random
 from types import SimpleNamespace
 
-from node import managing
-from node.identity import Identity
-from node.managing import Managing
+from node.managers import managing
+from node.managers.managing import Managing
+from node.stored.identity import Identity
 from nodeport.admission import Admission
 from proto.clock import SystemClock
 

@@ -7,15 +7,15 @@ import tomllib
 
 import pytest
 
-from node.memory import outlive_containers
+from node.process.memory import outlive_containers
 from proto.version import swarm_version
-from tests.packages import PACKAGES, ROOT
+from tests.support.packages import PACKAGES, ROOT
 
 # Frees 40 MB in the middle of the heap, where the allocator does not return it by itself.
 TRIM = r"""
 import re
 from pathlib import Path
-from node.memory import give_back
+from node.process.memory import give_back
 
 def kib(field):
     return int(re.search(field + r":\s+(\d+)", Path("/proc/self/status").read_text())[1])
@@ -29,7 +29,8 @@ print(anon - kib("RssAnon"), file - kib("RssFile"))
 
 # Imports what a worker imports, and calls what would import more.
 WORKER = """
-import sys, node.main, node.metrics, nodeport.connections, engine.joinclient, proto.version
+import sys, node.main, node.monitoring.metrics, nodeport.connections
+import engine.internode.joinclient, proto.version
 proto.version.swarm_version()
 print(*sys.modules)
 """
@@ -53,7 +54,7 @@ def test_give_back_returns_freed_memory_and_keeps_libraries_mapped():
 def test_a_worker_loads_nothing_that_only_a_manager_runs():
     """The API's routes are the same on all nodes, but need only types and checks of `manager`."""
     unwanted = {
-        *("node.manager", "node.membership", "nodeport.server", "scheduler"),
+        *("node.managers.manager", "node.managers.membership", "nodeport.server", "scheduler"),
         *("raft.node", "raft.core.node", "raft.core.messages"),
         *("manager.orchestrator", "manager.dispatcher.loop", "manager.logbroker", "manager.doctor"),
         *("manager.control.control", "manager.control.validation", "manager.authority.external"),
@@ -64,26 +65,35 @@ def test_a_worker_loads_nothing_that_only_a_manager_runs():
 
 def test_libraries_for_rare_features_are_loaded_on_first_use():
     """Not even a manager loads them when it starts."""
-    loaded = set(output_of(f"import node.manager{WORKER}"))
+    loaded = set(output_of(f"import node.managers.manager{WORKER}"))
     assert {"cronsim", "h11", "zoneinfo", "re2", "yaml", "importlib.metadata"} & loaded == set()
 
 
 def test_an_idle_daemon_does_not_load_stack():
     """The layers allow `engine` to import it, so the import has to be in the function using it."""
-    assert "stack" not in output_of(f"import node.manager{WORKER}")
+    assert "stack" not in output_of(f"import node.managers.manager{WORKER}")
 
 
 def test_an_idle_daemon_loads_nothing_that_follows_git():
     """Only the table of its routes."""
-    unwanted = {"manager.git", "manager.controllers.git", "engine.git.sources", "node.webhooks"}
-    assert unwanted & set(output_of(f"import node.manager{WORKER}")) == set()
+    unwanted = {
+        "manager.git",
+        "manager.controllers.git",
+        "engine.git.sources",
+        "node.workloads.webhooks",
+    }
+    assert unwanted & set(output_of(f"import node.managers.manager{WORKER}")) == set()
 
 
 def test_an_idle_daemon_loads_nothing_that_replicates_volumes():
     """Only the table of its routes, and what the orchestrator asks about them."""
     unwanted = {"manager.replication", "manager.controllers.replication", "worker.replication"}
-    unwanted |= {"manager.control.replicated", "engine.replication.volumes", "node.replication"}
-    assert unwanted & set(output_of(f"import node.manager{WORKER}")) == set()
+    unwanted |= {
+        "manager.control.replicated",
+        "engine.replication.volumes",
+        "node.workloads.replication",
+    }
+    assert unwanted & set(output_of(f"import node.managers.manager{WORKER}")) == set()
 
 
 def test_stack_loads_without_the_client():

@@ -5,9 +5,9 @@ import tomllib
 
 import pytest
 
-from node import options
-from node.configtext import default_text
-from node.options import make_parser, parse_options, read_options, reloaded
+from node.settings import options
+from node.settings.configtext import default_text
+from node.settings.options import make_parser, parse_options, read_options, reloaded
 from proto.errors import InvalidError
 from proto.objects import Driver, Ulimit
 from worker.images.registriesconf import mirrors_of, registries_text

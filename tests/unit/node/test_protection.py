@@ -4,12 +4,12 @@ import asyncio
 
 from manager.store.tables import View
 from manager.store.transaction import Transaction
-from node.identity import Identity
-from node.protection import PortProtection, protected_of
+from node.managers.protection import PortProtection, protected_of
+from node.stored.identity import Identity
 from overlay.firewall_rules import Protected
 from proto.errors import RuntimeFailedError
-from proto.managers import ManagerPeer
 from proto.objects import Node, NodeStatus
+from proto.sessions.managers import ManagerPeer
 
 PEERS = (ManagerPeer("m2", "10.0.0.2:2378"), ManagerPeer("m3", "[fd00::3]:3001"))
 

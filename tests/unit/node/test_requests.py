@@ -2,10 +2,10 @@
 
 import pytest
 
-from node import events as on
-from node.identity import Identity
-from node.requests import answer
-from node.states import State
+from node.statemachine import events as on
+from node.statemachine.requests import answer
+from node.statemachine.states import State
+from node.stored.identity import Identity
 from proto.errors import ConflictError, InvalidError, UnavailableError
 
 MANAGER = Identity(

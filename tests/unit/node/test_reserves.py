@@ -1,4 +1,4 @@
-"""The reserves of a node, on directories that stand for cgroups; tests/vm has a real kernel."""
+"""A node's reserves, on directories that stand for cgroups; tests/long/vm has a real kernel."""
 
 import signal
 import subprocess
@@ -6,7 +6,7 @@ import subprocess
 import msgspec
 import pytest
 
-from node.limits import can_reserve_resources
+from node.host.limits import can_reserve_resources
 from node.reserves import gaps, policy, settings
 from node.reserves.oom import OomGuard
 from node.reserves.policy import ContainerMemory, NodeMemory

@@ -8,15 +8,15 @@ import pytest
 import structlog
 
 from manager.dispatcher.switch import DispatcherSwitch
-from node.config import DaemonConfig
-from node.resources import NodeResources
+from node.settings.config import DaemonConfig
+from node.workloads.resources import NodeResources
 from proto.clock import SystemClock
 from proto.objects import NodeDescription
 from worker.agent import Agent
-from worker.container import PREPARED_LABEL, prepared_label
 from worker.images.store import ImageStore
 from worker.runtime.api import ContainerConfig, ContainerMount
 from worker.runtime.sim import SimNetwork, SimRuntime
+from worker.task.container import PREPARED_LABEL, prepared_label
 from worker.task.events import Prepared
 
 

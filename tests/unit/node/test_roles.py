@@ -13,8 +13,8 @@ import msgspec
 import pytest
 
 from manager.store import Store, Transaction
-from node import roles
-from node.roles import Admit, Expel, RoleManager, SetRole, plan
+from node.managers import roles
+from node.managers.roles import Admit, Expel, RoleManager, SetRole, plan
 from proto.clock import SystemClock
 from proto.errors import ConflictError
 from proto.ids import NodeID

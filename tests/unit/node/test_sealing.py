@@ -9,8 +9,8 @@ from unittest import mock
 import msgspec
 import pytest
 
-from node import tlskey
-from node.membership import ManagerMembership, NewCluster
+from node.managers.membership import ManagerMembership, NewCluster
+from node.stored import tlskey
 from pki.credentials import NodeCredentials
 from proto.clock import SystemClock
 from proto.errors import UnavailableError

@@ -2,8 +2,8 @@
 
 import os
 
-from node.states import STATES, State
-from tests.packages import ROOT
+from node.statemachine.states import STATES, State
+from tests.support.packages import ROOT
 
 DESIGN = ROOT / "node/DESIGN.md"
 BEGIN = "<!-- made by tests/unit/node/test_states.py -->\n"

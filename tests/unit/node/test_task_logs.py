@@ -8,12 +8,12 @@ import pytest
 
 from manager.store.tables import View
 from manager.store.transaction import Transaction
-from node.logs import TaskLogs
+from node.workloads.logs import TaskLogs
 from proto.errors import RuntimeFailedError, UnavailableError
-from proto.logs import LogOptions, LogRecord
 from proto.objects import Task, TaskStatus
+from proto.sessions.logs import LogOptions, LogRecord
 from proto.states import TaskState
-from proto.waiting import Changes
+from proto.system.waiting import Changes
 
 
 def record(text):

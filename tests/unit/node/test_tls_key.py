@@ -13,7 +13,7 @@ import pytest
 from disk.simulated import SimFiles
 from manager.authority.issue import issue_certificate
 from manager.authority.root import create_root
-from node.tlskey import (
+from node.stored.tlskey import (
     EXPOSED_CERTIFICATE,
     NEXT_TLS_KEY,
     TLS_KEY,
@@ -23,7 +23,7 @@ from node.tlskey import (
 )
 from pki.credentials import NodeCredentials
 from pki.identity import MANAGER_ROLE
-from proto.csr import new_key_and_csr
+from proto.access.csr import new_key_and_csr
 from proto.errors import CorruptError, NotFoundError
 from proto.ids import ClusterID, NodeID
 from raft.keys import Kek, KeyRing

@@ -25,7 +25,7 @@ from nodeport.authorize import (
 from nodeport.peer import host_of
 from nodeport.standing import check_candidate, check_row
 from pki.identity import MANAGER_ROLE, WORKER_ROLE, CertificateIdentity
-from proto.csr import new_key_and_csr
+from proto.access.csr import new_key_and_csr
 from proto.errors import (
     DeniedError,
     InvariantViolationError,

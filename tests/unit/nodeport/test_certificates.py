@@ -6,7 +6,7 @@ import grpc
 import pytest
 
 from nodeport.certificates import RENEWALS_RATE, CAService
-from proto.csr import new_key_and_csr
+from proto.access.csr import new_key_and_csr
 from proto.objects import NodeAvailability
 from proto.v1 import ca_pb2
 

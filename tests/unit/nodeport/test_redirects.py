@@ -7,7 +7,7 @@ import pytest
 from nodeport.leader import LeaderClient, LeaderSearch
 from nodeport.remotes import Remotes
 from proto.errors import NotLeaderError, RedirectedError, UnavailableError
-from proto.managers import ManagerPeer
+from proto.sessions.managers import ManagerPeer
 
 PEERS = [ManagerPeer(name, f"{name}:1") for name in "abc"]
 

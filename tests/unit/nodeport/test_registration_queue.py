@@ -3,7 +3,7 @@
 import asyncio
 
 from nodeport.sessions.queue import _OPENING_MAX, RegistrationQueue
-from proto.waiting import cancel_tasks
+from proto.system.waiting import cancel_tasks
 
 
 async def test_oldest_and_newest_take_turns_and_cancelled_calls_keep_no_slot():

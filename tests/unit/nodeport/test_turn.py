@@ -12,8 +12,8 @@ from nodeport.sessions import client as clients
 from nodeport.sessions.client import DispatcherClient
 from nodeport.sessions.turn import BUSY_SECONDS_MIN, Turn
 from proto.errors import NotLeaderError, ResourceExhaustedError, UnavailableError
-from proto.managers import ManagerPeer
 from proto.objects import NodeDescription
+from proto.sessions.managers import ManagerPeer
 
 SEEDS = range(20)
 

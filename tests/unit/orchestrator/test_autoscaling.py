@@ -5,11 +5,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from manager.orchestrator.autoscaling import ScalingWindow, share_of
-from proto.autoscaling import AUTOSCALE, ScalingRule, scaling_rule
 from proto.errors import InvalidError
 from proto.ids import TaskID
+from proto.monitoring.usage import STALE_SECONDS, LatestUsage, TaskUsage
 from proto.objects import NANOSECONDS, ResourceRequirements, Resources
-from proto.usage import STALE_SECONDS, LatestUsage, TaskUsage
+from proto.services.autoscaling import AUTOSCALE, ScalingRule, scaling_rule
 
 RULE = ScalingRule(least=2, most=10, cpu=0.7, up_seconds=15.0, down_seconds=300.0)
 

@@ -14,7 +14,6 @@ from manager.orchestrator.dependencies import HeardNodes, obstacle_of
 from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.plan import is_wanted
 from manager.store import Store
-from proto.dependencies import DEPENDS_ON, ORDER_SECONDS_MAX
 from proto.ids import ClusterID, NodeID, ServiceID
 from proto.levels import LEFT_DATA_LEVEL
 from proto.names import NAMESPACE_LABEL
@@ -38,6 +37,7 @@ from proto.objects import (
     UpdateState,
     spec_version_id,
 )
+from proto.services.dependencies import DEPENDS_ON, ORDER_SECONDS_MAX
 from proto.states import TaskState
 from tests.unit.orchestrator.heldlog import HeldLog, settle
 

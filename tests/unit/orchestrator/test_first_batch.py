@@ -3,8 +3,8 @@
 import msgspec
 import pytest
 
-from proto.choices import CANARY
 from proto.objects import NANOSECONDS, Resources, UpdateConfig
+from proto.services.choices import CANARY
 
 MONITOR = 5
 LIFETIME = 1

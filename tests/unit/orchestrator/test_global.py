@@ -2,7 +2,6 @@
 
 import pytest
 
-from proto.choices import STOPPED
 from proto.objects import (
     NANOSECONDS,
     NodeState,
@@ -12,6 +11,7 @@ from proto.objects import (
     RestartPolicy,
     UpdateConfig,
 )
+from proto.services.choices import STOPPED
 from proto.states import TaskState
 
 

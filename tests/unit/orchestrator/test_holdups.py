@@ -7,8 +7,6 @@ from manager.dispatcher.statuses import write_status
 from manager.orchestrator.giving_way import GIVEN_WAY
 from manager.orchestrator.times import ClockWatch, Times
 from manager.store import Transaction, View
-from proto.assignments import StatusUpdate
-from proto.choices import DRAIN_TIMEOUT, UPDATE_TIMEOUT, VOLUME_WRITERS
 from proto.levels import FEATURE_LEVEL, VOLUMES_LEVEL
 from proto.objects import (
     NANOSECONDS,
@@ -23,6 +21,8 @@ from proto.objects import (
     TaskStatus,
     UpdateConfig,
 )
+from proto.services.choices import DRAIN_TIMEOUT, UPDATE_TIMEOUT, VOLUME_WRITERS
+from proto.sessions.assignments import StatusUpdate
 from proto.states import TaskState
 
 START_FIRST = UpdateConfig(order="start-first")

@@ -4,7 +4,6 @@ import msgspec
 import pytest
 
 from manager.orchestrator.evicting import EVICTION_SECONDS_MAX
-from proto.choices import VOLUME_STAY
 from proto.objects import (
     NANOSECONDS,
     Mount,
@@ -14,6 +13,7 @@ from proto.objects import (
     UpdateConfig,
     with_ownership,
 )
+from proto.services.choices import VOLUME_STAY
 from proto.states import TaskState
 
 DATA = Mount(source="data", target="/data")

@@ -10,8 +10,8 @@ from manager.orchestrator import draft as draft_module
 from manager.orchestrator import loop as loop_module
 from manager.orchestrator.loop import Orchestrator
 from manager.store import Store
+from proto.containers.hostaccess import PRIVILEGED
 from proto.errors import InvalidError
-from proto.hostaccess import PRIVILEGED
 from proto.ids import ClusterID, NetworkID, NodeID, ServiceID
 from proto.objects import (
     NANOSECONDS,

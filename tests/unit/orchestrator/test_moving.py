@@ -5,7 +5,6 @@ from collections import Counter
 import msgspec
 import pytest
 
-from proto.choices import DRAIN_ORDER
 from proto.objects import (
     NANOSECONDS,
     NodeState,
@@ -15,6 +14,7 @@ from proto.objects import (
     RestartPolicy,
     UpdateConfig,
 )
+from proto.services.choices import DRAIN_ORDER
 from proto.states import TaskState
 
 LATE = {DRAIN_ORDER.label: "start-first"}

@@ -4,8 +4,8 @@ import msgspec
 import pytest
 
 from proto.errors import InvalidError
-from proto.fixed_addresses import IPV4_OPTION
 from proto.levels import VOLUMES_LEVEL
+from proto.networking.fixed_addresses import IPV4_OPTION
 from proto.objects import (
     NANOSECONDS,
     Attempts,

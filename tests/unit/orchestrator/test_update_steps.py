@@ -4,10 +4,10 @@ import msgspec
 import pytest
 
 from manager.control.update_orders import UpdateOrder, ordered
-from proto.choices import check_choices
 from proto.errors import InvalidError
 from proto.objects import NodeState, UpdateConfig
-from proto.updatesteps import UPDATE_STEPS, UpdateStep, update_steps
+from proto.services.choices import check_choices
+from proto.services.updatesteps import UPDATE_STEPS, UpdateStep, update_steps
 
 ALL_AT_ONCE = UpdateConfig(parallelism=0)
 

@@ -8,7 +8,7 @@ from overlay.deserted import Tracker, deserted
 from overlay.names import ipv6_of
 from overlay.state import NetworkState
 from proto.ids import NetworkID, NodeID
-from proto.networks import Endpoint, NetworkUpdate, OverlayPeer
+from proto.networking.networks import Endpoint, NetworkUpdate, OverlayPeer
 
 NET, OTHER = NetworkID("net"), NetworkID("other")
 CLIENT, HOME = "/run/client", 7

@@ -5,7 +5,7 @@ from ipaddress import ip_address
 from overlay.differences import of_entries, of_services
 from overlay.mesh_rules import PortRoute, missing_chains
 from overlay.names import packed_mac
-from proto.networks import OverlayNetwork, Subnet
+from proto.networking.networks import OverlayNetwork, Subnet
 
 NETWORK = OverlayNetwork(id="n", name="app", vni=4097, subnets=(Subnet("10.0.1.0/24"),))
 ADDRESS, NODE, OTHER = (ip_address(text).packed for text in ("10.0.1.5", "10.77.0.3", "10.77.0.4"))

@@ -10,11 +10,11 @@ from overlay.masking import PeerMask
 from overlay.reachability import MISSES_MAX, Reachability
 from overlay.state import NetworkState
 from proto.clock import SystemClock
-from proto.networks import Endpoint, MeshPort, NetworkUpdate, OverlayPeer, proxy_address
+from proto.networking.networks import Endpoint, MeshPort, NetworkUpdate, OverlayPeer, proxy_address
 from proto.objects import DATA_PATH_PORT
-from proto.proxy import ProxyConfig, ProxyState, ProxyUpdate, RoutedServer, Server
-from worker.peerwatch import PeerWatch
-from worker.proxying import updated
+from proto.routing.proxy import ProxyConfig, ProxyState, ProxyUpdate, RoutedServer, Server
+from worker.network.peerwatch import PeerWatch
+from worker.proxy.proxying import updated
 
 PEERS = {
     name: OverlayPeer(node_id=name, address=f"192.0.2.{i}", mesh_address=f"198.18.0.{i}")

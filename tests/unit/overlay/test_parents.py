@@ -13,7 +13,7 @@ from overlay.instance import Instance
 from overlay.parents import MakeParent, NoteUsers, RemoveParent, Vlan, claim, release
 from proto.errors import ConflictError, InvalidError
 from proto.ids import NetworkID
-from proto.networks import OverlayNetwork, ParentLink, Subnet
+from proto.networking.networks import OverlayNetwork, ParentLink, Subnet
 from proto.objects import NetworkSpec
 
 ID = NetworkID("0123456789abcdef")

@@ -6,8 +6,8 @@ import pytest
 
 from overlay.instance import Instance
 from overlay.proxy import rules
-from proto.networks import OverlayPeer, mesh_network, proxy_address, proxy_network
-from proto.proxy import ProxyAccess, Target
+from proto.networking.networks import OverlayPeer, mesh_network, proxy_address, proxy_network
+from proto.routing.proxy import ProxyAccess, Target
 
 OWN = OverlayPeer(node_id="n1", address="192.0.2.1", mesh_address="198.18.1.2")
 

@@ -8,7 +8,7 @@ from overlay import forwarding
 from overlay.offers import NOTHING, Offer, offer_of
 from overlay.state import EndpointChange, NetworkState
 from proto.ids import NetworkID, NodeID
-from proto.networks import (
+from proto.networking.networks import (
     Endpoint,
     NetworkUpdate,
     OverlayNetwork,

@@ -11,7 +11,7 @@ from overlay.tunnel_config import (
     tunnel_peers,
 )
 from proto.ids import NodeID
-from proto.networks import OverlayPeer, tunnel_ends
+from proto.networking.networks import OverlayPeer, tunnel_ends
 from proto.objects import DATA_PATH_PORT
 
 

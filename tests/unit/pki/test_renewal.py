@@ -18,7 +18,7 @@ from pki.renewal import (
     renewal_time,
     retry_seconds,
 )
-from proto.csr import new_key_and_csr
+from proto.access.csr import new_key_and_csr
 from proto.errors import DeniedError, UnavailableError
 from proto.objects import NodeAvailability
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from proto.choices import DRAIN_DELAY, PUBLISH_ADDRESS, check_choices
-from proto.dependencies import DEPENDS_ON, Condition, dependencies_of, dependencies_text
 from proto.errors import InvalidError
+from proto.services.choices import DRAIN_DELAY, PUBLISH_ADDRESS, check_choices
+from proto.services.dependencies import DEPENDS_ON, Condition, dependencies_of, dependencies_text
 
 
 @pytest.mark.parametrize(

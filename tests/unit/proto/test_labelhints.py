@@ -4,11 +4,11 @@ import pytest
 
 from manager.access.allowlist import LABELS
 from manager.control.advice import warnings_about
-from proto import labelhints
-from proto.backuplabels import parse_policy
-from proto.choices import UPDATE_POLL
 from proto.objects import Mount
+from proto.services import labelhints
+from proto.services.choices import UPDATE_POLL
 from proto.text import parse_long_duration
+from proto.volumes.backuplabels import parse_policy
 from tests.unit.access.conftest import spec_of
 
 
@@ -39,7 +39,7 @@ def test_correct_and_foreign_labels_get_no_warning():
 
 
 def test_all_labels_are_known():
-    """Add a new one to `proto/labelhints.py`."""
+    """Add a new one to `proto/services/labelhints.py`."""
     known = {f"swarm.{name}" for names in labelhints._NAMES.values() for name in names.split()}
     assert LABELS.keys() ^ known == {
         "swarm.ip",

@@ -7,8 +7,8 @@ import subprocess
 
 import pytest
 
-from proto import linux
-from tests.packages import PACKAGES, ROOT
+from proto.system import linux
+from tests.support.packages import PACKAGES, ROOT
 
 
 @pytest.fixture(params=["as built", "as conda-forge builds it"])
@@ -47,11 +47,11 @@ def test_process_is_signalled_by_its_pidfd():
 
 
 def test_no_module_uses_what_portable_builds_lack():
-    """They have to go through `proto.linux`."""
+    """They have to go through `proto.system.linux`."""
     lacking = re.compile(
         r"\b(os\.(memfd_create|MFD_|pidfd_open|P_PIDFD|copy_file_range)"
         r"|signal\.pidfd_send_signal|fcntl\.F_(SEAL_|ADD_SEALS|GET_SEALS))"
     )
     paths = (path for package in PACKAGES for path in (ROOT / package).rglob("*.py"))
     users = [str(path.relative_to(ROOT)) for path in paths if lacking.search(path.read_text())]
-    assert users == ["proto/linux.py"]
+    assert users == ["proto/system/linux.py"]

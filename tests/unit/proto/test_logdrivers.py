@@ -2,8 +2,8 @@
 
 import pytest
 
+from proto.containers.logdrivers import LogSettings, log_settings_of
 from proto.errors import InvalidError
-from proto.logdrivers import LogSettings, log_settings_of
 from proto.objects import Driver
 
 

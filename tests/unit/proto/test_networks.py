@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import pairwise
 
-from proto.networks import mesh_network
+from proto.networking.networks import mesh_network
 from proto.objects import DATA_PATH_PORT
 
 

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from engine.registry import manifests as registry
-from proto import oci
 from proto.errors import InvalidError
+from proto.images import oci
 from proto.signatures import layout
 from worker.images import manifests
 

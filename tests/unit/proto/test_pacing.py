@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 
-from proto.pacing import PIECES_MAX, Pace
+from proto.system.pacing import PIECES_MAX, Pace
 
 
 async def test_only_so_many_pieces_are_handled_in_one_turn_of_the_loop() -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from proto.platform import Architecture, architecture_of, os_of
+from proto.images.platform import Architecture, architecture_of, os_of
 
 
 @pytest.mark.parametrize(

@@ -2,8 +2,8 @@
 
 import pytest
 
+from proto.networking.ports import with_allocated_numbers
 from proto.objects import PortConfig, PortMode
-from proto.ports import with_allocated_numbers
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from proto.errors import InvalidError
-from proto.references import is_loopback, parse_new_name, parse_reference, parse_tagged
+from proto.images.references import is_loopback, parse_new_name, parse_reference, parse_tagged
 
 DIGEST = "sha256:" + "ab" * 32
 

@@ -3,10 +3,10 @@
 import msgspec
 import pytest
 
-from proto import resuming
-from proto.assignments import Assignment, AssignmentChanges, CompleteAssignments
 from proto.objects import NetworkAddresses, PortConfig, ServiceSpec, Task, TaskStatus
-from proto.resuming import KnownAssignments, changes_since, fingerprint
+from proto.sessions import resuming
+from proto.sessions.assignments import Assignment, AssignmentChanges, CompleteAssignments
+from proto.sessions.resuming import KnownAssignments, changes_since, fingerprint
 from proto.states import TaskState
 
 

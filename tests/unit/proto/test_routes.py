@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from proto.errors import InvalidError
-from proto.routes import (
+from proto.routing.routes import (
     ROUTES_MAX,
     Route,
     RouteOptions,

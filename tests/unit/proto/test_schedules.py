@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from proto.errors import InvalidError
-from proto.schedules import Schedule, schedule_of
+from proto.services.schedules import Schedule, schedule_of
 
 BERLIN = "Europe/Berlin"
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from proto.signals import parse_signal
+from proto.containers.signals import parse_signal
 
 
 @pytest.mark.parametrize(

@@ -2,8 +2,8 @@
 
 import pytest
 
+from proto.access.taskapi import check_api_labels, socket_path_of
 from proto.errors import InvalidError
-from proto.taskapi import check_api_labels, socket_path_of
 
 ACCOUNT = {"swarm.api.account": "router"}
 

@@ -8,7 +8,7 @@ from contextlib import aclosing
 import pytest
 
 from proto.errors import NotFoundError
-from proto.waiting import AHEAD_MAX, Changes, merge, merge_batches, timeout_without_pauses
+from proto.system.waiting import AHEAD_MAX, Changes, merge, merge_batches, timeout_without_pauses
 
 
 class Source:

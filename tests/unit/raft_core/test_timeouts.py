@@ -7,7 +7,7 @@ import pytest
 
 from raft.core import decode
 from raft.core.messages import Heartbeat, HeartbeatReply
-from tests.repetitions import choose_cases
+from tests.support.repetitions import choose_cases
 
 ADAPTIVE = {"extra_ticks_max": 90}
 

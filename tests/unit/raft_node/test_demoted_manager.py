@@ -8,7 +8,7 @@ import pytest
 
 from manager.dispatcher.switch import DispatcherSwitch
 from manager.store import Store
-from node.manager import Manager
+from node.managers.manager import Manager
 from nodeport.remotes import Remotes
 from proto.errors import NotLeaderError
 from tests.unit.control.conftest import MemoryLog

@@ -15,8 +15,9 @@ from manager.control.registry.repositories import update_repository
 from manager.control.registry.targets import check_allowed
 from manager.store import Transaction, View
 from manager.store.repositories import find_manifest, is_own_registry
+from proto.access.imageaccess import FULL_ACCESS
 from proto.errors import ConflictError, DeniedError, InvalidError
-from proto.imageaccess import FULL_ACCESS
+from proto.images.registry import Destination, RecordBlob
 from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     Account,
@@ -35,7 +36,6 @@ from proto.objects import (
     WebSettings,
 )
 from proto.objects.images import ARTIFACT
-from proto.registry import Destination, RecordBlob
 
 NAME, SHOP, DAY = "ops/shop", "/Shared/shop", 86_400.0
 SIGNED = f"sha256-{'5' * 64}.sig"

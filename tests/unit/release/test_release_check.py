@@ -6,7 +6,6 @@ import sys
 
 import pytest
 
-from tests.packages import ROOT
 from tests.release.results import (
     FAILED,
     NOT_RUN,
@@ -20,6 +19,7 @@ from tests.release.results import (
 )
 from tests.release.run import main
 from tests.release.suites import SUITES, Suite
+from tests.support.packages import ROOT
 
 TESTS, SCRIPT = Suite("tests"), Suite("soak", "MINUTES=1", uses_pytest=False)
 LEFT_OUT = {

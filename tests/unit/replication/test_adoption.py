@@ -14,8 +14,8 @@ from tests.unit.replication.test_decisions import start
 from worker.replication.cutparts import CutPart, write_parts
 from worker.replication.image import CopyRecord, Image, Moment
 from worker.replication.leftovers import Leftovers
-from worker.volumerecord import Volume
-from worker.volumes import VolumeStore
+from worker.volume.record import Volume
+from worker.volume.store import VolumeStore
 
 COPY = LeftCopy(
     id="old",

@@ -15,8 +15,6 @@ from manager.replication import checks, handovers, requests, returns
 from manager.replication.describe import describe_operation
 from manager.store.occupancy import usage_in
 from manager.store.replicated import find_pin, is_up
-from proto.assignments import StatusUpdate
-from proto.choices import PREEMPTION, PRIORITY
 from proto.errors import ConflictError, PreconditionError
 from proto.objects import (
     Absence,
@@ -41,6 +39,8 @@ from proto.objects import (
     VolumeOperation,
     spec_version_id,
 )
+from proto.services.choices import PREEMPTION, PRIORITY
+from proto.sessions.assignments import StatusUpdate
 from proto.states import TaskState
 from tests.unit.access.conftest import spec_of
 from tests.unit.replication.conftest import VolumeStory

@@ -1,4 +1,4 @@
-"""The cgroups from which helper processes are moved; tests/machines moves them under systemd."""
+"""The cgroups from which helper processes are moved; tests/long/machines uses systemd."""
 
 from pathlib import Path
 

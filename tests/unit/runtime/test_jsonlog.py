@@ -6,8 +6,8 @@ import random
 
 import pytest
 
+from proto.containers.logdrivers import log_settings_of, with_default_format
 from proto.errors import InvalidError
-from proto.logdrivers import log_settings_of, with_default_format
 from proto.objects import Driver
 from worker.runtime import logs
 from worker.runtime.api import JsonLogLimits

@@ -7,8 +7,8 @@ from contextlib import aclosing
 import pytest
 
 from proto.clock import SystemClock
-from proto.logs import LogOptions
-from proto.pacing import Pace
+from proto.sessions.logs import LogOptions
+from proto.system.pacing import Pace
 from worker.runtime import logs, syscalls
 from worker.runtime.logs import LogReader
 from worker.runtime.watching import Watches

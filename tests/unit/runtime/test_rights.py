@@ -6,7 +6,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from proto import capabilities
+from proto.containers import capabilities
 from proto.errors import InvalidError
 from worker.runtime import seccomp
 

@@ -11,9 +11,8 @@ from hypothesis import strategies as st
 from engine.schema.read import read
 from proto.errors import InvalidError, RuntimeFailedError
 from proto.ids import ContainerID
-from proto.logs import LogRecord
 from proto.objects import Mount
-from worker.container import PlannedMount, container_mount
+from proto.sessions.logs import LogRecord
 from worker.runtime import cgroups, conmon, logfile, network_files, rootfs, spec
 from worker.runtime.api import ContainerConfig, ContainerLimits
 from worker.runtime.conmon import Binaries
@@ -22,6 +21,7 @@ from worker.runtime.filters import ANNOTATION, FilterCache
 from worker.runtime.hostfacts import HostFacts
 from worker.runtime.limits import resources_of
 from worker.runtime.users import ProcessUser
+from worker.task.container import PlannedMount, container_mount
 
 ID = ContainerID("ab" * 32)
 

@@ -10,8 +10,8 @@ from manager.controllers.scanning.layers import take_inventory
 from manager.controllers.scanning.reporting import report
 from manager.scanning.inventory import ImageInventory, Layer
 from manager.scanning.subjects import Subject
-from proto.scanning import DatabaseStatus
-from tests.scansamples import layer_of, osv_zip
+from proto.images.scanning import DatabaseStatus
+from tests.support.scansamples import layer_of, osv_zip
 
 
 class Bench:

@@ -12,7 +12,7 @@ from manager.controllers.scanning.child import run_job, scratch_in
 from manager.controllers.scanning.download import download
 from manager.scanning.inventory import ImageInventory, Layer
 from proto.errors import InvalidError, ResourceExhaustedError, UnavailableError
-from tests.scansamples import STATUS, deb, elf, layer_of
+from tests.support.scansamples import STATUS, deb, elf, layer_of
 
 
 @pytest.fixture(autouse=True)

@@ -17,8 +17,8 @@ from manager.scanning.sbom import cyclonedx, package_url
 from manager.scanning.subjects import Selection, Subject
 from manager.scanning.verdict import verdict_of
 from proto.errors import InvalidError
-from proto.scanning import DatabaseStatus, WireDismissal
-from tests.scansamples import (
+from proto.images.scanning import DatabaseStatus, WireDismissal
+from tests.support.scansamples import (
     CRITICAL,
     DEBIAN_12,
     MEDIUM,

@@ -14,7 +14,7 @@ import pytest
 from manager.controllers.scanning import layers
 from manager.scanning.formats import binaries, java
 from proto.errors import InvalidError
-from tests.scansamples import (
+from tests.support.scansamples import (
     DEBIAN_12,
     STATUS,
     deb,

@@ -9,10 +9,10 @@ from manager.scanning.convert import database_status
 from manager.scanning.verdict import applicable
 from manager.store import Transaction, View
 from proto.errors import InvalidError
+from proto.images.scanchanges import Dismiss, RecordDatabase, ScanChange
 from proto.levels import FEATURE_LEVEL
 from proto.objects import Cluster, ClusterImage, Dismissal, ScanReport, VulnDatabase
 from proto.objects.scanning import VULN_DATABASE_ID
-from proto.scanchanges import Dismiss, RecordDatabase, ScanChange
 
 DAY = 86_400
 

@@ -7,9 +7,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from proto.choices import STRATEGY
-from proto.fixed_addresses import IPV4_OPTION
 from proto.ids import NodeID
+from proto.networking.fixed_addresses import IPV4_OPTION
 from proto.objects import (
     ContainerSpec,
     Driver,
@@ -21,6 +20,7 @@ from proto.objects import (
     ServiceSpec,
     TaskSpec,
 )
+from proto.services.choices import STRATEGY
 from scheduler import Fleet, binding_of, moved, next_move
 
 from .test_place import group, node, running, usage

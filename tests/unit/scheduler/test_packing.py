@@ -5,7 +5,6 @@ import random
 import msgspec
 import pytest
 
-from proto.choices import STRATEGY, is_packed
 from proto.errors import InvalidError
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects import (
@@ -24,6 +23,7 @@ from proto.objects import (
     TaskSpec,
     TaskStatus,
 )
+from proto.services.choices import STRATEGY, is_packed
 from proto.states import TaskState
 from scheduler import Fleet, Needs, NodeChoice, TaskGroup, Usage, explain, place
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from proto.choices import FILE_UPDATE, PUBLISH_ADDRESS
 from proto.ids import NodeID, SecretID, ServiceID, TaskID
 from proto.objects import (
     ContainerSpec,
@@ -27,6 +26,7 @@ from proto.objects import (
     TaskStatus,
     UpdateConfig,
 )
+from proto.services.choices import FILE_UPDATE, PUBLISH_ADDRESS
 from proto.states import TaskState
 from scheduler import Difference, difference_of, must_be_replaced
 

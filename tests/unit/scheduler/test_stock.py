@@ -2,7 +2,7 @@
 
 import msgspec
 
-from proto.hostaccess import GPUS
+from proto.containers.hostaccess import GPUS
 from proto.ids import NodeID
 from proto.objects import (
     ContainerSpec,

@@ -7,9 +7,9 @@ from manager.control.stacks.revisions import Origin
 from manager.dispatcher.statuses import write_status
 from manager.store.replicated import is_up
 from manager.store.volumes.rows import find_spec
-from proto.assignments import StatusUpdate
 from proto.objects import NodeState, ResourceRequirements, Resources, TaskStatus
-from proto.routes import with_closed_ports
+from proto.routing.routes import with_closed_ports
+from proto.sessions.assignments import StatusUpdate
 from proto.states import TaskState
 from tests.unit.volumes.conftest import VolumeWorld, service
 

@@ -4,7 +4,6 @@ import pytest
 from msgspec.structs import replace
 
 from manager.store.left_data import move_homes
-from proto.dependencies import DEPENDS_ON
 from proto.objects import (
     GlobalMode,
     NodeState,
@@ -15,6 +14,7 @@ from proto.objects import (
     UpdateConfig,
     VolumeUser,
 )
+from proto.services.dependencies import DEPENDS_ON
 from proto.states import TaskState
 from stack.dependencies import apply_one_off_policies
 from tests.unit.serving.conftest import app

@@ -5,8 +5,8 @@ import random
 
 import pytest
 
-from proto.dependencies import DEPENDS_ON
 from proto.objects import GlobalMode, NodeState, RestartCondition, RestartPolicy, UpdateConfig
+from proto.services.dependencies import DEPENDS_ON
 from tests.unit.serving.conftest import app, reserve
 
 POLICY = RestartPolicy(condition=RestartCondition.ON_FAILURE, max_attempts=2)

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from node.space.images import NEWEST_KEPT, find_unused, remove_unused
-from proto.references import parse_reference
+from proto.images.references import parse_reference
 from worker.images import holdings
 from worker.images import state as states
 from worker.images.state import BUILD, STORE, TASK, ImageRecord, StoreState

@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.checks import NodeReadings, checks_of
+from node.doctor.checks import NodeReadings, checks_of
 from node.space import judgement
 from node.space.judgement import DiskSample, is_worth_reporting, judge_disk
 from proto.objects import DiskState

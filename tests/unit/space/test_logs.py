@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.checks import NodeReadings, checks_of
+from node.doctor.checks import NodeReadings, checks_of
 from node.space.judgement import low_bytes
 from proto.objects import Driver
 from worker.diskspace import reserve_bytes

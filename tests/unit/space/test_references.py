@@ -5,7 +5,7 @@ import pytest
 from manager.control.images import retention
 from manager.control.stacks.state import StackState, encode_state
 from proto.errors import InvalidError, PreconditionError
-from proto.imagestore import RemovalCandidate
+from proto.images.imagestore import RemovalCandidate
 from proto.objects import (
     ClusterImage,
     ExpiredName,

@@ -3,7 +3,7 @@
 import os
 import subprocess
 
-from node.config import DaemonConfig
+from node.settings.config import DaemonConfig
 from node.space.usage import measure_usage
 
 MIB = 1 << 20

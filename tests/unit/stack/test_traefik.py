@@ -6,7 +6,7 @@ import pytest
 import yaml
 
 from cli.main import run
-from proto.routes import check_routes
+from proto.routing.routes import check_routes
 
 R, M = "traefik.http.routers.", "traefik.http.middlewares."
 PORT = "traefik.http.services.app.loadbalancer.server.port=80"

@@ -10,9 +10,9 @@ from overlay.hostfirewall import firewalld, iptables
 from overlay.hostfirewall.chains import Openings, names_user_bridge
 from overlay.instance import Instance
 from proto.errors import ConflictError, InvalidError
-from proto.networks import Endpoint, NetworkUpdate
+from proto.networking.networks import Endpoint, NetworkUpdate
 from proto.objects import NetworkSpec, SubnetConfig
-from worker.addressing import PlaceRequest, new_network, place_request, placed
+from worker.network.addressing import PlaceRequest, new_network, place_request, placed
 from worker.standalone import layout
 from worker.standalone.dns import difference
 from worker.standalone.netchecks import check_endpoint, check_network

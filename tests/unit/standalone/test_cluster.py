@@ -8,7 +8,7 @@ import pytest
 
 from proto.errors import ConflictError, InvalidError
 from proto.objects import AttachedContainer
-from worker.addressing import PlaceRequest
+from worker.network.addressing import PlaceRequest
 from worker.standalone.cluster import ClusterNetworks
 
 

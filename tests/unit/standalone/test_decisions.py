@@ -8,11 +8,11 @@ from typing import Any
 import msgspec
 import pytest
 
-from engine.detachkeys import DEFAULT_KEYS, KeyScanner, parse_keys
+from engine.terminals.detachkeys import DEFAULT_KEYS, KeyScanner, parse_keys
 from proto.errors import ConflictError, InvalidError, ResourceExhaustedError
 from proto.ids import ContainerID, ImageID, NetworkID
 from proto.objects import HostSettings, Network, NetworkSpec, StandaloneSpec, SubnetConfig
-from worker.addressing import (
+from worker.network.addressing import (
     JoinedNetwork,
     PlaceRequest,
     new_network,

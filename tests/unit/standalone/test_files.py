@@ -5,7 +5,7 @@ import gc
 
 import pytest
 
-from tests.containers import DirectoryRuntime
+from tests.support.containers import DirectoryRuntime
 from worker.images.work import StreamReader
 from worker.standalone.files import ContainerFiles
 

@@ -7,9 +7,9 @@ import pytest
 
 from proto.errors import ConflictError, InvalidError
 from proto.ids import NetworkID
-from proto.macs import parse_mac
+from proto.networking.macs import parse_mac
 from proto.objects import HostSettings, NetworkSpec, StandaloneSpec, SubnetConfig
-from worker.addressing import (
+from worker.network.addressing import (
     PlaceRequest,
     bridge_request,
     main_mac,

@@ -12,7 +12,6 @@ from engine.schema.read import read
 from proto.errors import ConflictError, InvalidError, SwarmError
 from proto.ids import ContainerID, ImageID
 from proto.objects import HealthConfig, Mount, NetworkSpec, NodePort, PortMode, StandaloneSpec
-from worker.container import stop_signal_of
 from worker.images.api import ImageConfig
 from worker.runtime.api import (
     ContainerConfig,
@@ -36,6 +35,7 @@ from worker.standalone.planning import (
 )
 from worker.standalone.record import Record
 from worker.standalone.sharing import check_own_ids, has_host_ids, warnings_of
+from worker.task.container import stop_signal_of
 
 IMAGE = ImageConfig(
     entrypoint=("/entry",),

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-FOLDER = Path(__file__).parents[2] / "torture" / "raft"
+FOLDER = Path(__file__).parents[2] / "long" / "torture" / "raft"
 
 
 @pytest.fixture(scope="session")

@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa, x25519
 
 from cli.commands.trust import keys as files
 from cli.errors import CommandError
-from cli.flags import Flags
+from cli.parsing.flags import Flags
 from cli.program import Console
 from proto.errors import InvalidError
 from proto.signatures import keys

@@ -21,6 +21,8 @@ from proto.errors import (
     PreconditionError,
     UnavailableError,
 )
+from proto.images.scanning import Finding, Gap
+from proto.images.trust import POLICY_KINDS, PolicySpec
 from proto.objects import (
     ClusterImage,
     ImageTag,
@@ -30,9 +32,7 @@ from proto.objects import (
     TrustPolicy,
     spec_version_id,
 )
-from proto.scanning import Finding, Gap
 from proto.signatures.keys import public_pem
-from proto.trust import POLICY_KINDS, PolicySpec
 from tests.unit.access.conftest import BANK, SHOP, spec_of, with_container
 from tests.unit.control.test_stacks import service as stack_service
 

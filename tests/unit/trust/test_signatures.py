@@ -11,12 +11,12 @@ from engine.trust.inspector import Inspector
 from manager.scanning.sources import RemoteImage
 from manager.trust.queries import DigestQuery, SignatureQuery
 from proto.errors import DeniedError, InvalidError
+from proto.images.oci import OCI_INDEX, OCI_MANIFEST, Descriptor
+from proto.images.trust import Format, Signature
 from proto.objects import RegistryAuth
-from proto.oci import OCI_INDEX, OCI_MANIFEST, Descriptor
 from proto.signatures import keys, layout
 from proto.signatures.payloads import IN_TOTO, new_signature, signed_formats
-from proto.trust import Format, Signature
-from tests.mockregistry import MockRegistry, Reply, error
+from tests.support.mockregistry import MockRegistry, Reply, error
 
 SAMPLES = Path(__file__).with_name("cosign")
 DIGEST = "sha256:09ade42fe3e69018a3360bb092265af902f9e7d6013146cf152c82ac3a944707"

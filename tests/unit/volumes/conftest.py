@@ -20,11 +20,11 @@ from manager.store.replicated import find_pin, is_up
 from manager.store.volumes.reports import store_report
 from manager.store.volumes.rows import get_volume
 from manager.store.volumes.usage import describe_use
-from proto.assignments import StatusUpdate
 from proto.names import NAMESPACE_LABEL
 from proto.objects import Mount, NodeStatus, Placement, ReplicatedMode, TaskStatus, VolumeContent
+from proto.sessions.assignments import StatusUpdate
 from proto.states import TaskState
-from proto.volumereports import VolumeReport
+from proto.volumes.volumereports import VolumeReport
 from tests.unit.access.conftest import World, spec_of
 
 

@@ -11,9 +11,9 @@ from manager.backups.recovery import plan_recovery
 from manager.backups.requests import plan_restore
 from manager.backups.sets import find_set, record_volume
 from manager.replication.local import find_source
-from proto.backupwire import VolumeChoice
 from proto.errors import ConflictError, InvalidError
 from proto.objects import BackupEntry, BackupSet, NodeState, VolumeUser
+from proto.volumes.backupwire import VolumeChoice
 from tests.unit.backups.conftest import KEYS, TARGET
 from tests.unit.volumes.conftest import VolumeWorld, service
 from worker.backups.messages import VolumeFacts

@@ -10,11 +10,11 @@ import pytest
 from manager.backups.coverage import list_excluded
 from manager.store.volumes.reports import forget_orphan, store_absence, store_report
 from proto.objects import LocalVolume, VolumeContent
-from proto.volumereports import VolumeReport
+from proto.volumes.volumereports import VolumeReport
 from tests.unit.volumes.conftest import service
 from worker.inventory.probing import MountedAt, probe_volume
 from worker.inventory.service import VolumeInventory
-from worker.volumes import VolumeStore
+from worker.volume.store import VolumeStore
 
 
 async def test_digest_changes_with_the_first_file_only(tmp_path):

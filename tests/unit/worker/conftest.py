@@ -14,10 +14,10 @@ import msgspec
 import pytest
 
 from disk import jobthread
-from proto.assignments import FileContent, FileUpdate, Orders
 from proto.errors import DeniedError, NotFoundError, UnavailableError
 from proto.ids import ContainerID, ImageID, NodeID, ServiceID, TaskID
-from proto.networks import NetworkUpdate
+from proto.monitoring.usage import TaskUsage
+from proto.networking.networks import NetworkUpdate
 from proto.objects import (
     ContainerSpec,
     EndpointSpec,
@@ -30,8 +30,8 @@ from proto.objects import (
     TaskSpec,
     TaskStatus,
 )
+from proto.sessions.assignments import FileContent, FileUpdate, Orders
 from proto.states import Actor, TaskState, check_transition
-from proto.usage import TaskUsage
 from worker.agent import Agent
 from worker.api import (
     Assignment,
@@ -320,7 +320,7 @@ class World:
         await self.network.close()
 
     async def leave(self, agent: Agent) -> None:
-        """Let a stopped agent remove its containers, as `node.containers` does."""
+        """Let a stopped agent remove its containers, as `node.workloads.containers` does."""
         await agent.leave()
         assert self.network.attachments == {}
         await self.network.destroy()

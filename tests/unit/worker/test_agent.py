@@ -8,10 +8,8 @@ from collections.abc import Callable
 import msgspec
 import pytest
 
-from proto.assignments import FileContent, registry_auth_id
 from proto.errors import InvalidError, NotFoundError
 from proto.ids import ContainerID, ImageID, NetworkID, TaskID, container_id_of
-from proto.logs import LogOptions
 from proto.objects import (
     NANOSECONDS,
     ContainerSpec,
@@ -22,13 +20,15 @@ from proto.objects import (
     PortMode,
     RegistryAuth,
 )
+from proto.sessions.assignments import FileContent, registry_auth_id
+from proto.sessions.logs import LogOptions
 from proto.states import TaskState
 from worker.api import Assignment
-from worker.runner import PREPARATIONS_MAX
+from worker.execution.runner import PREPARATIONS_MAX
 from worker.runtime.api import ContainerConfig
 from worker.runtime.sim import SimScript
 from worker.task.events import PortsApplied
-from worker.volumes import VolumeStore
+from worker.volume.store import VolumeStore
 
 Assigned = Callable[..., Assignment]
 T1, T2 = TaskID("t1"), TaskID("t2")

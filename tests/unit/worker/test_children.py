@@ -6,7 +6,7 @@ import select
 
 import pytest
 
-from proto import linux
+from proto.system import linux
 from worker.children import Program, end_child, start_child
 
 PROBE = """

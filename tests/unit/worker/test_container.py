@@ -21,7 +21,9 @@ from proto.objects import (
     Resources,
 )
 from worker.api import Assignment
-from worker.container import (
+from worker.images.api import Image, ImageConfig
+from worker.runtime.api import ContainerMount, DeviceMapping, LogConfig
+from worker.task.container import (
     NodeFacts,
     Templates,
     VolumePath,
@@ -39,8 +41,6 @@ from worker.container import (
     prepared_label,
     prepared_of,
 )
-from worker.images.api import Image, ImageConfig
-from worker.runtime.api import ContainerMount, DeviceMapping, LogConfig
 
 Make = Callable[..., Assignment]
 NODE = NodeFacts(

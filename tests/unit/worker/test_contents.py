@@ -1,7 +1,7 @@
 """What a node keeps in memory for its tasks."""
 
-from proto.assignments import FileContent, FileUpdate
-from worker.contents import FileContents
+from proto.sessions.assignments import FileContent, FileUpdate
+from worker.execution.contents import FileContents
 
 
 async def test_what_was_removed_without_a_session_is_forgotten():

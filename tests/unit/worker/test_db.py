@@ -15,7 +15,7 @@ from proto.ids import TaskID
 from proto.objects import PortConfig, TaskStatus
 from proto.states import TaskState
 from worker.api import Assignment, StatusUpdate
-from worker.db import WorkerDB
+from worker.execution.db import WorkerDB
 
 Make = Callable[..., Assignment]
 RUNNING = TaskStatus(state=TaskState.RUNNING, timestamp=5.0)

@@ -2,9 +2,9 @@
 
 import asyncio
 
-from proto.networks import NetworkUpdate, OverlayPeer
-from worker import following
-from worker.following import NetworkFollower
+from proto.networking.networks import NetworkUpdate, OverlayPeer
+from worker.network import following
+from worker.network.following import NetworkFollower
 
 
 def update(version):

@@ -13,7 +13,7 @@ from proto.objects import ContainerSpec, HealthConfig
 from proto.states import TaskState
 from worker.agent import SAVE_SECONDS_MAX
 from worker.api import Assignment
-from worker.db import WorkerDB
+from worker.execution.db import WorkerDB
 
 Assigned = Callable[..., Assignment]
 T1, T2 = TaskID("t1"), TaskID("t2")

@@ -4,8 +4,8 @@ import pytest
 
 from proto.errors import InvalidError
 from proto.objects import GenericResource
-from worker.genericresources import gpu_settings, resource_devices, resource_variables
 from worker.runtime.api import DeviceMapping
+from worker.task.genericresources import gpu_settings, resource_devices, resource_variables
 
 
 def test_each_kind_has_a_variable_and_paths_of_devices_open_them():

@@ -1,7 +1,7 @@
 """A task's status follows the routed ports on which it listens."""
 
 from proto.ids import TaskID
-from proto.routes import closed_ports
+from proto.routing.routes import closed_ports
 from worker.task.events import Found, PortsChecked, Prepared, PrepareDone, Started, Unassigned
 from worker.task.machine import TaskMachine
 

@@ -8,9 +8,9 @@ import struct
 import msgspec
 import pytest
 
-from proto.logdrivers import log_settings_of
-from proto.logs import LogRecord
+from proto.containers.logdrivers import log_settings_of
 from proto.objects import Driver
+from proto.sessions.logs import LogRecord
 from worker.runtime.api import LogOrigin
 from worker.runtime.logservers.messages import LogSource, writer_of
 

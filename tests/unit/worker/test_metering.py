@@ -5,10 +5,10 @@ from contextlib import suppress
 
 from proto.errors import UnavailableError
 from proto.ids import TaskID, container_id_of
+from proto.monitoring.usage import TaskUsage
 from proto.objects import NANOSECONDS
-from proto.usage import TaskUsage
-from worker import metering
-from worker.metering import UsageMeter
+from worker.execution import metering
+from worker.execution.metering import UsageMeter
 from worker.runtime.api import ResourceUsage
 
 

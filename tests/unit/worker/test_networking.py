@@ -8,8 +8,8 @@ import pytest
 
 from proto.errors import RuntimeFailedError
 from proto.ids import NodeID
-from proto.networks import NetworkUpdate
-from worker.networking import Networking
+from proto.networking.networks import NetworkUpdate
+from worker.network.networking import Networking
 
 
 async def test_names_follow_an_update_that_the_kernel_refuses() -> None:

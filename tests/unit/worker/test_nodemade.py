@@ -10,9 +10,9 @@ from structlog.testing import capture_logs
 
 from proto.errors import InvalidError, NotFoundError
 from proto.ids import ContainerID, NetworkID, NodeID, TaskID, container_id_of
-from proto.networks import Endpoint, NetworkUpdate, OverlayNetwork, ParentLink
+from proto.networking.networks import Endpoint, NetworkUpdate, OverlayNetwork, ParentLink
 from proto.objects import Network, NetworkSpec, SubnetConfig
-from worker.nodemade import NodeMadeNetworks
+from worker.network.nodemade import NodeMadeNetworks
 
 LAN, APP = NetworkID("lan-id"), NetworkID("app-id")
 HERE, ELSEWHERE = container_id_of(TaskID("here")), container_id_of(TaskID("elsewhere"))

@@ -9,12 +9,12 @@ from engine.schema.read import read
 from proto.errors import ConflictError, InvalidError
 from proto.ids import ImageID, NodeID, ServiceID, TaskID, container_id_of
 from proto.objects import NodePort, PortConfig, PortMode, ServiceSpec, StandaloneSpec, Task
-from worker import container, ports
 from worker.api import Assignment
 from worker.images.api import Image, ImageConfig
 from worker.options.ports import DYNAMIC_PORT_MAX, DYNAMIC_PORT_MIN, WantedPort
 from worker.standalone import planning
 from worker.standalone.record import Record
+from worker.task import container, ports
 
 MIB = 1 << 20
 NODE = container.NodeFacts(id=NodeID("node1"))

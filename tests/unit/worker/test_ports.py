@@ -6,7 +6,7 @@ import msgspec
 
 from proto.ids import ServiceID, TaskID
 from proto.objects import PortConfig, PortMode
-from worker.ports import (
+from worker.task.ports import (
     DYNAMIC_PORT_MIN,
     Claim,
     conflict,

@@ -15,7 +15,7 @@ from proto.objects import TaskStatus
 from proto.states import TaskState
 from worker.api import Assignment
 from worker.backoff import SECONDS_MIN
-from worker.reporter import Reporter
+from worker.execution.reporter import Reporter
 
 T1 = TaskID("t1")
 

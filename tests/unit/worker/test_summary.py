@@ -8,14 +8,13 @@ import msgspec
 import pytest
 
 from engine.convert.container_summary import ports_of
-from proto.choices import PUBLISH_ADDRESS
 from proto.ids import ContainerID, ImageID, NodeID, TaskID, container_id_of
 from proto.objects import ContainerSpec, Mount, PortConfig, PortMode
+from proto.services.choices import PUBLISH_ADDRESS
 from worker.api import Assignment, AssignmentChanges
-from worker.container import NodeFacts
 from worker.images.api import ImageConfig
 from worker.runtime.api import ExitStatus
-from worker.summary import ContainerSummary, summary_of
+from worker.task.container import NodeFacts
 from worker.task.events import (
     Exited,
     PortsApplied,
@@ -24,6 +23,7 @@ from worker.task.events import (
     PublishPorts,
     Started,
 )
+from worker.task.summary import ContainerSummary, summary_of
 from worker.task.table import TaskTable
 
 T1 = TaskID("t1")

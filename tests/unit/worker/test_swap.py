@@ -3,10 +3,10 @@
 import msgspec
 import pytest
 
-from proto.assignments import FileContent
-from proto.choices import FILE_SIGNAL
 from proto.ids import SecretID, TaskID, container_id_of
 from proto.objects import ContainerSpec, SecretReference, TaskStatus
+from proto.services.choices import FILE_SIGNAL
+from proto.sessions.assignments import FileContent
 from proto.states import TaskState
 from worker.runtime.api import ContainerState, ExitStatus
 from worker.runtime.sim import SimScript

@@ -8,7 +8,6 @@ from proto.ids import ContainerID, TaskID, container_id_of
 from proto.objects import PortConfig, PortMode, TaskStatus
 from proto.states import TaskState
 from worker.api import Assignment, AssignmentChanges, CompleteAssignments
-from worker.ports import DYNAMIC_PORT_MIN
 from worker.runtime.api import ContainerState, ExitStatus
 from worker.task.events import (
     Detach,
@@ -32,6 +31,7 @@ from worker.task.events import (
     StrayKept,
     Wait,
 )
+from worker.task.ports import DYNAMIC_PORT_MIN
 from worker.task.table import (
     ABANDONED,
     PORTS_RETRY_SECONDS,

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from proto.assignments import Assignment, FileContent
 from proto.errors import InvalidError
 from proto.ids import ConfigID, NodeID, SecretID, ServiceID, TaskID
 from proto.objects import (
@@ -16,8 +15,9 @@ from proto.objects import (
     Task,
     TaskSpec,
 )
-from worker.container import NodeFacts, Templates
-from worker.taskfiles import files_of
+from proto.sessions.assignments import Assignment, FileContent
+from worker.task.container import NodeFacts, Templates
+from worker.task.files import files_of
 
 SECRET = "hunter2"
 

@@ -1,8 +1,8 @@
 """Which containers a connection may lead to."""
 
-from proto.examination import ProgramPort
-from proto.networks import OverlayNetwork, Subnet
-from worker.tracing import CONTAINERS_MAX, containers_behind, listeners_in, network_of
+from proto.networking.examination import ProgramPort
+from proto.networking.networks import OverlayNetwork, Subnet
+from worker.network.tracing import CONTAINERS_MAX, containers_behind, listeners_in, network_of
 
 
 def test_the_containers_behind_addresses():

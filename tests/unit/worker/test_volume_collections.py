@@ -11,7 +11,7 @@ from proto.names import NAMESPACE_LABEL
 from proto.objects import Ownership
 from worker.options.mounts import VolumeRequest
 from worker.standalone.record import RecordStore
-from worker.volumes import VolumeStore
+from worker.volume.store import VolumeStore
 
 ADMIN = Ownership()
 SHOP = Ownership(collection="/shop", volumes=("/shop", "/common"), has_host_access=False)

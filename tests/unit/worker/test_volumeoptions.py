@@ -3,7 +3,7 @@
 import pytest
 
 from proto.errors import InvalidError
-from worker.volumeoptions import VolumeFilesystem, directory_of, filesystem_of
+from worker.volume.options import VolumeFilesystem, directory_of, filesystem_of
 
 
 def test_the_options_of_nfs() -> None:

@@ -14,12 +14,12 @@ import pytest
 
 from proto.errors import InvalidError, NotFoundError, RuntimeFailedError
 from proto.ids import ContainerID
-from tests.plugins import Handler, Server
-from worker import volumeplugins
-from worker.container import VolumeRequest
-from worker.volumeoptions import VolumeFilesystem, directory_of, filesystem_of
-from worker.volumeplugins import RefusedByPluginError, VolumePlugin, plugin_names
-from worker.volumes import VolumeStore
+from tests.support.plugins import Handler, Server
+from worker.task.container import VolumeRequest
+from worker.volume import plugins as volumeplugins
+from worker.volume.options import VolumeFilesystem, directory_of, filesystem_of
+from worker.volume.plugins import RefusedByPluginError, VolumePlugin, plugin_names
+from worker.volume.store import VolumeStore
 
 C1, C2 = ContainerID("c" * 64), ContainerID("d" * 64)
 

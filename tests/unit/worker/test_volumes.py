@@ -9,9 +9,9 @@ import pytest
 
 from proto.errors import ConflictError, InvalidError, NotFoundError
 from proto.ids import ContainerID
-from worker.container import VolumeRequest
 from worker.runtime.api import ContainerMount
-from worker.volumes import VolumeStore
+from worker.task.container import VolumeRequest
+from worker.volume.store import VolumeStore
 
 C1, C2 = ContainerID("c" * 64), ContainerID("d" * 64)
 

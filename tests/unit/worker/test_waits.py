@@ -19,7 +19,7 @@ from disk import concurrency
 from disk.concurrency import ConcurrencyLimit
 from proto.errors import RuntimeFailedError
 from proto.ids import ContainerID, NetworkID, NodeID, SecretID, TaskID, container_id_of
-from proto.networks import NetworkPlace, NetworkUpdate
+from proto.networking.networks import NetworkPlace, NetworkUpdate
 from proto.objects import (
     ContainerSpec,
     FileTarget,
@@ -30,13 +30,13 @@ from proto.objects import (
 from proto.states import TaskState
 from worker.agent import REGISTER_SECONDS_MAX
 from worker.api import Assignment
+from worker.execution.runner import PREPARATIONS_MAX
+from worker.execution.waits import SHOWN_SECONDS
 from worker.images.api import Image, ProgressMessage
-from worker.networking import Networking
-from worker.pulls import PULLS_MAX, SharedPulls
-from worker.runner import PREPARATIONS_MAX
+from worker.images.pulls import PULLS_MAX, SharedPulls
+from worker.network.networking import Networking
 from worker.runtime import threads
 from worker.runtime.sim import SimNetwork
-from worker.waits import SHOWN_SECONDS
 
 Assigned = Callable[..., Assignment]
 T1, T2 = TaskID("t1"), TaskID("t2")

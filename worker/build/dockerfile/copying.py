@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from proto.dockerignore import Patterns
+from proto.deployments.dockerignore import Patterns
 from proto.errors import InvalidError
 from proto.text import quoted
 from worker.build.dockerfile import sources, words

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 import msgspec
 
-from proto.buildwire import DOCKERFILE_BYTES_MAX
+from proto.deployments.buildwire import DOCKERFILE_BYTES_MAX
 from proto.errors import DockerfileError, InvalidError
 from proto.text import WHITE_SPACE, decoded_text, lines_of, quoted
 from worker.build.dockerfile.instructions import Heredoc, Instruction, read_instruction

@@ -14,7 +14,7 @@ from functools import partial
 import msgspec
 
 from proto.errors import InvalidError
-from proto.references import DEFAULT_TAG, is_hex_id, parse_reference
+from proto.images.references import DEFAULT_TAG, is_hex_id, parse_reference
 from proto.text import did_you_mean, printable, quoted
 from worker.build.dockerfile import sources
 from worker.build.dockerfile.expansion import Expander

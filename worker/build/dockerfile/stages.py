@@ -11,8 +11,8 @@ from copy import deepcopy
 
 import msgspec
 
+from proto.containers.signals import is_signal
 from proto.errors import InvalidError
-from proto.signals import is_signal
 from proto.text import printable, quoted
 from worker.build.dockerfile import words
 from worker.build.dockerfile.copying import plan_copy

@@ -20,8 +20,8 @@ import tarfile
 import threading
 from pathlib import Path
 
-from proto import linux
 from proto.errors import InvalidError
+from proto.system import linux
 from proto.text import quoted
 from worker.build.files import paths
 from worker.build.files.modes import ModeChange

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from proto.dockerignore import Patterns
+from proto.deployments.dockerignore import Patterns
 from proto.errors import InvalidError
 from proto.text import quoted
 from worker.build.files import paths, wildcards

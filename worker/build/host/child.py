@@ -12,7 +12,7 @@ import msgspec
 import structlog
 
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
-from proto.waiting import until_first
+from proto.system.waiting import until_first
 from worker.build.channel import serve_calls
 from worker.build.daemon import Daemon
 from worker.build.host import cgroup

@@ -14,11 +14,11 @@ from pathlib import Path
 
 import msgspec
 
-from proto import references
-from proto.collections import ROOT
+from proto.access.collections import ROOT
+from proto.access.imageaccess import ImageAccess
 from proto.errors import NotFoundError
-from proto.imageaccess import ImageAccess
-from proto.oci import Descriptor
+from proto.images import references
+from proto.images.oci import Descriptor
 from worker.build.messages import AddedImage, BaseImage, NewLayer
 from worker.images import holdings, manifests
 from worker.images import state as states

@@ -7,9 +7,9 @@ from typing import assert_never
 import msgspec
 import structlog
 
+from proto.access.imageaccess import ImageAccess
 from proto.errors import NotFoundError, SwarmError, with_message
-from proto.imageaccess import ImageAccess
-from proto.references import parse_reference
+from proto.images.references import parse_reference
 from worker.build import messages
 from worker.build.channel import Notify
 from worker.build.daemon import Daemon, refusal_of

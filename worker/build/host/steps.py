@@ -12,10 +12,10 @@ import secrets
 import msgspec
 
 from overlay.api import Attachment
+from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.ids import ContainerID
-from proto.imageaccess import FULL_ACCESS, ImageAccess
 from worker.build.messages import CreateStep
-from worker.networking import NameSettings
+from worker.network.networking import NameSettings
 from worker.options.config import hosts_of
 from worker.runtime.api import NEW_NAMESPACE, ExitStatus
 from worker.standalone.containers import StandaloneContainers

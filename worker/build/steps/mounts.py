@@ -11,11 +11,11 @@ import threading
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-from proto.buildwire import SECRET_BYTES_MAX
+from proto.deployments.buildwire import SECRET_BYTES_MAX
 from proto.errors import InvalidError
 from proto.objects import Mount
+from proto.system.waiting import until_first
 from proto.text import quoted
-from proto.waiting import until_first
 from worker.build import plan
 from worker.build.cache import keys
 from worker.build.cache.entries import CACHE_MOUNT, Entry

@@ -8,8 +8,8 @@ from functools import partial
 from pathlib import Path
 from typing import assert_never
 
-from proto import references
 from proto.errors import InvalidError, SwarmError, make_error
+from proto.images import references
 from worker.build import messages, plan
 from worker.build.api import BuildWarning
 from worker.build.cache import keys

@@ -23,8 +23,8 @@ from collections.abc import AsyncIterator, Collection, Iterable, Iterator
 from pathlib import Path
 from weakref import WeakValueDictionary
 
+from proto.images.references import hex_of
 from proto.objects import ImageBlob
-from proto.references import hex_of
 from worker.diskspace import check_reserve
 from worker.files import tree
 from worker.images.blobs.encoding import compress_piece, decoding

@@ -10,10 +10,10 @@ from weakref import WeakKeyDictionary
 
 from proto.errors import InvalidError
 from proto.ids import ImageID
-from proto.imagestore import Export
+from proto.images.imagestore import Export
+from proto.images.oci import Descriptor
+from proto.images.references import Reference, hex_of
 from proto.objects import ClusterImage, ImageBlob
-from proto.oci import Descriptor
-from proto.references import Reference, hex_of
 from worker.images import manifests
 from worker.images.api import Image
 from worker.images.blobs.verify import UNKNOWN_SIZE, Consume, ignore

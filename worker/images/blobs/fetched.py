@@ -13,7 +13,7 @@ from pathlib import Path
 import structlog
 
 from proto.errors import ConflictError, NotFoundError
-from proto.references import hex_of
+from proto.images.references import hex_of
 from worker.diskspace import spare_bytes
 from worker.images.removal import Uses
 from worker.images.state import StoreState

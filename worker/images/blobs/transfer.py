@@ -35,9 +35,9 @@ from proto.errors import (
     make_error,
     reason_of,
 )
+from proto.images.storenames import STORE_PATH
 from proto.json_text import JsonError, decode_json
 from proto.objects import ImageBlob
-from proto.storenames import STORE_PATH
 from proto.text import printable
 from worker.images.blobs.encoding import decoding
 from worker.images.blobs.verify import Consume, in_blob_thread, read_verified

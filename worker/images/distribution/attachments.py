@@ -15,8 +15,8 @@ from yarl import URL
 
 from disk import jobthread
 from proto.errors import DeniedError, InvalidError
+from proto.images.references import Reference, is_digest
 from proto.objects import RegistryAuth
-from proto.references import Reference, is_digest
 from worker.images import manifests
 from worker.images.config import digest_of
 from worker.images.distribution import hostconfig

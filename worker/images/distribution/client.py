@@ -19,10 +19,10 @@ import structlog
 from yarl import URL
 
 from proto.errors import InvalidError, NotFoundError
+from proto.images.oci import Descriptor
+from proto.images.references import Reference, is_digest
 from proto.json_text import JsonError, decode_json
 from proto.objects import RegistryAuth
-from proto.oci import Descriptor
-from proto.references import Reference, is_digest
 from worker.images import manifests
 from worker.images.config import digest_of
 from worker.images.distribution.download import Download

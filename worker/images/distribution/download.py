@@ -10,8 +10,8 @@ from pathlib import Path
 import aiohttp
 
 from proto.errors import InvalidError, UnavailableError
-from proto.oci import Descriptor
-from proto.waiting import closing
+from proto.images.oci import Descriptor
+from proto.system.waiting import closing
 from worker.images.distribution.failures import RequestError
 from worker.images.work import in_thread
 

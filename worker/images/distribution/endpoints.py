@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from proto.errors import InvalidError
-from proto.references import DEFAULT_DOMAIN, Reference, is_loopback
+from proto.images.references import DEFAULT_DOMAIN, Reference, is_loopback
 from worker.images.registriesconf import Mirror, RegistriesFile, RegistryEntry
 
 _HUB_HOST = "registry-1.docker.io"

@@ -16,8 +16,8 @@ from proto.errors import (
     UnavailableError,
     make_error,
 )
+from proto.images.references import Reference
 from proto.json_text import JsonError, decode_json
-from proto.references import Reference
 from proto.text import printable
 
 _DETAIL_CHARACTERS_MAX = 300

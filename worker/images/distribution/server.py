@@ -20,8 +20,8 @@ from yarl import URL
 
 from disk import jobthread
 from proto.errors import InvalidError, SwarmError, UnavailableError, reason_of
+from proto.images.references import Reference
 from proto.objects import RegistryAuth
-from proto.references import Reference
 from worker.images.distribution import auth as auths
 from worker.images.distribution import hostconfig
 from worker.images.distribution.dns import Resolver

@@ -22,8 +22,8 @@ from yarl import URL
 
 from proto.errors import DeniedError, InvalidError, UnavailableError
 from proto.objects import RegistryAuth
+from proto.system.waiting import closing
 from proto.text import printable
-from proto.waiting import closing
 from worker.images.addresses import are_loopback, check_addresses
 from worker.images.distribution.auth import basic_header
 from worker.images.distribution.dns import Resolver

@@ -15,10 +15,10 @@ from pathlib import Path
 import structlog
 from yarl import URL
 
-from proto import oci
 from proto.errors import DeniedError, InvalidError
+from proto.images import oci
+from proto.images.references import Reference
 from proto.objects import RegistryAuth
-from proto.references import Reference
 from worker.images import manifests
 from worker.images.distribution.endpoints import RegistryRules
 from worker.images.distribution.failures import Limits, RequestError, retry_pause

@@ -11,9 +11,9 @@ from typing import Any, Protocol, cast
 
 import msgspec
 
-from proto import linux
+from proto.containers.logtargets import LogTarget
 from proto.errors import SettingsRefusedError
-from proto.logtargets import LogTarget
+from proto.system import linux
 
 CONNECT_SECONDS_MAX = 10.0
 RECEIPT_SECONDS_MAX = 30.0

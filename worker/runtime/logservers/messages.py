@@ -19,8 +19,8 @@ from collections.abc import Callable, Sequence
 
 import msgspec
 
-from proto.logs import LogRecord
-from proto.logtargets import LogTarget
+from proto.containers.logtargets import LogTarget
+from proto.sessions.logs import LogRecord
 from worker.runtime.api import LogOrigin
 
 _ERROR, _INFORMATION = 3, 6

@@ -17,10 +17,10 @@ from pathlib import Path
 import msgspec
 import structlog
 
+from proto.containers.logtargets import LogTarget
 from proto.errors import SwarmError, reason_of
 from proto.ids import ContainerID
-from proto.logs import LogOptions, LogRecord
-from proto.logtargets import LogTarget
+from proto.sessions.logs import LogOptions, LogRecord
 from worker.runtime.api import ContainerConfig
 from worker.runtime.directory import ContainerDirectory
 from worker.runtime.logservers.connections import LogConnection, connect

@@ -14,7 +14,7 @@ from typing import Protocol
 
 from manager.controllers.backups.backends.base import Chunk, describe_failure
 from proto.errors import reason_of
-from proto.waiting import run_together
+from proto.system.waiting import run_together
 from worker.backups.activity import note_progress
 
 _TEMPORARY_PREFIX = ".partial-"

@@ -16,7 +16,7 @@ from h2.settings import SettingCodes
 
 from manager.backups.requestfilter import RequestFilter
 from proto.errors import DeniedError
-from proto.waiting import cancel_tasks
+from proto.system.waiting import cancel_tasks
 
 _REQUESTS_MAX = 24
 """restic transfers five files at once, beside its locks and listings."""

@@ -21,11 +21,11 @@ from manager.backups.s3errors import explain_s3_error
 from manager.controllers.backups.backends.base import Chunk, describe_failure
 from manager.controllers.storage import s3calls as calls
 from manager.controllers.storage.s3client import S3Client
-from proto.bucket import REGION_DEFAULT
 from proto.errors import ProviderError, reason_of
-from proto.linux import memfd_create
+from proto.images.bucket import REGION_DEFAULT
 from proto.objects.storage import Bucket
-from proto.waiting import run_together
+from proto.system.linux import memfd_create
+from proto.system.waiting import run_together
 from worker.backups.activity import note_progress
 
 _UPLOADS_MAX = 3

@@ -14,7 +14,7 @@ from manager.backups.sshlogin import Login, build_ssh_command, explain_ssh_error
 from manager.controllers.backups.backends import sftpwire as wire
 from manager.controllers.backups.backends.base import describe_failure
 from proto.errors import reason_of
-from proto.waiting import cancel_tasks, until_first
+from proto.system.waiting import cancel_tasks, until_first
 from worker.backups.restic import ErrorLines
 from worker.children import end_tool, hold_in_memory, start_tool
 

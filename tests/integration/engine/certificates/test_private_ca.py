@@ -7,7 +7,7 @@ import ssl
 from cryptography import x509
 from cryptography.x509.verification import PolicyBuilder, Store
 
-from node.web import WebKeeper
+from node.managers.web import WebKeeper
 from pki.chain import load_certificates
 from proto.objects import ManagedCertificate
 from tests.integration.engine.certificates.conftest import until

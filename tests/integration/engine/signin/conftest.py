@@ -20,9 +20,9 @@ from engine.gate.clusterpolicy import ClusterPolicy
 from engine.signin import entrance, outbound
 from engine.signin.port import WebPort
 from engine.webstate import WebState
-from node.auditing import audit_trail
+from node.settings.auditing import audit_trail
+from proto.access.csr import new_key_and_csr
 from proto.clock import SystemClock
-from proto.csr import new_key_and_csr
 from proto.levels import ACCESS_LEVEL
 from tests.integration.engine.conftest import Answer
 

@@ -9,8 +9,8 @@ import sansldap
 from aiohttp import web
 from joserfc import jwk, jwt
 
-from tests.certificates import issue
 from tests.integration.engine.signin.conftest import PASSWORD, free_port
+from tests.support.certificates import issue
 
 KEY = jwk.RSAKey.generate_key(2048)
 BASE = "DC=example,DC=com"

@@ -8,8 +8,8 @@ from engine.signin.upkeep import Upkeep
 from manager.control import clients
 from manager.control.signin import tokens
 from pki.identity import Credentials
+from proto.access.signin import fingerprint_of
 from proto.clock import SystemClock
-from proto.signin import fingerprint_of
 from tests.integration.engine.signin.conftest import PASSWORD
 
 DAY = 86_400

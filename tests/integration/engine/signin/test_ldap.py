@@ -10,9 +10,9 @@ import pytest
 
 from engine.signin.upkeep import Upkeep
 from proto.clock import SystemClock
-from tests.certificates import issue
 from tests.integration.engine.signin.conftest import PASSWORD, free_port
-from tests.packages import ROOT
+from tests.support.certificates import issue
+from tests.support.packages import ROOT
 
 SLAPD = ROOT / ".venv/slapd"
 BASE = "dc=example,dc=org"

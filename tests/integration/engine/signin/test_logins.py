@@ -10,7 +10,7 @@ import structlog
 from engine.audit.record import Selection
 from engine.credentials import passwords, throttle
 from manager.control.signin.totp import STEP_SECONDS, code_at
-from proto.signin import fingerprint_of
+from proto.access.signin import fingerprint_of
 from tests.integration.engine.signin.conftest import PASSWORD
 
 NEW_PASSWORD = "another long one"

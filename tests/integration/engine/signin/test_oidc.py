@@ -16,9 +16,9 @@ from aiohttp import web as server
 from joserfc import jwk, jwt
 
 from engine.signin.idtokens import challenge_of
-from proto.signin import fingerprint_of
-from tests.certificates import issue
+from proto.access.signin import fingerprint_of
 from tests.integration.engine.signin.conftest import free_port
+from tests.support.certificates import issue
 
 REDIRECT = "http://127.0.0.1:1/callback"
 VERIFIER = "v" * 43

@@ -15,10 +15,10 @@ import pytest
 from engine.app import ROUTES
 from engine.gate.route import Audience
 from engine.signin import entrance, port
+from proto.access.signin import fingerprint_of
 from proto.errors import UnavailableError
-from proto.signin import fingerprint_of
-from tests.certificates import issue
 from tests.integration.engine.signin.conftest import PASSWORD
+from tests.support.certificates import issue
 
 
 async def test_strangers_reach_only_the_sign_in_routes(web, monkeypatch):
@@ -254,7 +254,9 @@ async def test_empty_file_does_not_select_the_default_ca(web):
 
 def test_daemon_without_the_port_loads_none_of_its_code():
     """Not even its routes. Nor does it load the libraries for providers."""
-    script = "import json, sys, node.main, node.manager; print(json.dumps(list(sys.modules)))"
+    script = (
+        "import json, sys, node.main, node.managers.manager; print(json.dumps(list(sys.modules)))"
+    )
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, check=True)
     lazy = (
         "engine.signin",

@@ -8,7 +8,7 @@ from engine.signin.upkeep import Upkeep
 from proto.clock import SystemClock
 from tests.integration.engine.signin import mocks
 from tests.integration.engine.signin.conftest import PASSWORD
-from tests.packages import ROOT
+from tests.support.packages import ROOT
 
 REDIRECT = "http://127.0.0.1:8400/callback"
 VERIFIER = "v" * 43

@@ -16,7 +16,7 @@ import msgspec
 import pytest
 
 from proto.ids import ContainerID
-from proto.logs import LogOptions
+from proto.sessions.logs import LogOptions
 from worker.runtime.api import ContainerConfig, LogConfig
 from worker.runtime.conmon import Binaries
 from worker.runtime.oci import OciRuntime

@@ -13,8 +13,8 @@ import msgspec
 import pytest
 
 from proto.errors import RuntimeFailedError
-from proto.logs import LogOptions
 from proto.objects import Mount
+from proto.sessions.logs import LogOptions
 from worker.runtime import cgroups, syscalls
 from worker.runtime.api import ContainerLimits, ContainerMount, DiskLimits
 

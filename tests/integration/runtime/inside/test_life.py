@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from proto.errors import RuntimeFailedError
-from proto.logs import LogOptions
+from proto.sessions.logs import LogOptions
 from worker.runtime import procfs, starting
 from worker.runtime.directory import ContainerDirectory, ProcessRecord
 

@@ -11,10 +11,10 @@ import msgspec
 import pytest
 
 from proto.errors import SettingsRefusedError
-from proto.logs import LogOptions
 from proto.objects import Driver
-from worker.container import log_of
+from proto.sessions.logs import LogOptions
 from worker.runtime.logservers import sending
+from worker.task.container import log_of
 
 SECONDS = 30
 

@@ -8,11 +8,11 @@ import time
 import pytest
 
 from proto.errors import RuntimeFailedError
-from proto.logs import LogOptions
 from proto.objects import Driver
-from worker.container import log_of
+from proto.sessions.logs import LogOptions
 from worker.runtime.api import LogConfig
 from worker.runtime.logroom import free_bytes_wanted
+from worker.task.container import log_of
 
 
 async def text(records) -> bytes:

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from proto.errors import RuntimeFailedError
-from proto.logs import LogOptions
+from proto.sessions.logs import LogOptions
 from worker.runtime import syscalls
 from worker.runtime.api import ContainerMount
 from worker.runtime.conmon import Binaries

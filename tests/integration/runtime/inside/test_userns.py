@@ -12,8 +12,8 @@ import msgspec
 import pytest
 
 from proto.errors import ConflictError, RuntimeFailedError
-from proto.logs import LogOptions
 from proto.objects import Mount
+from proto.sessions.logs import LogOptions
 from worker.files.owners import RANGE_IDS
 from worker.runtime import userns
 from worker.runtime.api import ContainerFile, ContainerMount, ExecCommand

@@ -34,7 +34,7 @@ from resolver.client import ResolverProcess
 from worker.agent import Agent
 from worker.api import Assignment, AssignmentChanges, CompleteAssignments
 from worker.images.store import ImageStore
-from worker.networking import Networking
+from worker.network.networking import Networking
 from worker.runtime.conmon import Binaries
 from worker.runtime.oci import OciRuntime
 

@@ -7,8 +7,8 @@ import subprocess
 import time
 
 from proto.ids import TaskID, container_id_of
-from proto.logs import LogOptions
 from proto.objects import NANOSECONDS, ContainerSpec, HealthConfig, Mount, PortConfig
+from proto.sessions.logs import LogOptions
 from proto.states import TaskState
 
 SLEEP = ContainerSpec(command=("sleep", "1000"), stop_signal="SIGKILL")

@@ -16,7 +16,7 @@ from engine.build.buildkit.asked import PENDING_BYTES_MAX, AskedNames
 from engine.build.handover import RemoteBuilder
 from engine.build.link import Head, Publish, Tasks, linked, socket_pair
 from engine.requests import BACKEND
-from proto.buildwire import Kind
+from proto.deployments.buildwire import Kind
 from proto.ids import NodeID
 from proto.objects import Node
 from proto.v1 import buildkit_pb2 as pb

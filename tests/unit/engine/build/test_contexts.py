@@ -12,8 +12,8 @@ from cli.build.directory import Directory
 from engine.build.archives import read_in_context, unpack_context
 from engine.build.contexts import ContextStore
 from engine.build.listing import compare, followed_paths, position_of
-from proto.buildwire import UNSTABLE, decode_pieces
-from proto.dockerignore import Patterns
+from proto.deployments.buildwire import UNSTABLE, decode_pieces
+from proto.deployments.dockerignore import Patterns
 from proto.errors import InvalidError, ResourceExhaustedError
 
 FILE, FOLDER, LINK = stat.S_IFREG | 0o644, stat.S_IFDIR | 0o755, stat.S_IFLNK | 0o777

@@ -11,10 +11,10 @@ from joserfc import jwk, jwt
 from engine.signin.idtokens import challenge_of, check_claims, scopes_of, signed_claims, user_in
 from manager.control.signin.external import ExternalUser, account_name
 from manager.control.signin.totp import code_at, matching_step
+from proto.access.signin import GOOGLE_ISSUER
+from proto.access.subjects import check_subject_name
 from proto.errors import UnauthorizedError
 from proto.objects import IdentityProvider
-from proto.signin import GOOGLE_ISSUER
-from proto.subjects import check_subject_name
 
 PROVIDER = IdentityProvider(
     id="p", url="https://sso.example", client_id="swarm", username_field="email", groups_field="g"

@@ -3,8 +3,15 @@
 import msgspec
 import pytest
 
-from proto.proxy import Backend, HostCertificate, ProxyRoute, ProxyState, RouteCounters, Server
-from proto.routes import RouteOptions
+from proto.routing.proxy import (
+    Backend,
+    HostCertificate,
+    ProxyRoute,
+    ProxyState,
+    RouteCounters,
+    Server,
+)
+from proto.routing.routes import RouteOptions
 from worker.proxy import accesslog, config, plan
 from worker.proxy.counters import Row, Tally
 from worker.proxy.target import Target, certificate_of, target_of

@@ -1,5 +1,5 @@
 // Routes in a service's labels, as `--route-add` and `--route-rm` change them. Pure.
-// The manager validates them; `proto/routes.py` has the grammar.
+// The manager validates them; `proto/routing/routes.py` has the grammar.
 
 import type { Labels } from "@/api/types";
 

@@ -1,0 +1,1 @@
+"""The commands that create, join and configure a cluster."""

@@ -1,0 +1,55 @@
+"""Finds the container that a user means by a service, a slot of it, a task or a container."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from cli.commands import common
+from cli.connection.transport import filters, quoted
+from cli.errors import CommandError, DaemonError
+from cli.plans.selection import container_id, running_task, split_place
+from cli.program import Console
+
+
+def container_of(console: Console, reference: str) -> str:
+    """Return the ID of the container that a user means.
+
+    Raises:
+        CommandError: there is none, or it does not run.
+    """
+    try:
+        return container_id(_task(console, reference))
+    except DaemonError as error:
+        # A node that is no manager knows its own containers, and nothing of services.
+        found = _get(console, f"/containers/{quoted(reference)}/json")
+        if found is not None:
+            return str(found["Id"])
+        if error.is_not_found:
+            raise CommandError(f"no such service, task or container: {reference}") from error
+        raise
+
+
+def _task(console: Console, reference: str) -> Any:
+    """Return the task that a user means; it has a container."""
+    if service := _get(console, f"/services/{quoted(reference)}"):
+        return running_task(reference, _tasks(console, service))
+    name, place = split_place(reference)
+    if place and (service := _get(console, f"/services/{quoted(name)}")):
+        tasks = _tasks(console, service)
+        nodes = {} if place.isdigit() else common.node_names(console)
+        return running_task(reference, tasks, place, nodes)
+    return running_task(reference, [console.engine.get(f"/tasks/{quoted(reference)}")])
+
+
+def _tasks(console: Console, service: Any) -> Any:
+    return console.engine.get("/tasks", {"filters": filters({"service": [service["ID"]]})})
+
+
+def _get(console: Console, path: str) -> Any:
+    """Return an object of the API; None if it does not exist."""
+    try:
+        return console.engine.get(path)
+    except DaemonError as error:
+        if error.is_not_found:
+            return None
+        raise

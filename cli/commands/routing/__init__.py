@@ -1,0 +1,1 @@
+"""The commands for the HTTPS proxy, its domains and its certificates."""

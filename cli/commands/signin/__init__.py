@@ -1,0 +1,1 @@
+"""The commands for contexts, credentials and identity providers."""

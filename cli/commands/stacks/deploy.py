@@ -1,0 +1,148 @@
+"""`swarm stack deploy`: the client resolves files and variables, and the leader does the rest."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from http import HTTPStatus
+
+from cli.commands.stacks.files import LoadedStack, check, config, load_stack, with_builds
+from cli.commands.stacks.inputs import Inputs
+from cli.commands.stacks.objects import checked_name
+from cli.commands.stacks.plan import (
+    CHANGES_EXIT_CODE,
+    await_if_asked,
+    planned_services,
+    report_dry_run,
+    report_plan,
+    send_plan,
+    stack_path,
+)
+from cli.commands.stacks.request import (
+    ALWAYS,
+    CHANGED,
+    KEPT_VERSION_WARNING,
+    NEVER,
+    SECTIONS,
+    deployment_request,
+    unresolved_warning,
+)
+from cli.errors import CommandError, DaemonError
+from cli.files.contentfile import STDIN
+from cli.parsing.flags import Flags
+from cli.program import Console
+from stack.conversion import Conversion
+from stack.hostaccess import allowable
+from stack.warnings import warnings_of
+
+__all__ = [
+    "ALWAYS",
+    "CHANGED",
+    "CHANGES_EXIT_CODE",
+    "KEPT_VERSION_WARNING",
+    "NEVER",
+    "SECTIONS",
+    "check",
+    "config",
+    "deploy",
+]
+
+STEPWISE_WARNING = (
+    "warning: this cluster does not support atomic deployments yet, so a failure may leave the "
+    "stack half deployed, and no revision is recorded: upgrade swarmd on all managers"
+)
+
+
+def deploy(console: Console, flags: Flags, stack: str) -> None:
+    """Deploy the files as a stack, or say what that would change; "" means their `name`."""
+    if stack:
+        checked_name(stack)
+    if flags.text("resolve-image") not in {"", ALWAYS, CHANGED, NEVER}:
+        raise CommandError(f"Invalid option {flags.text('resolve-image')} for flag --resolve-image")
+    if flags.is_on("watch"):
+        _watch(console, flags, stack)
+    else:
+        _deploy(console, flags, stack, Inputs())
+
+
+def _watch(console: Console, flags: Flags, stack: str) -> None:
+    from cli.commands.stacks.wait import convergence_of  # noqa: PLC0415 -- only for watching
+    from cli.commands.stacks.watch import watch  # noqa: PLC0415 -- the same
+
+    if flags.is_on("dry-run"):
+        raise CommandError("--watch cannot be combined with --dry-run")
+    if any(STDIN in given.split(",") for given in flags.many("compose-file")):
+        raise CommandError("--watch needs compose files that it can read again, not standard input")
+    detached = Flags({**flags, "wait": False, "detach": True})
+    watch(
+        console, lambda inputs: convergence_of(console, *_deploy(console, detached, stack, inputs))
+    )
+
+
+def _deploy(
+    console: Console, flags: Flags, stack: str, inputs: Inputs
+) -> tuple[str, Mapping[str, str]]:
+    """Deploy once; return the stack's name, and its services as `await_stack` takes them."""
+    loaded = load_stack(console, flags, inputs, stack)
+    if not stack and "name" not in loaded.manifest:
+        raise CommandError("the stack has no name: give it as an argument, or set name in the file")
+    stack = stack or checked_name(loaded.manifest["name"])
+    loaded, builds = with_builds(stack, loaded)
+    allowed: list[str] = []
+    if allowable(loaded.manifest["services"].values()):
+        cluster = console.engine.get("/swarm")["Spec"]
+        allowed = (cluster.get("Orchestration") or {}).get("Allowed") or []
+    conversion = Conversion(stack, loaded.manifest, allowed)
+    for warning in warnings_of(loaded.manifest, allowed):
+        console.warn(warning)
+    if not _has_atomic_deployments(console, stack):
+        if builds:
+            raise CommandError(
+                "this cluster cannot build images yet: upgrade swarmd on all managers"
+            )
+        console.warn(STEPWISE_WARNING)
+        return stack, _deploy_stepwise(console, flags, stack, loaded, conversion)
+
+    def build() -> Mapping[str, str]:
+        if not builds:
+            return {}
+        from cli.commands.stacks.build import build_images  # noqa: PLC0415 -- few stacks build
+
+        return build_images(console, flags, builds, inputs, stack)
+
+    body, unresolved = deployment_request(console, flags, stack, loaded, conversion, build=build)
+    plan = send_plan(console, flags, stack_path(stack, "deploy"), body)
+    warnings = [
+        unresolved_warning(service["Name"], unresolved[service["Name"]], service["Image"])
+        for service in plan["Services"]
+        if service["Name"] in unresolved
+    ]
+    for warning in dict.fromkeys(warnings):
+        console.warn(warning)
+    report_plan(console, flags, stack, plan)
+    return stack, planned_services(plan)
+
+
+def _has_atomic_deployments(console: Console, stack: str) -> bool:
+    """Ask before the stack is sent: an older daemon would close the connection on a large one."""
+    try:
+        console.engine.get(stack_path(stack, "revisions"))
+    except DaemonError as error:
+        if error.status not in {HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED}:
+            raise
+        return False
+    return True
+
+
+def _deploy_stepwise(
+    console: Console, flags: Flags, stack: str, loaded: LoadedStack, conversion: Conversion
+) -> Mapping[str, str]:
+    from cli.commands.stacks.stepwise import StepwiseDeployment  # noqa: PLC0415 -- rarely needed
+
+    deployment = StepwiseDeployment(console, flags, stack, loaded, conversion)
+    if flags.is_on("dry-run"):
+        lines = list(deployment.differences())
+        report_dry_run(console, lines, has_changes=bool(lines))
+        return {}
+    deployment.run()
+    await_if_asked(console, flags, stack, deployment.services)
+    return deployment.services

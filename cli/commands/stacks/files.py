@@ -1,0 +1,249 @@
+"""Reads the files of a stack, and the command `swarm stack config`."""
+
+from __future__ import annotations
+
+import codecs
+import math
+import os
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from functools import cache, partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from cli.commands.stacks.inputs import Inputs
+from cli.commands.stacks.objects import checked_name
+from cli.commands.stacks.variables import ClusterVariables
+from cli.errors import CommandError
+from cli.files.contentfile import STDIN, given_text, read_content, read_text
+from cli.parsing.flags import Flags
+from cli.program import Console
+from proto.containers.hostaccess import ALLOWABLE
+from proto.deployments.stacks import check_stack_name
+from proto.errors import InvalidError
+from stack.conversion import Conversion, Wanted
+from stack.deployment import contents_of
+from stack.document import read_document
+from stack.dotenv import OptionalDotenv, read_dotenv
+from stack.loading import DOT_ENV, LoadSettings, Manifest, load
+from stack.names import undefined_names
+from stack.report import LoadError, Report
+from stack.variables import Variables, expand
+from stack.warnings import warnings_of
+
+if TYPE_CHECKING:
+    from stack.builds import ServiceBuild
+
+DEFAULT_FILES = (
+    *("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"),
+    *("stack.yml", "stack.yaml", "docker-stack.yml", "docker-stack.yaml"),
+)
+"""Without --compose-file, the first of these is read. The first four are Docker Compose's."""
+
+
+class LoadedStack(NamedTuple):
+    """What the files amount to; `texts` has the compose files as they are written, by name."""
+
+    manifest: Manifest
+    variables: Variables
+    texts: Mapping[str, str]
+    settings: LoadSettings | None = None
+    stored: ClusterVariables | None = None
+
+
+def _variables(
+    console: Console, flags: Flags, directory: str, inputs: Inputs, stored: Mapping[str, str]
+) -> Variables:
+    """Return the environment, then the file of --env-file or `.env`, then the stack's own."""
+    wanted = flags.text("env-file")
+    if wanted == "none":
+        return Variables(os.environ, stored)
+    inputs.add_file(wanted or str(Path(directory) / DOT_ENV))
+    if wanted:
+        return Variables(
+            os.environ, read_dotenv(given_text(wanted), os.environ, wanted, stored), stored
+        )
+    path = str(Path(directory) / DOT_ENV)
+    read = partial(read_text, path, "surrogateescape")
+    dotenv = OptionalDotenv(read, os.environ, path, cache(_warner(console)), stored)
+    return Variables(os.environ, dotenv, stored)
+
+
+def _find_name(files: Sequence[tuple[str, str]], variables: Mapping[str, str]) -> str:
+    """Return the key `name` of some files; "" if it is missing or invalid, which a load reports."""
+    try:
+        documents = [read_document(text, path, Report()).value for path, text in files]
+        names = [
+            found["name"] for found in documents if isinstance(found, dict) and "name" in found
+        ]
+        name = expand(str(names[-1]), variables) if names else ""
+        check_stack_name(name)
+    except InvalidError:
+        return ""
+    return name
+
+
+def _warner(console: Console) -> Callable[[str], None]:
+    return lambda message: console.warn(f"warning: {message}")
+
+
+def find_default_files(exists: Callable[[str], bool]) -> list[str]:
+    """Return the first of `DEFAULT_FILES` that a directory has, and its override file."""
+    first = next(filter(exists, DEFAULT_FILES), None)
+    if first is None:
+        return []
+    overrides = (f"{first.rpartition('.')[0]}.override.{ending}" for ending in ("yml", "yaml"))
+    return [first, *list(filter(exists, overrides))[:1]]
+
+
+def _paths(console: Console, flags: Flags) -> list[str]:
+    """Return the files that the flags name, or else those in the current directory."""
+    paths = [path for given in flags.many("compose-file") for path in given.split(",")]
+    if paths:
+        return paths
+    paths = find_default_files(lambda name: Path(name).exists())
+    if not paths:
+        raise CommandError(
+            "specify a Compose file (with --compose-file): the current directory has no "
+            f"{DEFAULT_FILES[0]}"
+        )
+    console.warn(f"Using {' and '.join(paths)}")
+    return paths
+
+
+def working_directory() -> str:
+    """Return the current directory.
+
+    Raises:
+        CommandError: it was removed.
+    """
+    try:
+        return str(Path.cwd())
+    except FileNotFoundError:
+        raise CommandError("the current directory was removed") from None
+
+
+def load_stack(
+    console: Console, flags: Flags, inputs: Inputs | None = None, stack: str | None = None
+) -> LoadedStack:
+    """Read the files of a stack, and print the warnings about them; `inputs` is told of each file.
+
+    With `stack`, the cluster's variables of it count too; "" stands for the name in the files.
+
+    Raises:
+        SwarmError: the message has all errors.
+    """
+    noted = inputs or Inputs()
+
+    def read(path: str) -> str:
+        noted.add_file(path)
+        return read_text(path)
+
+    paths = _paths(console, flags)
+    for path in paths:
+        noted.add_file(path)
+    first = Path(paths[0])
+    directory = str((first if first.is_absolute() else Path(working_directory(), first)).parent)
+    files = [(path, given_text(path)) for path in paths]
+
+    def find_name() -> str:
+        if stack != "" or flags.text("env-file") == STDIN:
+            return stack or ""
+        return _find_name(files, _variables(console, flags, directory, noted, {}))
+
+    stored = ClusterVariables(console, find_name)
+    variables = _variables(console, flags, directory, noted, stored)
+    texts: dict[str, str] = {}
+    settings = LoadSettings(
+        directory=directory,
+        home=str(Path.home()),
+        variables=variables,
+        read=read,
+        profiles=frozenset(flags.many("profile")),
+        expands=not flags.is_on("skip-interpolation"),
+        has_dotenv=flags.text("env-file") != "none",
+        note_compose_file=texts.__setitem__,
+        warn=_warner(console),
+        builds_all=flags.is_on("build") or flags.is_on("watch"),
+    )
+    try:
+        manifest = load(files, settings)
+    except LoadError as error:
+        names = (
+            f"service {name}: {reason}"
+            for name, service in error.manifest["services"].items()
+            for reason in undefined_names(error.manifest, service)
+        )
+        raise CommandError("\n".join([error.message, *names])) from None
+    if variables.used:
+        _report_variables(console, variables, stored, flags.text("env-file") or DOT_ENV)
+    for section in ("secrets", "configs"):
+        for item in manifest.get(section, {}).values():
+            if "file" in item:
+                noted.add_file(item["file"])
+    return LoadedStack(manifest, variables, texts, settings, stored)
+
+
+def _report_variables(
+    console: Console, variables: Variables, stored: ClusterVariables, file: str
+) -> None:
+    """Say which variables have not come from the shell."""
+    own = {name for name in variables.used if variables.find_file(name) is stored}
+    for source, names in ((file, variables.used - own), ("the stack", own)):
+        if names:
+            console.warn(f"Variables from {source}: {', '.join(sorted(names))}\n")
+
+
+def with_builds(stack: str, loaded: LoadedStack) -> tuple[LoadedStack, Mapping[str, ServiceBuild]]:
+    """Return the stack with an image in place of each `build` that is built, and those builds."""
+    services = loaded.manifest["services"].values()
+    if loaded.settings is None or not any("build" in service for service in services):
+        return loaded, {}
+    from stack.builds import plan_builds  # noqa: PLC0415 -- most stacks build nothing
+
+    builds, manifest = plan_builds(stack, loaded.manifest, loaded.settings)
+    return loaded._replace(manifest=manifest), builds
+
+
+def config(console: Console, flags: Flags) -> None:
+    """Write what the files amount to, and warn about what `deploy` would ignore or refuse."""
+    from stack.printing import to_yaml  # noqa: PLC0415 -- a deployment does not need it
+
+    loaded = load_stack(console, flags)
+    manifest = loaded.manifest
+    is_expanded = not flags.is_on("skip-interpolation")
+    is_ascii = codecs.lookup(sys.stdout.encoding).name != "utf-8"
+    console.write(to_yaml(manifest, is_expanded=is_expanded, is_ascii=is_ascii))
+    if is_expanded:
+        try:
+            manifest = with_builds("stack", loaded)[0].manifest
+        except InvalidError as error:
+            console.warn(error.message)
+            return
+        faults = list(Conversion("stack", manifest, ALLOWABLE).faults())
+        for warning in faults or warnings_of(manifest, ALLOWABLE):
+            console.warn(warning)
+
+
+def check(console: Console, flags: Flags, stack: str) -> None:
+    """Refuse files that no cluster would take, without asking one."""
+    manifest = with_builds(stack, load_stack(console, flags))[0].manifest
+    if faults := list(Conversion(checked_name(stack), manifest).faults()):
+        raise CommandError("\n".join(faults))
+
+
+def file_contents(
+    section: str,
+    files: Mapping[str, tuple[Wanted, dict[str, Any]]],
+    variables: Mapping[str, str],
+    bytes_max: float = math.inf,
+) -> dict[str, bytes]:
+    """Read the contents of a stack's own secrets or configs, by name.
+
+    Raises:
+        CommandError: with a line for each file that cannot be read; or they exceed `bytes_max`.
+    """
+    try:
+        return contents_of(section, files, variables, read_content, bytes_max)
+    except InvalidError as error:
+        raise CommandError(error.message) from None

@@ -1,0 +1,210 @@
+"""The commands of `swarm stack`. Those that read compose files are loaded when they run.
+
+Reading takes 80 ms to load, which neither `stack ls` nor the completion of a name can afford.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import Any
+
+from cli.collectionflag import with_collection
+from cli.commands import common
+from cli.commands.stacks.objects import checked_name, remove_one, stack_filter
+from cli.connection.transport import filters, quoted
+from cli.errors import CommandError, DaemonError
+from cli.parsing.flags import Flag, Flags
+from cli.program import Console, Spec
+from proto.errors import SwarmError
+from proto.names import NAMESPACE_LABEL
+
+_NOT_FOLLOWED = frozenset({HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED})
+
+
+class _EmptyStackError(CommandError):
+    """A stack has no objects of a kind."""
+
+
+def _deploy(console: Console, flags: Flags, arguments: list[str]) -> None:
+    from cli.commands.stacks.deploy import deploy  # noqa: PLC0415 -- see the top
+
+    deploy(console, flags, checked_name(arguments[0]) if arguments else "")
+
+
+def _config(console: Console, flags: Flags, _arguments: list[str]) -> None:
+    from cli.commands.stacks.files import config  # noqa: PLC0415 -- see the top
+
+    config(console, flags)
+
+
+def _list(console: Console, flags: Flags, _arguments: list[str]) -> None:
+    from cli.output.views import Listing  # noqa: PLC0415 -- only here
+
+    query = {"filters": filters({"label": [NAMESPACE_LABEL]})}
+    counts: dict[str, int] = {}
+    for service in console.engine.get("/services", query):
+        name = service["Spec"]["Labels"][NAMESPACE_LABEL]
+        counts[name] = counts.get(name, 0) + 1
+    if flags.is_on("quiet") and flags.text("format") in {"", "table"}:
+        console.write("".join(f"{name}\n" for name in sorted(counts)))
+        return
+    view = Listing(
+        {"Name": "NAME", "Services": "SERVICES"}, ("Name", "Services"), (("name", "Name"),)
+    )
+    rows = [{"Name": name, "Services": str(counts[name])} for name in sorted(counts)]
+    common.show(console, flags, view, rows)
+
+
+def _found(console: Console, path: str, stack: str, flags: Flags) -> list[Any]:
+    labels = [f"{NAMESPACE_LABEL}={checked_name(stack)}"]
+    labels += [value for key, value in flags.many("filter") if key == "label"]
+    others = Flags({"filter": [pair for pair in flags.many("filter") if pair[0] != "label"]})
+    query = {"status": "true"} if path == "/services" else {}
+    wanted = common.filters_of(others, label=labels)
+    found: list[Any] = console.engine.get(path, {**query, "filters": wanted})
+    if not found:
+        raise _EmptyStackError(f"nothing found in stack: {stack}")
+    return found
+
+
+def _services(console: Console, flags: Flags, arguments: list[str]) -> None:
+    from cli.formats.service import VIEW, service_rows  # noqa: PLC0415 -- only here
+
+    try:
+        rows = service_rows(_found(console, "/services", arguments[0], flags))
+    except _EmptyStackError as error:
+        console.warn(error.message)  # As in Docker's client, this is a failure of `ps` alone.
+        return
+    common.show(console, flags, VIEW, rows)
+
+
+def _tasks(console: Console, flags: Flags, arguments: list[str]) -> None:
+    from cli.formats.task import VIEW, task_rows  # noqa: PLC0415 -- only here
+
+    tasks = _found(console, "/tasks", arguments[0], flags)
+    resolve, form = not flags.is_on("no-resolve"), flags.text("format")
+    rows = task_rows(
+        tasks,
+        common.service_names(console, resolve=resolve),
+        common.node_names(console, resolve=resolve and (bool(form) or not flags.is_on("quiet"))),
+        now=console.now,
+        truncate=not flags.is_on("no-trunc"),
+        is_table=form.startswith("table") or not form,
+    )
+    common.show(console, flags, VIEW, rows)
+
+
+def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
+    def remove(stack: str) -> None:
+        query = stack_filter(checked_name(stack))
+        was_followed = _unfollow(console, stack)
+        found = {
+            noun: console.engine.get(f"/{noun}s", query)
+            for noun in ("service", "secret", "config", "network")
+        }
+        if not any(found.values()) and not was_followed:
+            raise CommandError(f"nothing found in stack: {stack}")
+        errors: list[SwarmError] = []
+        for noun, objects in found.items():
+            for one in sorted(objects, key=lambda one: str(_name_of(one))):
+                try:
+                    remove_one(console, noun, _name_of(one), one.get("ID") or one["Id"])
+                except SwarmError as error:
+                    errors.append(error)
+        if errors:
+            raise CommandError("\n".join(error.message for error in errors))
+        if flags.is_on("wait") or not flags.get("detach", True):
+            common.await_end(console, stack_filter(stack), f"its containers of {stack}")
+
+    common.each(arguments, remove)
+
+
+def _unfollow(console: Console, stack: str) -> bool:
+    """Stop following git, if a stack does. Without the right to, its last service ends that."""
+    path = f"/stacks/v1/{quoted(stack)}/follow"
+    try:
+        console.engine.get(path)
+        console.engine.delete(path)
+    except DaemonError as error:
+        if error.status not in _NOT_FOLLOWED:
+            raise
+        return False
+    console.line(f"Stack {stack} no longer follows its repository")
+    return True
+
+
+def _name_of(one: Mapping[str, Any]) -> str:
+    return str(one.get("Name") or one["Spec"]["Name"])
+
+
+_FILES = Flag(
+    "compose-file",
+    "strings",
+    'Path to a Compose file, or "-" to read from stdin (default compose.yaml)',
+    "c",
+    many=True,
+)
+_ENV_FILE = Flag(
+    "env-file", "string", 'Environment file for variable interpolation, or "none" (default ".env")'
+)
+_PROFILE = Flag("profile", "strings", "Enable the services of a profile", many=True)
+DEPLOYING = (
+    Flag("detach", "", "Exit immediately instead of waiting (default true)", "d"),
+    Flag("dry-run", "", "Show what would change; exit with status 2 if there are changes"),
+    Flag("quiet", "", "Suppress progress output", "q"),
+    Flag(
+        "wait", "", "Wait until all tasks are running, or report failures; same as --detach=false"
+    ),
+)
+"""The flags that a deployment and a rollback share."""
+WITH_REGISTRY_AUTH = Flag(
+    "with-registry-auth", "", "Send registry authentication details to Swarm agents"
+)
+DEPLOY = with_collection(
+    Spec(
+        _deploy,
+        (
+            _FILES,
+            _ENV_FILE,
+            _PROFILE,
+            *DEPLOYING,
+            Flag("build", "", "Also build the services that have both build and image"),
+            Flag("watch", "", "Build and deploy again whenever a source file changes"),
+            Flag("prune", "", "Prune services that are no longer referenced"),
+            Flag("resolve-image", "string", 'Resolve digests: "always", "changed" or "never"'),
+            WITH_REGISTRY_AUTH,
+        ),
+        "[OPTIONS] [STACK]",
+        most=1,
+    )
+)
+CONFIG = Spec(
+    _config,
+    (
+        _FILES,
+        _ENV_FILE,
+        _PROFILE,
+        Flag("skip-interpolation", "", "Print the merged files without interpolating variables"),
+    ),
+    "[OPTIONS]",
+)
+LIST = Spec(_list, (common.FORMAT, Flag("quiet", "", "Only display stack names", "q")), "[OPTIONS]")
+SERVICES = Spec(
+    _services,
+    (common.FILTER, common.FORMAT, common.QUIET_IDS),
+    "[OPTIONS] STACK",
+    least=1,
+    most=1,
+)
+TASKS = Spec(_tasks, common.TASKS, "[OPTIONS] STACK", least=1, most=1)
+REMOVE = Spec(
+    _remove,
+    (
+        Flag("detach", "", "Do not wait for the containers to stop (default true)", "d"),
+        Flag("wait", "", "Wait until all containers have stopped; same as --detach=false"),
+    ),
+    "[OPTIONS] STACK [STACK...]",
+    least=1,
+    most=None,
+)

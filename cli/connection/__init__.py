@@ -1,0 +1,1 @@
+"""Finds the daemon and the user's credentials, and sends requests."""

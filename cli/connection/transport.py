@@ -1,0 +1,448 @@
+"""Sends requests to the daemon.
+
+Requests with short answers share one connection; each stream has its own. Every failure becomes a
+`CommandError` or a `DaemonError` with a message for the user.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import socket
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import IO, Any, Self, TypeAlias
+
+from cli.connection.endpoint import DaemonAddress, connection_with, endpoint_of
+from cli.connection.http import ClosedError, Connection, HttpError, Response
+from cli.errors import CommandError, DaemonError
+
+API_VERSION = "1.56"
+CHUNK_BYTES = 1 << 16
+CONNECT_SECONDS_MAX = 20.0
+ERROR_BYTES_MAX = 1 << 20
+BAD_REQUEST = 400
+# Source: RFC 7234, 5.5.1.
+STALE_CODE = "110 "
+STALE_WARNING = (
+    "warning: this manager has no quorum: the response may be stale, and changes are not possible "
+    "until the quorum is restored"
+)
+_DISK_WARNING = (
+    "warning: this manager's disk is full or failing: what it shows of the cluster may be stale"
+)
+
+Query: TypeAlias = Mapping[str, str | None]
+
+
+class DuplexStream:
+    """A connection on which both sides send whatever they like, at any time."""
+
+    def __init__(self, connection: Connection, response: Response) -> None:
+        """Begin after the daemon's answer."""
+        self._connection = connection
+        self._response = response
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def read(self) -> bytes:
+        """Wait for data from the other side; nothing at the end.
+
+        Raises:
+            CommandError: the connection broke.
+        """
+        try:
+            return self._response.read_some(CHUNK_BYTES)
+        except (OSError, HttpError) as error:
+            raise CommandError(f"lost the connection to the swarm daemon: {error}") from error
+
+    def write(self, data: bytes) -> None:
+        """Send data; raises `OSError` if the other side has closed the connection."""
+        self._connection.send_more(data)
+
+    def end(self) -> None:
+        """Tell the other side that nothing more comes from here; it may still send."""
+        self._connection.shut(socket.SHUT_WR)
+
+    def cut(self) -> None:
+        """Close both directions, so that a thread that is using the stream gets an error."""
+        with contextlib.suppress(OSError):
+            self._connection.shut(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._connection.close()
+
+
+class Engine:
+    """A client of the Engine API of one daemon."""
+
+    def __init__(
+        self,
+        at: DaemonAddress | str,
+        warn: Callable[[str], None] | None = None,
+        *,
+        is_versioned: bool = True,
+    ) -> None:
+        """Make the client. It connects with the first request.
+
+        Args:
+            at: the daemon, or its address alone, such as `unix:///run/swarm/docker.sock`.
+            warn: called once with a warning if the daemon's answers may be out of date.
+            is_versioned: whether paths name a version of the API.
+        """
+        self.endpoint = at if isinstance(at, DaemonAddress) else endpoint_of(at)
+        self.host = self.endpoint.host
+        # Parameters that each request has besides its own.
+        self.common_query: Query = {}
+        # The IDs of the nodes that the last list of all nodes lacks, separated by commas.
+        self.unreachable_nodes = ""
+        self._warn = warn
+        self._connection: Connection | None = None
+        version = os.environ.get("SWARM_API_VERSION") or os.environ.get("DOCKER_API_VERSION")
+        self._prefix = f"/v{(version or API_VERSION).removeprefix('v')}" if is_versioned else ""
+
+    def close(self) -> None:
+        """Close the connection, if there is one."""
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    def get(self, path: str, query: Query = {}) -> Any:  # noqa: B006 -- never changed
+        """Send a GET request; return the JSON in the answer."""
+        return self.call("GET", path, query)
+
+    def post(
+        self,
+        path: str,
+        body: object = None,
+        *,
+        query: Query = {},  # noqa: B006 -- never changed
+        headers: Mapping[str, str] = {},
+    ) -> Any:
+        """Send a POST request with JSON; return the JSON in the answer, None if it is empty."""
+        return self.call("POST", path, query, body=body, headers=headers)
+
+    def delete(self, path: str, query: Query = {}) -> Any:  # noqa: B006 -- never changed
+        """Send a DELETE request; return the JSON in the answer, None if it is empty."""
+        return self.call("DELETE", path, query)
+
+    def call(
+        self,
+        method: str,
+        path: str,
+        query: Query,
+        *,
+        body: object = None,
+        headers: Mapping[str, str] = {},
+    ) -> Any:
+        """Send a request; return the JSON in the answer, None if it is empty.
+
+        Raises:
+            DaemonError: the daemon refused.
+            CommandError: the daemon cannot be reached, or broke off.
+        """
+        data = None if body is None else json.dumps(body).encode()
+        sent = dict(headers)
+        if data is not None:
+            sent["Content-Type"] = "application/json"
+        try:
+            response = self._send(method, path, query, data, sent)
+            text = response.read()
+            self.unreachable_nodes = response.header("swarm-unreachable-nodes")
+            self._note_staleness(response)
+            if response.is_last:
+                self.close()
+        except (OSError, HttpError) as error:
+            raise self._unreachable(error) from error
+        return decoded(response.status, text)
+
+    def header(self, path: str, query: Query, name: str) -> str:
+        """Send a HEAD request; return a header of the answer. Errors are as for `call`."""
+        connection = connection_with(self.endpoint)
+        try:
+            connection.send("HEAD", self._address(path, query), None, {})
+            response = connection.receive()
+        except (OSError, HttpError) as error:
+            raise self._unreachable(error) from error
+        finally:
+            connection.close()
+        decoded(response.status, b"")
+        return response.header(name)
+
+    def stream(
+        self,
+        method: str,
+        path: str,
+        query: Query,
+        *,
+        upload: IO[bytes] | None = None,
+        headers: Mapping[str, str] = {},
+        more_query: str = "",
+    ) -> Iterator[bytes]:
+        """Send a request on a connection of its own, and yield the parts of the answer.
+
+        Args:
+            method: the method of HTTP.
+            path: the path without the API's version.
+            query: the parameters of the query.
+            upload: the body of the request, in parts.
+            headers: additional headers.
+            more_query: more parameters, already encoded, whose names may occur more than once, such
+                as `&names=a&names=b`.
+
+        Raises:
+            DaemonError: the daemon refused.
+            CommandError: the daemon cannot be reached, or broke off.
+        """
+        connection = connection_with(self.endpoint)
+        try:
+            body = None if upload is None else chunks(upload)
+            sent = dict(headers)
+            if body is not None:
+                sent["Content-Type"] = "application/x-tar"
+            address = self._address(path, query)
+            if more_query:
+                address += more_query if "?" in address else "?" + more_query[1:]
+            self._request(connection, method, address, body, sent)
+            response = connection.receive()
+            if response.status >= BAD_REQUEST:
+                decoded(response.status, response.read(ERROR_BYTES_MAX))
+            self._note_staleness(response)
+            while chunk := response.read_some(CHUNK_BYTES):
+                yield chunk
+        except (OSError, HttpError) as error:
+            raise self._unreachable(error) from error
+        finally:
+            connection.close()
+
+    def duplex(self, path: str, body: object = None, *, query: Query = {}) -> DuplexStream:  # noqa: B006 -- never changed
+        """Send a POST request on a connection of its own, which then connects both sides.
+
+        Raises:
+            DaemonError: the daemon refused.
+            CommandError: the daemon cannot be reached, or broke off.
+        """
+        return self._opened("POST", path, query, json.dumps(body).encode())
+
+    def follow(self, path: str, query: Query) -> DuplexStream:
+        """Send a GET request whose answer another thread can cut off; errors as for `duplex`."""
+        return self._opened("GET", path, query, None)
+
+    def dial(self) -> Connection:
+        """Open a connection on which the caller speaks HTTP itself; errors as for `call`."""
+        connection = connection_with(self.endpoint)
+        try:
+            connection.open()
+        except OSError as error:
+            raise self._unreachable(error) from error
+        return connection
+
+    def _opened(self, method: str, path: str, query: Query, data: bytes | None) -> DuplexStream:
+        connection = connection_with(self.endpoint)
+        try:
+            headers = {} if data is None else {"Content-Type": "application/json"}
+            self._request(connection, method, self._address(path, query), data, headers)
+            response = connection.receive()
+            if response.status >= BAD_REQUEST:
+                decoded(response.status, response.read(ERROR_BYTES_MAX))
+        except (OSError, HttpError) as error:
+            connection.close()
+            raise self._unreachable(error) from error
+        except BaseException:
+            connection.close()
+            raise
+        return DuplexStream(connection, response)
+
+    def _note_staleness(self, response: Response) -> None:
+        """Warn if the answer may be out of date, but only once for each command."""
+        warn = self._warn
+        if warn is not None and (header := response.header("warning")).startswith(STALE_CODE):
+            from proto.sessions.staleness import STALE_DISK  # noqa: PLC0415 -- rare
+
+            self._warn = None
+            warn(_DISK_WARNING if header == STALE_DISK else STALE_WARNING)
+
+    def _send(
+        self, method: str, path: str, query: Query, body: bytes | None, headers: dict[str, str]
+    ) -> Response:
+        address = self._address(path, query)
+        if self._connection is not None:
+            try:
+                self._connection.send(method, address, body, headers)
+                return self._connection.receive()
+            except (BrokenPipeError, ConnectionResetError, ClosedError):
+                # The daemon may have closed the connection because it was idle, and has then not
+                # taken the request. This is not certain, so only a GET request is repeated.
+                self._connection.close()
+                self._connection = None
+                if method != "GET":
+                    raise
+        self._connection = connection_with(self.endpoint)
+        self._request(self._connection, method, address, body, headers)
+        return self._connection.receive()
+
+    @staticmethod
+    def _request(
+        connection: Connection,
+        method: str,
+        address: str,
+        body: bytes | Iterable[bytes] | None,
+        headers: dict[str, str],
+    ) -> None:
+        try:
+            connection.send(method, address, body, headers)
+        except (BrokenPipeError, ConnectionResetError):
+            # The daemon may refuse an upload before it has read all of it. Then read its answer.
+            if body is None or isinstance(body, bytes):
+                raise
+
+    def _address(self, path: str, query: Query) -> str:
+        merged = {**self.common_query, **query}
+        given = {key: str(value) for key, value in merged.items() if value is not None}
+        return self._prefix + path + ("?" + encoded(given) if given else "")
+
+    def _unreachable(self, error: Exception) -> CommandError:
+        """Return the error for a daemon that cannot be reached, with the remedy."""
+        path = self.host.removeprefix("unix://")
+        if self.host.startswith("ssh://") and isinstance(error, (ClosedError, ConnectionError)):
+            return CommandError(
+                f"Cannot connect to the swarm daemon at {self.host}. Check that you can log in "
+                "with ssh, and that `swarm version` works for that user."
+            )
+        if isinstance(error, PermissionError):
+            return CommandError(
+                "permission denied while trying to connect to the swarm daemon socket at "
+                f"{self.host}: {_group_advice(path)}"
+            )
+        if isinstance(error, (FileNotFoundError, ConnectionRefusedError, socket.gaierror)):
+            return CommandError(
+                f"Cannot connect to the swarm daemon at {self.host}. Is swarmd running?"
+            )
+        if self.endpoint.has_tls and (advice := _tls_advice(self.endpoint.certificates, error)):
+            return CommandError(f"Cannot connect to the swarm daemon at {self.host}: {advice}")
+        is_broken = isinstance(error, (BrokenPipeError, ConnectionResetError, HttpError))
+        if isinstance(error, OSError) and not is_broken:
+            return CommandError(f"Cannot connect to the swarm daemon at {self.host}: {error}")
+        detail = str(error) or type(error).__name__
+        return CommandError(f"lost the connection to the swarm daemon at {self.host}: {detail}")
+
+
+def _tls_advice(folder: str, error: Exception) -> str:
+    """Explain a failed TLS connection by the certificates in a directory; "" if they do not."""
+    # A manager closes the connection without a message if the handshake rejects the client.
+    if expiry := _expiry_notice(folder):
+        return expiry
+    if type(error).__name__.startswith("SSL"):
+        if user := user_of_certificate(folder):
+            from proto.access.signin import renewal_advice  # noqa: PLC0415 -- only for this message
+
+            return f"{error}; the swarm's CA may have changed: {renewal_advice('NAME', user)}"
+        return (
+            f"{error}; the certificates in {folder} belong to another swarm, or its root CA has "
+            "been rotated: issue new ones on a manager with: swarm client create --renew NAME"
+        )
+    return ""
+
+
+def user_of_certificate(folder: str) -> str:
+    """Return the user whom the certificate in a directory is bound to; "" if there is none."""
+    from pathlib import Path  # noqa: PLC0415 -- only for this message
+
+    from cryptography import x509  # noqa: PLC0415 -- the same
+
+    try:
+        subject = x509.load_pem_x509_certificate(Path(folder, "cert.pem").read_bytes()).subject
+    except (OSError, ValueError):
+        return ""  # The directory need not have a certificate.
+    users = subject.get_attributes_for_oid(x509.NameOID.USER_ID)
+    return str(users[0].value) if users else ""
+
+
+def _expiry_notice(folder: str) -> str:
+    """Say that the client certificate in a directory has expired; "" unless it is known to have."""
+    from pathlib import Path  # noqa: PLC0415 -- only for this message
+
+    from cryptography import x509  # noqa: PLC0415 -- the same
+
+    from proto.access.signin import renewal_advice  # noqa: PLC0415 -- the same
+    from proto.clock import SystemClock  # noqa: PLC0415 -- the same
+
+    path = Path(folder, "cert.pem")
+    try:
+        end = x509.load_pem_x509_certificate(path.read_bytes()).not_valid_after_utc
+    except (OSError, ValueError):
+        return ""  # The caller reports the connection's own error.
+    if SystemClock().wall() < end.timestamp():
+        return ""
+    advice = renewal_advice("NAME", user_of_certificate(folder))
+    return f"the client certificate {path} expired on {end:%Y-%m-%d %H:%M} UTC; {advice}"
+
+
+def _group_advice(path: str) -> str:
+    """Return the advice how to get the permission to use the socket."""
+    from pathlib import Path  # noqa: PLC0415 -- only for this message
+
+    try:
+        group = Path(path).group()
+    except (OSError, KeyError):
+        group = "swarm"
+    if group == "root":
+        return "only root may use it; try again with sudo"
+    return (
+        f'add your user to the group "{group}" (usermod -aG {group} $USER) and log in again, '
+        "or try again with sudo"
+    )
+
+
+def decoded(status: int, text: bytes) -> Any:
+    """Return the JSON in an answer, None if the answer is empty.
+
+    Raises:
+        DaemonError: the status of the answer is that of an error.
+    """
+    if status < BAD_REQUEST:
+        if not text:
+            return None
+        try:
+            return json.loads(text)
+        except ValueError as error:
+            raise CommandError(f"the daemon's response is not JSON: {text[:100]!r}") from error
+    try:
+        reason = str(json.loads(text)["message"])
+    except (ValueError, KeyError, TypeError):
+        reason = text.decode(errors="replace").strip() or f"HTTP status {status}"
+    raise DaemonError(status, reason)
+
+
+def chunks(source: IO[bytes]) -> Iterator[bytes]:
+    """Yield the content of a file in parts."""
+    while chunk := source.read(CHUNK_BYTES):
+        yield chunk
+
+
+def encoded(query: Mapping[str, str]) -> str:
+    """Write the parameters of a request as they stand in its address."""
+    if all(text.isascii() and text.isalnum() for pair in query.items() for text in pair):
+        return "&".join(f"{key}={value}" for key, value in query.items())
+    from urllib.parse import urlencode  # noqa: PLC0415 -- costs time, and most need it not
+
+    return urlencode(query, errors="surrogateescape")
+
+
+def quoted(reference: str) -> str:
+    """Escape a name that the user typed, for use in a path."""
+    from urllib.parse import quote  # noqa: PLC0415 -- only for names
+
+    # What is not UTF-8 arrives here as surrogates; the daemon then says that nothing is named so.
+    return quote(reference, safe="/:@", errors="surrogateescape")
+
+
+def filters(values: Mapping[str, Iterable[str]]) -> str | None:
+    """Encode filters in the form of the Engine API; None if there are none."""
+    encoded = {key: dict.fromkeys(items, True) for key, items in values.items() if items}
+    return json.dumps(encoded, separators=(",", ":")) if encoded else None

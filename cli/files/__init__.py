@@ -1,0 +1,1 @@
+"""The user's files: secrets, keys and backups."""

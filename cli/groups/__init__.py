@@ -1,0 +1,1 @@
+"""Each feature's part of the table of commands in `cli.main`."""

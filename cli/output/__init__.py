@@ -1,0 +1,1 @@
+"""Tables, templates, progress and streams on the user's terminal."""

@@ -1,0 +1,1 @@
+"""Reads command lines and the values of flags."""

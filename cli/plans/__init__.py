@@ -1,0 +1,1 @@
+"""Decides what commands with several steps do. Pure."""

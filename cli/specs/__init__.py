@@ -1,0 +1,1 @@
+"""Turns flags into the specs of services and of the cluster."""

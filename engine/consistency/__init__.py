@@ -1,0 +1,1 @@
+"""Keeps reads current and applies writes once, while leaders change."""

@@ -1,0 +1,1 @@
+"""Decides whether this node or the leader answers a request."""

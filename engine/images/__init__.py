@@ -1,0 +1,1 @@
+"""The node's images as a caller may use them."""

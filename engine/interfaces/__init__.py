@@ -1,0 +1,1 @@
+"""What the API needs of the daemon and of the other managers."""

@@ -1,0 +1,1 @@
+"""Lists, events and reports, and their filters."""

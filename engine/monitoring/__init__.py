@@ -1,0 +1,1 @@
+"""Counts requests, and formats metrics for Prometheus."""

@@ -1,0 +1,1 @@
+"""Connects clients with the processes in containers."""

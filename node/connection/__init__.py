@@ -1,0 +1,1 @@
+"""How a node joins its cluster and stays connected."""

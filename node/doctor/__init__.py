@@ -1,0 +1,1 @@
+"""What `swarm doctor` checks on this node."""

@@ -1,0 +1,1 @@
+"""The parts of a node that run while it is a manager."""

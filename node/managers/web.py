@@ -1,0 +1,119 @@
+"""Keeps a manager's HTTPS port as the cluster's settings say, and runs the upkeep of credentials.
+
+The code for both is loaded only when the cluster uses them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+import structlog
+from aiohttp import web
+
+from engine.interfaces.peers import Peers
+from engine.webstate import WebState
+from proto.address import split_port
+from proto.clock import Clock
+from proto.errors import UnavailableError
+from proto.objects import Account, IssuerSettings, ManagedCertificate, WebSettings
+
+if TYPE_CHECKING:
+    from engine.signin.port import WebPort
+    from engine.signin.upkeep import Upkeep
+    from manager.store import Store, View
+    from node.settings.config import DaemonConfig
+    from proto.routing.proxy import HostCertificate
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+RETRY_SECONDS = 2.0
+"""How often a manager tries again to open a port that is in use."""
+UPKEEP_SECONDS = 1.0
+
+
+class WebKeeper:
+    """Follows the settings of the HTTPS port while this node is a manager."""
+
+    def __init__(
+        self, make_app: Callable[[], web.Application], peers: Peers, state: WebState
+    ) -> None:
+        """Begin with the port closed; `make_app` returns the application that it serves."""
+        self._make_app = make_app
+        self._peers = peers
+        self.state = state
+        self._port: WebPort | None = None
+
+    def reload(self) -> None:
+        """Use the node's new certificate."""
+        if self._port is not None:
+            self._port.reload()
+
+    async def run(self, store: Store, listen_addr: str) -> None:
+        """Follow the settings until cancelled, and close the port then."""
+        self.state.host = split_port(listen_addr, "listen address")[0]
+        try:
+            async with store.watch(WebSettings, ManagedCertificate, IssuerSettings) as watch:
+                while True:
+                    view = store.view()
+                    await self._apply(view.web_settings, _host_certificate(view))
+                    with contextlib.suppress(TimeoutError):
+                        async with asyncio.timeout(RETRY_SECONDS if self.state.error else None):
+                            if await anext(watch, None) is None:
+                                return
+        finally:
+            await self._apply(None)
+
+    async def _apply(
+        self, settings: WebSettings | None, certificate: HostCertificate | None = None
+    ) -> None:
+        if self._port is None and settings is not None:
+            create_port = await asyncio.to_thread(_load_port)
+            self._port = create_port(self._make_app, self._peers, self.state)
+        if self._port is not None:
+            await self._port.apply(settings, certificate)
+
+
+def _load_port() -> type[WebPort]:
+    from engine.signin.port import WebPort  # noqa: PLC0415 -- only with the port open
+
+    return WebPort
+
+
+def _load_upkeep() -> type[Upkeep]:
+    from engine.signin.upkeep import Upkeep  # noqa: PLC0415 -- only with accounts
+
+    return Upkeep
+
+
+def _host_certificate(view: View) -> HostCertificate | None:
+    if view.web_settings is None or not view.web_settings.certificate_host:
+        return None
+    from manager.certificates.webport import web_certificate  # noqa: PLC0415 -- only with a proxy
+
+    return web_certificate(view)
+
+
+def firewall_warning(config: DaemonConfig, port: int) -> str:
+    """Say which of the host's firewalls block the HTTPS port, and how to open it. This blocks."""
+    from node.doctor.checkup import check_web_port  # noqa: PLC0415 -- only with the port open
+
+    return " ".join(f"{check.what} {check.remedy}" for check in check_web_port(config, port))
+
+
+async def keep_credentials(store: Store, clock: Clock) -> None:
+    """Wait for the cluster's first account; from then on do the upkeep while this manager leads."""
+    async with store.watch(Account) as watch:
+        while not len(store.view().accounts):
+            if await anext(watch, None) is None:
+                return
+    upkeep = (await asyncio.to_thread(_load_upkeep))(store, clock)
+    while True:
+        try:
+            if store.term:
+                await upkeep.run_due()
+        except UnavailableError as error:
+            log.info("credential_upkeep_interrupted", error=error.message)
+        await asyncio.sleep(UPKEEP_SECONDS)

@@ -1,0 +1,1 @@
+"""The node's metrics, its history, and what `docker info` shows."""

@@ -1,0 +1,1 @@
+"""The daemon's process: its log, its memory, its start and its shutdown."""

@@ -1,0 +1,1 @@
+"""The daemon's options, from its command line and its configuration file."""

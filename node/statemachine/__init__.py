@@ -1,0 +1,1 @@
+"""Decides what becomes of a node in its cluster. Pure."""

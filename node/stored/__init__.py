@@ -1,0 +1,1 @@
+"""What a node keeps in its state directory about its place in the cluster."""

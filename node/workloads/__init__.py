@@ -1,0 +1,1 @@
+"""The containers, volumes and networks of this node."""

@@ -1,0 +1,1 @@
+"""The names and rules of access control that nodes and clients share."""

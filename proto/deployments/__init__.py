@@ -1,0 +1,1 @@
+"""What clients and daemons agree on about stacks, git and builds."""

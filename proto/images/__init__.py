@@ -1,0 +1,1 @@
+"""The names and messages of images, the registry, scans and trust."""

@@ -1,0 +1,1 @@
+"""What nodes measure and report: metrics, history, checks and alerts."""

@@ -1,0 +1,1 @@
+"""HTTP routes, their certificates, and what the proxy serves and counts."""

@@ -1,0 +1,109 @@
+"""The JSON of the API's routes for the proxy, HTTP routes and domains. Pure."""
+
+from __future__ import annotations
+
+import msgspec
+
+from proto.routing.issuer import IssuerChange, IssuerInfo, WireCertificate
+
+PROXY_PATH = "/proxy/v1"
+ROUTES_PATH = "/proxy/v1/routes"
+DOMAINS_PATH = "/proxy/v1/domains"
+LOG_PATH = "/proxy/v1/log"
+
+
+class _Wire(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
+    pass
+
+
+class ProxySpec(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Settings of the proxy. One that is left out stays as it is, or gets its default."""
+
+    node_label: str | None = None
+    http_port: int | None = msgspec.field(default=None, name="HTTPPort")
+    https_port: int | None = msgspec.field(default=None, name="HTTPSPort")
+    trusted_proxies: tuple[str, ...] | None = None
+    access_log: bool | None = None
+    issuer: IssuerChange | None = None
+    forwarded_from: tuple[str, ...] | None = None
+
+
+class WireProxyNode(_Wire, frozen=True, kw_only=True):
+    """A node that is to run the proxy. `State` is `running`, `pending`, `failed` or `down`."""
+
+    node_id: str = msgspec.field(name="NodeID")
+    name: str
+    address: str
+    state: str
+    error: str = ""
+
+
+class WireProxy(_Wire, frozen=True, kw_only=True):
+    """The proxy's settings, and its nodes."""
+
+    enabled: bool
+    node_label: str
+    http_port: int = msgspec.field(name="HTTPPort")
+    https_port: int = msgspec.field(name="HTTPSPort")
+    trusted_proxies: tuple[str, ...]
+    access_log: bool
+    issuer: IssuerInfo = IssuerInfo()
+    nodes: tuple[WireProxyNode, ...] = ()
+    forwarded_from: tuple[str, ...] = ()
+
+
+class WireRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """A request, with the members of its line in the access log."""
+
+    time: str
+    client: str
+    scheme: str
+    method: str
+    host: str
+    path: str
+    status: int
+    bytes: int
+    milliseconds: int
+    retries: str
+    termination: str
+
+
+class WireTraffic(_Wire, frozen=True, kw_only=True):
+    """The recent requests through all proxies: their rate, share of errors and mean latency."""
+
+    requests_per_second: float = 0.0
+    error_ratio: float = 0.0
+    latency_seconds: float = 0.0
+
+
+class WireRoute(_Wire, frozen=True, kw_only=True):
+    """A route of one service.
+
+    Attributes:
+        host: "" for a label that cannot be read.
+        options: as in the label, such as `sticky` or `rate=10/s`.
+        healthy_tasks: how many tasks get its requests.
+        closed_tasks: how many others run, but do not listen on its port.
+        error: why it is not served; "" if it is.
+    """
+
+    host: str = ""
+    path: str = ""
+    url: str = msgspec.field(default="", name="URL")
+    service_id: str = msgspec.field(name="ServiceID")
+    service_name: str
+    port: int = 0
+    options: tuple[str, ...] = ()
+    healthy_tasks: int = 0
+    closed_tasks: int = 0
+    desired_tasks: int = 0
+    error: str = ""
+    traffic: WireTraffic = WireTraffic()
+    certificate: WireCertificate | None = None
+
+
+class WireDomain(_Wire, frozen=True, kw_only=True):
+    """A domain, and the collection that may route it and the names under it."""
+
+    domain: str
+    collection: str

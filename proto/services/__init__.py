@@ -1,0 +1,1 @@
+"""The rules and labels by which services are updated, restarted and scaled."""

@@ -1,0 +1,1 @@
+"""The messages and the timing of the sessions between managers and nodes."""

@@ -1,0 +1,1 @@
+"""What shells use of the machine and the event loop."""

@@ -1,0 +1,1 @@
+"""The labels, reports and records of volumes and their backups."""

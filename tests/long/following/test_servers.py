@@ -1,0 +1,76 @@
+"""Stacks from Gitea and from OpenSSH, on a manager and a worker. `make git-peers` runs this."""
+
+import pytest
+
+from lab.switch import CLIENT_ADDRESS
+from tests.integration.cluster.conftest import _eventually as eventually
+from tests.long.following.servers import GITEA_URL, GITEA_USER, SSHServer, run_gitea
+from tests.support.gitcluster import DOCKERFILE, run_git_lab
+
+pytestmark = pytest.mark.integration
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    """The lab."""
+    with run_git_lab("gits", 1, 1) as made:
+        yield made
+
+
+def test_deploy_key_and_pinned_host_key(cluster, tmp_path):
+    """A replaced host key stops the polls until the new one is given."""
+    server = SSHServer(tmp_path, cluster.lab.switch().enter)
+    repository = cluster.create_repository("wiki")
+    repository.path = repository.path.rename(server.root / "srv/wiki")
+    repository.commit({"Dockerfile": DOCKERFILE, "page": "one"})
+    url = f"ssh://root@{CLIENT_ADDRESS}:{server.port}/srv/wiki"
+    with server.run():
+        said = cluster.stack("follow", "wiki", "--git", url, "--host", "wiki.example.com")
+        assert "rejects the deploy key" in cluster.stack("redeploy", "wiki", check=False)
+        (key,) = (line for line in said.splitlines() if line.startswith("ssh-ed25519 "))
+        (server.root / "etc/authorized_keys").write_text(f"{key}\n")
+        assert "Deployed as revision 1" in cluster.stack("redeploy", "wiki")
+        cluster.await_page("wiki.example.com", "one")
+        (pinned,) = cluster.source("wiki")["HostKeys"]
+    repository.commit({"page": "two"})
+    with server.run():
+        assert "not the pinned one" in cluster.stack("redeploy", "wiki", check=False)
+        cluster.stack("follow", "wiki", "--known-hosts", "-", data=server.scan())
+        cluster.await_page("wiki.example.com", "two")
+        assert pinned not in cluster.source("wiki")["HostKeys"]
+    cluster.stack("rm", "wiki")
+
+
+def test_gitea_with_a_token_and_its_webhooks(cluster):
+    """Only webhooks start polls here: for a push, a new branch and its deletion."""
+    repository = cluster.create_repository("docs")
+    repository.commit({"Dockerfile": DOCKERFILE, "page": "one"})
+    with run_gitea(cluster.lab.switch().enter) as gitea:
+        assert gitea.call("/user/repos", {"name": "docs", "private": True})
+        scopes = {"name": "swarm", "scopes": ["read:repository"]}
+        token = gitea.call(f"/users/{GITEA_USER}/tokens", scopes)["sha1"]
+        gitea.push(repository, "main")
+        cluster.stack(
+            *("follow", "docs", "--git", f"{GITEA_URL}/{GITEA_USER}/docs.git", "--token-stdin"),
+            *("--host", "docs.example.com", "--interval", "1h", "--previews", "feature/*"),
+            data=token,
+        )
+        cluster.await_page("docs.example.com", "one")
+        source = cluster.source("docs")
+        url = source["WebhookURL"].replace(
+            "https://docs.example.com", f"http://{cluster.host('w1').address}"
+        )
+        config = {"url": url, "content_type": "json", "secret": source["WebhookSecret"]}
+        hook = {"type": "gitea", "active": True, "events": ["push", "delete"], "config": config}
+        assert gitea.call(f"/repos/{GITEA_USER}/docs/hooks", hook)
+
+        repository.commit({"page": "two"})
+        gitea.push(repository, "main")
+        cluster.await_page("docs.example.com", "two")
+        repository.commit({"page": "draft"}, "feature/draft")
+        gitea.push(repository, "feature/draft")
+        (preview,) = eventually(lambda: cluster.source("docs")["PreviewStacks"])
+        cluster.await_page(preview["Host"], "draft")
+        gitea.push(repository, ":feature/draft")
+        eventually(lambda: not cluster.source("docs")["PreviewStacks"])
+    cluster.stack("rm", "docs")

@@ -1,0 +1,1 @@
+"""Carries out the task table's instructions, and stores and reports the results."""

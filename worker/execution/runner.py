@@ -1,0 +1,724 @@
+"""Carries out the task table's instructions; each ends with an event.
+
+This module makes no decisions about tasks. If an instruction fails, even by a bug in this code, the
+result is its failure event with a message. So a problem of one task never affects others.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from typing import Any, TypeVar, assert_never
+from weakref import WeakValueDictionary
+
+import structlog
+
+from disk import jobthread
+from disk.concurrency import ConcurrencyLimit
+from overlay.api import PublishedPort
+from proto.access.collections import ROOT
+from proto.clock import Clock
+from proto.containers.hostaccess import host_access_of
+from proto.errors import (
+    InvalidError,
+    NotFoundError,
+    ResourceExhaustedError,
+    SwarmError,
+    with_message,
+)
+from proto.ids import ContainerID, ImageID, TaskID, container_id_of
+from proto.objects import Ownership, RegistryAuth, ownership_of
+from proto.services.choices import FILE_SIGNAL
+from proto.sessions.assignments import FileContent
+from worker.api import Assignment
+from worker.execution.apisockets import ApiSockets
+from worker.execution.contents import FileContents
+from worker.execution.listening import PortWatcher, until_listening
+from worker.execution.taskimages import FetchStored, TaskImages
+from worker.execution.taskimages import Images as Images  # noqa: PLC0414 -- exported
+from worker.execution.waits import NO_TASK, SHOWN_SECONDS, Waits
+from worker.images.api import Image, ImageConfig
+from worker.network.following import NetworkFollower
+from worker.network.networking import ContainerNetworks, NameSettings
+from worker.runtime.api import NEW_NAMESPACE, ContainerMount, Runtime, UserNamespace
+from worker.runtime.binds import check_sources
+from worker.task.container import (
+    NodeFacts,
+    PlannedMount,
+    Templates,
+    container_config,
+    container_mount,
+    named_places,
+    named_volumes,
+    node_network_of,
+    places_of,
+    planned_mounts,
+    prepared_of,
+    with_places,
+)
+from worker.task.events import (
+    CancelPrepare,
+    Detach,
+    Detached,
+    Event,
+    Exited,
+    FilesSwapped,
+    Forget,
+    HealthcheckDone,
+    Instruction,
+    Kill,
+    PortsApplied,
+    PortsFailed,
+    Prepare,
+    PrepareCancelled,
+    Prepared,
+    PrepareDone,
+    PrepareFailed,
+    PublishPorts,
+    Remove,
+    Removed,
+    RemoveFailed,
+    RemoveStray,
+    Report,
+    ReportBug,
+    RunHealthcheck,
+    Start,
+    Started,
+    StartFailed,
+    StrayKept,
+    SwapFiles,
+    Wait,
+    WaitFailed,
+    Waiting,
+)
+from worker.task.files import file_ids_of, files_of
+from worker.task.ports import ports_of
+from worker.volume.holds import VolumeGate, VolumeHolds, lack_gate
+from worker.volume.store import VolumeStore
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+# How many containers are created at the same time. It is more than the number of cores, as this is
+# mostly waiting for the runtime's processes.
+PREPARATIONS_MAX = max(4, 2 * (os.cpu_count() or 1))
+PUBLISH_ATTEMPTS_MAX = 3
+PUBLISH_PAUSE_SECONDS = 0.1
+BATCH_SECONDS_PER_PORT, BATCH_SECONDS_MAX = 0.005, 1.0
+HEALTHCHECK_OUTPUT_CHARACTERS_MAX = 4096
+HEALTHCHECK_NOT_RUN = -1
+NOT_SWAPPED = "cannot swap its secrets and configs, so the task is replaced"
+CONTENT_KEPT = "keeps its previous secrets and configs because the new ones are invalid"
+
+T = TypeVar("T")
+
+
+class Runner:
+    """Runs instructions.
+
+    Args:
+        emit: called with the event that each instruction ends with; it never blocks.
+
+    Attributes:
+        waits: what this node is waiting for.
+        holds: the volumes for which new tasks wait.
+    """
+
+    def __init__(
+        self,
+        *,
+        runtime: Runtime,
+        images: Images,
+        network: ContainerNetworks,
+        volumes: VolumeStore,
+        node: NodeFacts,
+        clock: Clock,
+        emit: Callable[[Event], None],
+        contents: FileContents,
+        networks: NetworkFollower,
+        fetch_stored: FetchStored | None = None,
+        api_sockets: ApiSockets | None = None,
+        is_wanted: Callable[[TaskID], bool] = lambda _: True,
+        ports: PortWatcher | None = None,
+        gate: Callable[[], VolumeGate] = lack_gate,
+    ) -> None:
+        """Begin without running instructions.
+
+        `networks` applies what the managers say of networks, for which new containers wait.
+        `is_wanted` tells whether a task is still to run. `gate` loads the replicated volumes.
+        """
+        self._is_wanted = is_wanted
+        self._ports = ports
+        self._gate = gate
+        self._api_sockets = api_sockets
+        self._networks = networks
+        self._runtime = runtime
+        self._network = network
+        self._volumes = volumes
+        self._node = node
+        self._clock = clock
+        self._emit = emit
+        self._contents = contents
+        self.waits = Waits(clock, self._note_wait)
+        self.holds = VolumeHolds()
+        self._images = TaskImages(images, contents, self.waits, clock, fetch_stored)
+        self._limit = ConcurrencyLimit(PREPARATIONS_MAX)
+        self._working: set[asyncio.Task[None]] = set()
+        self._watching: set[asyncio.Task[None]] = set()
+        self._awaited: dict[TaskID, asyncio.Future[Any]] = {}
+        self._cancelled: set[TaskID] = set()
+        self._locks: WeakValueDictionary[ContainerID, asyncio.Lock] = WeakValueDictionary()
+        self._images_held: dict[TaskID, ImageID] = {}
+        self._swaps: WeakValueDictionary[TaskID, asyncio.Task[None]] = WeakValueDictionary()
+
+    def awaited(self) -> tuple[str, ...]:
+        """Return messages about what this node is waiting for, apart from its tasks."""
+        return self.waits.sentences()
+
+    def _note_wait(self, task_id: TaskID, sentence: str) -> None:
+        self._emit(Waiting(task_id, sentence))
+
+    @property
+    def images_held(self) -> dict[ContainerID, ImageID]:
+        """Return the images of containers that are being created."""
+        return {container_id_of(task_id): image for task_id, image in self._images_held.items()}
+
+    def carry_out(self, instruction: Instruction) -> None:  # noqa: C901, PLR0912 -- a table
+        """Begin to carry out an instruction; the agent itself handles `Report` and `Forget`."""
+        match instruction:
+            case Prepare():
+                self._work(self._prepare(instruction))
+            case CancelPrepare(task_id=task_id):
+                self._cancel_preparation(task_id)
+            case Start():
+                self._work(self._start(instruction))
+            case Wait():
+                self._watch(self._wait(instruction))
+            case Kill():
+                self._work(self._kill(instruction))
+            case RunHealthcheck():
+                self._watch(self._check_health(instruction))
+            case SwapFiles():
+                self._begin_swap(instruction)
+            case Detach():
+                self._work(self._detach(instruction))
+            case Remove():
+                self._work(self._remove(instruction))
+            case RemoveStray():
+                self._work(self._remove_stray(instruction))
+            case PublishPorts():
+                self._work(self._publish(instruction.ports))
+            case Report() | Forget() | ReportBug():
+                raise AssertionError(instruction)
+            case _:
+                assert_never(instruction)
+
+    async def close(self) -> None:
+        """Cancel operations that only wait, and finish those that change the machine."""
+        for task_id in list(self._awaited):
+            self._cancel_preparation(task_id)
+        for task in self._watching:
+            task.cancel()
+        await asyncio.gather(*self._watching, *self._working, return_exceptions=True)
+
+    async def purge(self, container_id: ContainerID) -> None:
+        """Remove a container, its network attachment and its anonymous volumes.
+
+        Raises:
+            SwarmError: a part could not be removed. This may be called again.
+        """
+        what = f"container {container_id[:12]} to be removed"
+        with self.waits.on(NO_TASK, what):
+            await self._purge(container_id)
+
+    async def _purge(self, container_id: ContainerID) -> None:
+        async with self._lock(container_id):
+            await self._runtime.remove(container_id)
+            await self._network.detach(container_id)
+            if self._volumes.has_mounts(container_id):
+                await jobthread.begin(partial(self._volumes.release, container_id))
+            if self._volumes.owned_by(container_id):
+                # The deletion of files may take long.
+                await jobthread.begin(partial(self._volumes.remove_owned, container_id))
+
+    def release_volumes(self, container_id: ContainerID) -> None:
+        """Begin to give back the volumes that were mounted for a container without processes.
+
+        The container itself may stay for days, and another node may need its volumes. If the daemon
+        ends meanwhile, the next one does it.
+        """
+        if self._volumes.has_mounts(container_id):
+            self._watch(self._release_volumes(container_id))
+
+    async def _release_volumes(self, container_id: ContainerID) -> None:
+        async with self._lock(container_id):
+            if self._volumes.has_mounts(container_id):
+                await jobthread.begin(partial(self._volumes.release, container_id))
+
+    def _lock(self, container_id: ContainerID) -> asyncio.Lock:
+        """Return the lock that keeps the creation and the removal of a container apart."""
+        lock = self._locks.get(container_id)
+        if lock is None:
+            lock = self._locks[container_id] = asyncio.Lock()
+        return lock
+
+    async def check_task(
+        self, assignment: Assignment, auth: RegistryAuth | None = None, *, needs_image: bool = True
+    ) -> None:
+        """Check the bind mounts of a task that is not assigned yet, and fetch its image.
+
+        Raises:
+            SwarmError: this node would reject the task.
+        """
+        try:
+            planned = planned_mounts(assignment, ImageConfig(), Templates(assignment, self._node))
+            mounts = [container_mount(mount, None) for mount in planned if mount.volume is None]
+            await jobthread.begin(partial(check_sources, mounts))
+            if needs_image:
+                await self._images.fetch_ahead(assignment, auth)
+        except SwarmError as error:
+            message = f"service {assignment.spec.name} could not start: {error.message}"
+            raise with_message(error, message) from error
+
+    # --- preparing ---
+
+    async def _prepare(self, instruction: Prepare) -> None:
+        task_id = instruction.task_id
+        try:
+            done = await _attempt(self._prepared(instruction), "preparing it")
+        except _WorkFailedError as failure:
+            self._emit(PrepareFailed(task_id, failure.sentence))
+        except asyncio.CancelledError:
+            if task_id not in self._cancelled:
+                raise
+            self._emit(PrepareCancelled(task_id))
+        else:
+            self._emit(done)
+        finally:
+            self._cancelled.discard(task_id)
+            self._images_held.pop(task_id, None)
+
+    async def _prepared(self, instruction: Prepare) -> PrepareDone:
+        assignment = instruction.assignment
+        task_id = assignment.task.id
+        known = self._networks.followed
+        found = self._images.at_once(assignment)
+        if found is None:
+            image, pull_error = await self._cancellable(task_id, self._images.fetched(assignment))
+        else:
+            image, pull_error = found
+        self._images_held[task_id] = image.id
+        file_ids = file_ids_of(assignment)
+        with self.waits.on(task_id, "its secrets and configs from a manager"):
+            contents = await self._cancellable(task_id, self._contents.get(file_ids))
+        if self.holds:
+            names = named_volumes(assignment, Templates(assignment, self._node))
+            with self.waits.on(task_id, "a backup or restore of its volume"):
+                await self._cancellable(task_id, self.holds.wait_until_free(names))
+        if replicas := self._list_replicas(assignment):
+            with self.waits.on(task_id, "this node to own its replicated volume, with a lease"):
+                await self._cancellable(task_id, self._gate().wait_for_volumes(task_id, replicas))
+        async with self._entered(task_id):
+            if task_id in self._cancelled:
+                raise asyncio.CancelledError
+            if instruction.is_anew:
+                with self.waits.on(task_id, "the leftovers of its container to be removed"):
+                    await self.purge(container_id_of(task_id))
+            with self.waits.on(task_id, "its previous container to be removed"):
+                lock = self._lock(container_id_of(task_id))
+                await lock.acquire()
+            try:
+                prepared = await self._made(assignment, image, contents)
+            finally:
+                lock.release()
+        if places_of(assignment.task):
+            # It can find the services that were there before it. Nobody else waits meanwhile.
+            await self._networks.reach(known, SHOWN_SECONDS)
+        await self._networks.reach_targets(container_id_of(task_id), SHOWN_SECONDS)
+        return PrepareDone(task_id, prepared, pull_error)
+
+    def _list_replicas(self, assignment: Assignment) -> list[str]:
+        if not assignment.spec.task.container.mounts:
+            return []
+        names = named_volumes(assignment, Templates(assignment, self._node))
+        return self._volumes.list_replica_ids(names)
+
+    @asynccontextmanager
+    async def _entered(self, task_id: TaskID) -> AsyncIterator[None]:
+        """Wait until this container may be created, as only a few are at the same time."""
+        async with AsyncExitStack() as stack:
+            with self.waits.on(task_id, f"{PREPARATIONS_MAX} other containers to be created"):
+                await stack.enter_async_context(self._limit.acquired())
+            yield
+
+    async def _cancellable(self, task_id: TaskID, work: Coroutine[Any, Any, T]) -> T:
+        """Await an operation that may take long, and that `CancelPrepare` can cancel."""
+        if task_id in self._cancelled:
+            work.close()
+            raise asyncio.CancelledError
+        waiting = asyncio.ensure_future(work)
+        self._awaited[task_id] = waiting
+        try:
+            return await waiting
+        finally:
+            waiting.cancel()
+            del self._awaited[task_id]
+
+    async def _made(
+        self, assignment: Assignment, image: Image, contents: Mapping[str, FileContent]
+    ) -> Prepared:
+        container_id = container_id_of(assignment.task.id)
+        self._runtime.expect_process()
+        if not all(one.addresses for one in places_of(assignment.task)):
+            with self.waits.on(assignment.task.id, "its network configuration"):
+                places = await self._network.place(container_id, places_of(assignment.task))
+            assignment = with_places(assignment, places)
+        templates = Templates(assignment, self._node)
+        planned = planned_mounts(assignment, image.config, templates)
+        task_id = assignment.task.id
+        with self.waits.on(task_id, "its network to be created"):
+            own = None
+            access = host_access_of(assignment.spec.task.container.labels)
+            if node_network_of(assignment.task) != "host" and not access.has_host_ids:
+                own = await self._runtime.make_namespaces(container_id)
+            netns_path, address = await self._connected(assignment, container_id, own)
+        if replicas := self._list_replicas(assignment):
+            await self._gate().fence_task(task_id, netns_path, replicas)
+        prepared = prepared_of(
+            assignment.spec.task.container,
+            image.config,
+            image_id=image.id,
+            address=address,
+        )
+        gateway = self._network.gateway
+        config = container_config(
+            assignment,
+            image,
+            self._node,
+            prepared,
+            netns_path=netns_path,
+            mounts=(
+                *await self._mounts(planned, container_id, ownership_of(assignment.spec.task)),
+                *self._api_mounts(assignment),
+            ),
+            node_address=str(gateway.ip) if netns_path and gateway is not None else "127.0.0.1",
+            user_namespace=own,
+        )
+        files = files_of(assignment, contents, templates, config.env)
+
+        async def create() -> None:
+            what = "the container runtime, or the disk, to create its container"
+            with self.waits.on(task_id, what):
+                await self._runtime.create(config, files)
+
+        # If the daemon ends in between, the next one makes the container again.
+        if any(map(_is_of_links, config.sysctls)):
+            # The runtime applies these settings to the links that are there.
+            await self._joined(assignment, container_id)
+            await create()
+        else:
+            await _all_of(create(), self._joined(assignment, container_id))
+        return prepared
+
+    async def _connected(
+        self, assignment: Assignment, container_id: ContainerID, own: UserNamespace | None
+    ) -> tuple[str, str]:
+        """Connect a container to the node's bridge; return its network namespace and address."""
+        alone = node_network_of(assignment.task)
+        if alone:
+            return "" if alone == "host" else NEW_NAMESPACE, ""
+        numbers = {(one.protocol, one.published_port) for one in ports_of(assignment)}
+        wanted = frozenset(key for key in numbers if key[1])
+        if wanted:
+            await self._network.refuse_taken(wanted)
+        if (collection := ownership_of(assignment.spec.task).collection) != ROOT:
+            self._network.confine(container_id, collection)
+        attachment = await self._network.attach(
+            container_id, namespace=own.network_path if own is not None else ""
+        )
+        return attachment.netns_path, attachment.address
+
+    async def _joined(self, assignment: Assignment, container_id: ContainerID) -> None:
+        """Connect a container to the cluster's networks."""
+        places = named_places(assignment)
+        if not places:
+            return
+        dns = assignment.spec.task.container.dns_config
+        with self.waits.on(assignment.task.id, "its networks to be created"):
+            names = NameSettings(dns.nameservers, dns.search)
+            await self._network.attach(container_id, places, names)
+
+    def _api_mounts(self, assignment: Assignment) -> tuple[ContainerMount, ...]:
+        if not ownership_of(assignment.spec.task).api_account:
+            return ()
+        if self._api_sockets is None:
+            raise InvalidError("this node cannot give tasks an API socket")
+        return (self._api_sockets.open(assignment),)
+
+    async def _close_api_socket(self, task_id: TaskID) -> None:
+        if self._api_sockets is not None:
+            await self._api_sockets.remove(task_id)
+
+    async def _mounts(
+        self, planned: Sequence[PlannedMount], container_id: ContainerID, ownership: Ownership
+    ) -> tuple[ContainerMount, ...]:
+        """Return a container's mounts with their sources; volumes are created if necessary."""
+
+        def mounts() -> tuple[ContainerMount, ...]:
+            return tuple(self._mounted(one, container_id, ownership) for one in planned)
+
+        if any(one.volume is not None and self._volumes.is_slow(one.volume) for one in planned):
+            # A plugin or a file server may not answer: nobody else waits for this thread.
+            return await jobthread.begin(mounts)
+        return mounts()
+
+    def _mounted(
+        self, planned: PlannedMount, container_id: ContainerID, ownership: Ownership
+    ) -> ContainerMount:
+        path = None
+        if planned.volume is not None:
+            path = self._volumes.resolve(
+                planned.volume, container_id, self._clock.wall(), ownership=ownership
+            )
+        return self._volumes.kept_inside(container_mount(planned, path))
+
+    def _cancel_preparation(self, task_id: TaskID) -> None:
+        self._cancelled.add(task_id)
+        waiting = self._awaited.get(task_id)
+        if waiting is not None:
+            waiting.cancel()
+
+    # --- the process ---
+
+    async def _start(self, instruction: Start) -> None:
+        task_id = instruction.task_id
+        try:
+            with self.waits.on(task_id, "the container runtime to start its process"):
+                pid = await _attempt(self._runtime.start(container_id_of(task_id)), "starting it")
+        except _WorkFailedError as failure:
+            self._emit(StartFailed(task_id, failure.sentence))
+        else:
+            self._emit(Started(task_id, pid, await self._until_listening(task_id, pid)))
+
+    async def _until_listening(self, task_id: TaskID, pid: int) -> tuple[int, ...]:
+        def wanted() -> frozenset[int]:
+            ports = self._networks.routed_ports(container_id_of(task_id))
+            return ports if ports and self._is_wanted(task_id) else frozenset()
+
+        if ports := wanted():
+            names = " and ".join(map(str, sorted(ports)))
+            with self.waits.on(task_id, f"its program to listen on 0.0.0.0 at routed port {names}"):
+                return await until_listening(pid, wanted)
+        return ()
+
+    async def _wait(self, instruction: Wait) -> None:
+        task_id = instruction.task_id
+        try:
+            status = await _attempt(self._runtime.wait(container_id_of(task_id)), "watching it")
+        except _WorkFailedError as failure:
+            self._emit(WaitFailed(task_id, failure.sentence))
+        else:
+            self._emit(Exited(task_id, status))
+
+    async def _kill(self, instruction: Kill) -> None:
+        container_id = container_id_of(instruction.task_id)
+        try:
+            await _attempt(self._runtime.kill(container_id, instruction.signal), "signalling it")
+        except _WorkFailedError as failure:
+            # The task machine will send another signal after a while.
+            log.warning(
+                "signal_failed",
+                task_id=instruction.task_id,
+                signal=instruction.signal,
+                error=failure.sentence,
+            )
+
+    async def _check_health(self, instruction: RunHealthcheck) -> None:
+        """Run a health check; one that fails while a backup freezes the task does not count."""
+        skipped = HealthcheckDone(instruction.task_id, HEALTHCHECK_NOT_RUN, "", False, 0.0, 0.0)
+        with self.holds.watch_freezing(container_id_of(instruction.task_id)) as was_frozen:
+            done = skipped if was_frozen.is_set() else await self._run_healthcheck(instruction)
+        self._emit(skipped if done.exit_code and was_frozen.is_set() else done)
+
+    async def _run_healthcheck(self, instruction: RunHealthcheck) -> HealthcheckDone:
+        task_id, started_at, is_made = instruction.task_id, self._clock.wall(), True
+        try:
+            code, output = await _attempt(
+                self._runtime.exec(
+                    container_id_of(task_id), instruction.argv, timeout=instruction.timeout
+                ),
+                "checking its health",
+            )
+        except _WorkFailedError as failure:
+            is_made = not isinstance(failure.__cause__, ResourceExhaustedError)
+            if not is_made:
+                log.warning("healthcheck_not_made", task_id=task_id, error=failure.sentence)
+            code, text = HEALTHCHECK_NOT_RUN, failure.sentence
+        else:
+            text = output.decode(errors="replace")[-HEALTHCHECK_OUTPUT_CHARACTERS_MAX:]
+        if code == 0 and self._ports is not None:
+            # A slow program must not become Running with ports that it has opened meanwhile.
+            await self._ports.recheck(task_id)
+        return HealthcheckDone(task_id, code, text, is_made, started_at, self._clock.wall())
+
+    def _begin_swap(self, instruction: SwapFiles) -> None:
+        """Swap a container's files; this takes the place of an earlier swap that still waits."""
+        former = self._swaps.get(instruction.task_id)
+        if former is not None:
+            former.cancel()
+        swap = self._begun(self._swap_files(instruction), self._watching)
+        self._watching.add(swap)
+        self._swaps[instruction.task_id] = swap
+
+    async def _swap_files(self, instruction: SwapFiles) -> None:
+        task_id, files = instruction.task_id, file_ids_of(instruction.assignment)
+        # The managers send the contents before the assignment, but after a restart of this daemon
+        # only with the next session.
+        contents = await self._contents.get(files)
+        try:
+            await _attempt(
+                self._swapped(instruction.assignment, contents), "swapping its secrets and configs"
+            )
+        except _WorkFailedError as failure:
+            log.warning("files_not_swapped", task_id=task_id, error=failure.sentence)
+            is_invalid = isinstance(failure.__cause__, InvalidError)
+            outcome = CONTENT_KEPT if is_invalid else NOT_SWAPPED
+            error = f"{outcome}: {failure.sentence}"
+            self._emit(FilesSwapped(task_id, files, error, is_invalid=is_invalid))
+        else:
+            log.info("files_swapped", task_id=task_id, files=files)
+            self._emit(FilesSwapped(task_id, files))
+
+    async def _swapped(self, assignment: Assignment, contents: Mapping[str, FileContent]) -> None:
+        """Swap a container's files, and signal its process if its service wants that.
+
+        If this is repeated because a daemon was killed, the process gets another signal, since it
+        is not known whether it got the first.
+        """
+        container_id = container_id_of(assignment.task.id)
+        config = self._runtime.config(container_id)
+        if config is None:
+            raise NotFoundError("container", container_id)
+        files = files_of(assignment, contents, Templates(assignment, self._node), config.env)
+        async with self._lock(container_id):
+            await self._runtime.swap_files(container_id, files)
+            signal = FILE_SIGNAL.of(assignment.spec.labels)
+            if signal:
+                await self._runtime.kill(container_id, signal)
+
+    # --- the rest ---
+
+    async def _detach(self, instruction: Detach) -> None:
+        task_id = instruction.task_id
+        container_id = container_id_of(task_id)
+        await self._close_api_socket(task_id)
+        what = f"the kernel to disconnect container {container_id[:12]}"
+        try:
+            with self.waits.on(NO_TASK, what):
+                await _attempt(self._network.detach(container_id), "freeing its address")
+        except _WorkFailedError as failure:
+            log.warning("detach_failed", task_id=task_id, error=failure.sentence)
+        self._emit(Detached(task_id))
+        self.release_volumes(container_id)
+
+    async def _remove(self, instruction: Remove) -> None:
+        task_id = instruction.task_id
+        await self._close_api_socket(task_id)
+        try:
+            await _attempt(self.purge(container_id_of(task_id)), "removing it")
+        except _WorkFailedError as failure:
+            log.warning("remove_failed", task_id=task_id, error=failure.sentence)
+            self._emit(RemoveFailed(task_id, failure.sentence))
+        else:
+            self._emit(Removed(task_id))
+
+    async def _remove_stray(self, instruction: RemoveStray) -> None:
+        container_id = instruction.container_id
+        try:
+            await _attempt(self.purge(container_id), "removing it")
+        except _WorkFailedError as failure:
+            log.warning("stray_not_removed", container_id=container_id, error=failure.sentence)
+            self._emit(StrayKept(container_id, failure.sentence))
+        else:
+            log.info("stray_removed", container_id=container_id)
+
+    async def _publish(self, ports: tuple[PublishedPort, ...]) -> None:
+        for attempt in range(1, PUBLISH_ATTEMPTS_MAX + 1):
+            try:
+                with self.waits.on(NO_TASK, "the kernel to publish ports"):
+                    await _attempt(self._network.publish(ports), "publishing ports")
+            except _WorkFailedError as failure:
+                log.warning("publish_failed", attempt=attempt, error=failure.sentence)
+                if attempt == PUBLISH_ATTEMPTS_MAX:
+                    self._emit(PortsFailed(failure.sentence))
+                    return
+                await asyncio.sleep(PUBLISH_PAUSE_SECONDS)
+            else:
+                if self._networks.is_crowded():
+                    # Each change costs in proportion to all ports, so let the next one gather more.
+                    await asyncio.sleep(min(len(ports) * BATCH_SECONDS_PER_PORT, BATCH_SECONDS_MAX))
+                self._emit(PortsApplied())
+                return
+
+    def _work(self, work: Coroutine[None, None, None]) -> None:
+        """Start an operation that `close` waits for."""
+        self._working.add(self._begun(work, self._working))
+
+    def _watch(self, work: Coroutine[None, None, None]) -> None:
+        """Start an operation that `close` cancels."""
+        self._watching.add(self._begun(work, self._watching))
+
+    @staticmethod
+    def _begun(
+        work: Coroutine[None, None, None], among: set[asyncio.Task[None]]
+    ) -> asyncio.Task[None]:
+        task = asyncio.create_task(work)
+        task.add_done_callback(among.discard)
+        task.add_done_callback(_log_crash)
+        return task
+
+
+def _log_crash(task: asyncio.Task[None]) -> None:
+    """Log that an instruction has ended without an event, which is a bug in this module."""
+    if not task.cancelled() and task.exception() is not None:
+        log.error("instruction_crashed", exc_info=task.exception())
+
+
+def _is_of_links(sysctl: str) -> bool:
+    """Tell whether a setting belongs to links, such as net.ipv6.conf.all.disable_ipv6.
+
+    Most others of a network namespace do not, among them those that every container has.
+    """
+    kind = sysctl.replace("/", ".").split(".")
+    return kind[0] == "net" and kind[2:3] in (["conf"], ["neigh"])
+
+
+async def _all_of(*works: Awaitable[None]) -> None:
+    """Await all, also if one fails, because what changes the machine has to end; raise an error."""
+    for result in await asyncio.gather(*works, return_exceptions=True):
+        if isinstance(result, BaseException):
+            raise result
+
+
+async def _attempt(work: Awaitable[T], doing: str) -> T:
+    """Await `work`, and convert any error, even a bug, to a `_WorkFailedError` with a message."""
+    try:
+        return await work
+    except SwarmError as error:
+        raise _WorkFailedError(error.message) from error
+    except TimeoutError as error:
+        raise _WorkFailedError(f"{doing} timed out") from error
+    except Exception as error:
+        log.exception("task_work_crashed", doing=doing)
+        sentence = f"internal error while {doing}: {type(error).__name__}; see this node's log"
+        raise _WorkFailedError(sentence) from error
+
+
+class _WorkFailedError(Exception):
+    """An instruction has failed; `sentence` is the reason."""
+
+    def __init__(self, sentence: str) -> None:
+        super().__init__(sentence)
+        self.sentence = sentence

@@ -1,0 +1,1 @@
+"""Connects containers to networks."""
