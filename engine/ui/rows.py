@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from typing import Any
+from typing import Annotated, Literal
 
 import msgspec
 
@@ -20,6 +20,7 @@ from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     GlobalJobMode,
     GlobalMode,
+    PortConfig,
     ReplicatedJobMode,
     ReplicatedMode,
     Service,
@@ -32,7 +33,8 @@ from proto.services.choices import is_stopped
 from proto.states import TaskState
 from proto.text import printable
 
-_MODES = {
+_Mode = Literal["replicated", "global", "replicated-job", "global-job"]
+_MODES: dict[type, _Mode] = {
     ReplicatedMode: "replicated",
     GlobalMode: "global",
     ReplicatedJobMode: "replicated-job",
@@ -49,7 +51,7 @@ class ServiceRow(_Row, frozen=True):
 
     name: str
     image: str
-    mode: str
+    mode: _Mode
     collection: str
     version: int
     spec_version: int
@@ -62,7 +64,7 @@ class ServiceRow(_Row, frozen=True):
     stopped: bool = False
     update_state: str = ""
     update_message: str = ""
-    ports: list[Any] = []
+    ports: list[Annotated[Json, PortConfig]] = []
     addresses: list[str] = []
 
 
