@@ -23,6 +23,7 @@ import structlog
 from pki.clocks import BACKDATE_SECONDS
 from pki.credentials import NodeCredentials
 from proto.access.csr import new_key_and_csr
+from proto.backoff import add_jitter, compute_pause
 from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError
 from proto.storedtimes import find_due_time
@@ -61,9 +62,8 @@ def retry_seconds(failures: int, rng: random.Random) -> float:
     failed together do not try again together.
     """
     assert failures >= 1
-    # A larger exponent would only overflow the float.
-    pause = min(RETRY_SECONDS_MIN * 2.0 ** min(failures - 1, 32), RETRY_SECONDS_MAX)
-    return max(pause * rng.uniform(0.8, 1.0), RETRY_SECONDS_MIN)
+    pause = compute_pause(failures - 1, RETRY_SECONDS_MIN, RETRY_SECONDS_MAX)
+    return max(add_jitter(pause, rng, 0.2), RETRY_SECONDS_MIN)
 
 
 class Renewer:

@@ -7,6 +7,8 @@ import random
 
 import msgspec
 
+from proto.backoff import add_jitter, compute_pause
+
 KIB = 1024
 MIB = 1024 * KIB
 
@@ -107,6 +109,5 @@ def retry_seconds(attempt: int, limits: Limits, rng: random.Random) -> float:
         rng: draws the pause.
     """
     assert attempt >= 0
-    # More doublings would only overflow the float.
-    longest = min(limits.retry_seconds_max, limits.retry_seconds_first * 2.0 ** min(attempt, 30))
-    return longest * rng.uniform(0.5, 1.0)
+    longest = compute_pause(attempt, limits.retry_seconds_first, limits.retry_seconds_max)
+    return add_jitter(longest, rng)

@@ -31,6 +31,7 @@ import structlog
 from typing_extensions import override
 
 from disk.files import disk_error
+from proto.backoff import compute_pause
 from proto.errors import (
     CorruptError,
     DeniedError,
@@ -313,9 +314,9 @@ class Shell(Applying):
     async def _reopen(self) -> None:
         """Read the directory as after a crash, repeatedly until it can be read, and go on."""
         while not self._is_closed:
-            seconds = RECOVERY_SECONDS_FIRST * 2 ** min(self._reopenings, 10)
+            seconds = compute_pause(self._reopenings, RECOVERY_SECONDS_FIRST, RECOVERY_SECONDS_MAX)
             self._reopenings += 1
-            await asyncio.sleep(min(seconds, RECOVERY_SECONDS_MAX))
+            await asyncio.sleep(seconds)
             try:
                 async with self._publish_mutex:
                     await self._read_anew()

@@ -18,6 +18,7 @@ from typing_extensions import override
 
 from disk import jobthread
 from disk.files import disk_error
+from proto.backoff import add_jitter, compute_pause
 from proto.errors import DeniedError, SwarmError, UnavailableError, reason_of
 from raft.core import RaftID, Snapshot, decode, encode
 from raft.core.messages import Install
@@ -214,10 +215,8 @@ class Shipping(Shell):
         settings = self._settings
         failures = self._ship_failures.get(to, 0)
         self._ship_failures[to] = failures + 1
-        longest = min(
-            settings.ship_seconds_max, settings.ship_seconds_first * 2.0 ** min(failures, 30)
-        )
-        await asyncio.sleep(longest * self._rng.uniform(0.5, 1.0))
+        longest = compute_pause(failures, settings.ship_seconds_first, settings.ship_seconds_max)
+        await asyncio.sleep(add_jitter(longest, self._rng))
 
     async def _stream(self, transport: Transport, node_id: NodeName, install: Install) -> None:
         thread = self._new_thread("swarm-snapshot-out")

@@ -18,6 +18,7 @@ import structlog
 from typing_extensions import override
 
 from overlay.netns import in_new_thread, uncancelled
+from proto.backoff import Backoff
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
 from proto.ids import ContainerID
 from proto.networking.networks import NetworkUpdate
@@ -64,7 +65,7 @@ class ResolverProcess(Resolver):
         self._keeper: asyncio.Task[None] | None = None
         self._was_ended = asyncio.Event()
         self._ended: set[Running] = set()
-        self._restart_seconds = RESTART_SECONDS_MIN
+        self._restart_backoff = Backoff(RESTART_SECONDS_MIN, RESTART_SECONDS_MAX)
 
     @override
     async def start(self, live: frozenset[ContainerID]) -> None:
@@ -333,8 +334,7 @@ class ResolverProcess(Resolver):
             if has_lost:
                 log.warning("resolver_ended", remedy=f"see {self._run / LOG}")
                 # If the process ends each time at once, the pause between two starts grows.
-                await asyncio.sleep(self._restart_seconds)
-                self._restart_seconds = min(self._restart_seconds * 2, RESTART_SECONDS_MAX)
+                await asyncio.sleep(self._restart_backoff.next_seconds())
             async with self._lock:
                 if self._askers:
                     try:
@@ -353,7 +353,7 @@ class ResolverProcess(Resolver):
         lost = self._askers.keys() - self._answered - self._left_to_former()
         for container_id in sorted(lost):
             await self._attach_again(process, self._askers[container_id])
-        self._restart_seconds = RESTART_SECONDS_MIN
+        self._restart_backoff.reset()
 
     def _let_go(self, process: Running) -> None:
         if process is self._process:

@@ -22,6 +22,7 @@ from typing_extensions import override
 
 from engine.transport.earlyinput import UpgradeFilter
 from engine.transport.tlsbridge import bridged
+from proto.backoff import grow_pause
 
 # Each look for whether a client has read the head comes after twice the time of the one before.
 _LOOK_SECONDS_MIN, _LOOK_SECONDS_MAX = 0.0002, 0.5
@@ -60,10 +61,10 @@ class Conversation:
         """
         pause = _LOOK_SECONDS_MIN
         while not self._has_begun:
-            self._has_begun = pause > _LOOK_SECONDS_MAX or self._has_read_all()
+            self._has_begun = pause >= _LOOK_SECONDS_MAX or self._has_read_all()
             if not self._has_begun:
                 await asyncio.sleep(pause)
-                pause *= 2
+                pause = grow_pause(pause, _LOOK_SECONDS_MIN, _LOOK_SECONDS_MAX)
 
     def _has_read_all(self) -> bool:
         if self._socket.fileno() < 0 or self._socket.family != socket.AF_UNIX:

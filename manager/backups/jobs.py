@@ -13,6 +13,7 @@ from manager.backups.moments import has_same_schedule, list_together
 from manager.backups.sets import find_schedule
 from manager.store import Transaction, View
 from manager.store.backups import awaits_takeover, get_target
+from proto.backoff import compute_pause
 from proto.errors import PreconditionError, ResourceExhaustedError
 from proto.ids import new_id
 from proto.levels import RESTORES_LEVEL
@@ -117,7 +118,7 @@ def has_missed(row: BackupSet, due_at: float, now: float) -> bool:
 def _choose_kind(row: BackupSet, due_at: float | None, now: float) -> str:
     # Without the cluster's state no volume could be found again, so the first is taken at once.
     is_first = row.id == CLUSTER_SET_ID and not row.attempted_at
-    pause = min(RETRY_SECONDS_FIRST * 2.0 ** min(row.failures - 1, 16), RETRY_SECONDS_MAX)
+    pause = compute_pause(row.failures - 1, RETRY_SECONDS_FIRST, RETRY_SECONDS_MAX)
     is_retry = bool(row.error) and now >= row.attempted_at + pause
     if due_at is not None and (is_first or is_retry or has_missed(row, due_at, now)):
         return BACKUP

@@ -6,6 +6,8 @@ a change was taken back.
 
 from __future__ import annotations
 
+from proto.backoff import grow_pause
+
 OPEN_SECONDS, OPEN_SECONDS_MAX = 2.0, 60.0
 ROLE_SECONDS, ROLE_SECONDS_MAX = 1.0, 8.0
 
@@ -22,7 +24,7 @@ class RetrySchedule:
         self.due: float | None = None
         self._pause, self._pause_max = OPEN_SECONDS, OPEN_SECONDS_MAX
         # The first pause before a store that broke soon after it was opened is opened again.
-        self._broken_pause = OPEN_SECONDS / 2
+        self._broken_pause = 0.0
 
     def cancel(self) -> None:
         """Cancel the planned attempt; the next failure is followed by a short pause again."""
@@ -42,7 +44,7 @@ class RetrySchedule:
     def retry(self, now: float) -> None:
         """Plan an attempt after a pause; the next pause is longer."""
         self.due = now + self._pause
-        self._pause = min(self._pause * 2, self._pause_max)
+        self._pause = grow_pause(self._pause, 0, self._pause_max)
 
     def reopen(self, now: float, *, since: float) -> None:
         """Plan to open a store again that broke; the pause grows if it had just been opened.
@@ -52,8 +54,8 @@ class RetrySchedule:
             since: when it was opened.
         """
         has_lasted = now - since > OPEN_SECONDS_MAX
-        self._broken_pause = (
-            OPEN_SECONDS if has_lasted else min(self._broken_pause * 2, OPEN_SECONDS_MAX)
+        self._broken_pause = grow_pause(
+            0 if has_lasted else self._broken_pause, OPEN_SECONDS, OPEN_SECONDS_MAX
         )
         self._pause, self._pause_max = self._broken_pause, OPEN_SECONDS_MAX
         self.retry(now)

@@ -9,6 +9,7 @@ import structlog
 
 from manager.controllers.supervisor import Supervisor
 from node.workloads.resources import NodeResources
+from proto.backoff import grow_pause
 from proto.clock import Clock
 from proto.errors import SwarmError
 from proto.ids import TaskID
@@ -59,7 +60,7 @@ class MemoryWatch:
             tasks, began = agent.healthy_tasks(), self._clock.monotonic()
             if tasks == known and began < due_at:
                 continue
-            pause = min(2 * pause, PAUSE_SECONDS_MAX) if tasks == known else PAUSE_SECONDS_MIN
+            pause = grow_pause(pause if tasks == known else 0, PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX)
             known, due_at = tasks, began + pause
             try:
                 use, total_bytes = await recorder.measure_memory()

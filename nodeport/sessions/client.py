@@ -31,6 +31,7 @@ from nodeport.sessions.describing import keep_described
 from nodeport.sessions.turn import BUSY_SECONDS_MIN, BusyBackoff, Turn
 from nodeport.streams import is_admitted, read_spread
 from pki.identity import CredentialsSource
+from proto.backoff import grow_pause
 from proto.clock import Clock
 from proto.errors import (
     DuplicateNodeError,
@@ -303,7 +304,7 @@ class DispatcherClient:
             try:
                 return await self._open(peer, description, timeout=seconds, insists=insists)
             except TimeoutError:
-                self._register_seconds = min(seconds * 2, REGISTER_SECONDS_MAX)
+                self._register_seconds = grow_pause(seconds, 0, REGISTER_SECONDS_MAX)
                 search.failed(peer, UnavailableError("the manager did not respond in time"))
                 reason = f"{peer.address} did not respond within {seconds:g} s"
             except DuplicateNodeError:

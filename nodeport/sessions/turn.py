@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import random
 
+from proto.backoff import add_jitter, grow_pause
+
 BUSY_SECONDS_MIN = 1.0
 """Managers that take so long to answer are busy."""
 
@@ -63,9 +65,9 @@ class BusyBackoff:
         """Record a failed attempt; the spread is None if no manager has named it yet."""
         if now - began >= _STALLED_SECONDS_MIN:
             limit = _BACKOFF_SECONDS_MAX if spread_seconds is None else 2 * spread_seconds
-            doubled = 2 * max(self._seconds, now - began)
-            self._seconds = min(doubled if self._seconds else _FIRST_BACKOFF_SECONDS, limit)
-            self._until = now + self._seconds * self._rng.uniform(0.25, 1)
+            last = max(self._seconds, now - began) if self._seconds else 0
+            self._seconds = grow_pause(last, _FIRST_BACKOFF_SECONDS, limit)
+            self._until = now + add_jitter(self._seconds, self._rng, 0.75)
 
     def seconds_left(self, now: float) -> float:
         """Return how long to wait before the next attempt."""

@@ -17,6 +17,7 @@ import zlib
 
 import msgspec
 
+from proto.backoff import compute_pause
 from proto.objects import NANOSECONDS, Attempts, RestartCondition, RestartPolicy, Task
 from proto.states import TaskState
 
@@ -30,8 +31,6 @@ RESTARTS_KEPT_MAX = 100
 """How many times of restarts a task holds. If a policy allows more restarts than this within its
 window, the window is shortened in proportion."""
 
-# More than any delay needs to reach its limit; a thousand would not fit into a float.
-_DOUBLINGS_MAX = 64
 _BY_ITSELF = frozenset({TaskState.COMPLETE, TaskState.FAILED, TaskState.REJECTED})
 
 
@@ -129,7 +128,7 @@ def restart_delay_seconds(newest: Task, policy: RestartPolicy) -> float:
     is_limited = policy.max_attempts and policy.window_ns
     if not failures or not _is_quick_failure(newest) or is_limited:
         return base
-    delay = min(base * 2.0 ** min(failures, _DOUBLINGS_MAX), max(DELAY_SECONDS_MAX, base))
+    delay = compute_pause(failures, base, max(DELAY_SECONDS_MAX, base))
     chance = zlib.crc32(newest.id.encode()) / 2**32
     return delay * (1 + JITTER * (2 * chance - 1))
 

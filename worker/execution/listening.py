@@ -18,6 +18,7 @@ import structlog
 
 from overlay import netns
 from overlay.ports.listeners import listeners
+from proto.backoff import Backoff
 from proto.errors import reason_of
 from proto.ids import TaskID, container_id_of
 from worker.network.following import NetworkFollower
@@ -44,7 +45,8 @@ async def until_listening(pid: int, wanted: Callable[[], AbstractSet[int]]) -> t
     process = procfs.pidfd_of(pid)
     if process is None:
         return ()
-    loop, pause = asyncio.get_running_loop(), _PAUSE_SECONDS_MIN
+    loop = asyncio.get_running_loop()
+    backoff = Backoff(_PAUSE_SECONDS_MIN, _PAUSE_SECONDS_MAX, factor=1.5)
     deadline = loop.time() + LISTEN_SECONDS_MAX
     try:
         while missing := wanted() - await netns.uncancelled(
@@ -53,8 +55,7 @@ async def until_listening(pid: int, wanted: Callable[[], AbstractSet[int]]) -> t
             if loop.time() >= deadline:
                 log.warning("routed_ports_not_open", pid=pid, ports=sorted(missing))
                 return tuple(sorted(missing))
-            await asyncio.sleep(pause)
-            pause = min(1.5 * pause, _PAUSE_SECONDS_MAX)
+            await asyncio.sleep(backoff.next_seconds())
     except OSError as error:
         if not _has_exited(process):
             log.warning("routed_ports_not_read", pid=pid, reason=reason_of(error))

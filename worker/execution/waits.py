@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Iterator
 
+from proto.backoff import Backoff
 from proto.clock import Clock
 from proto.ids import TaskID
 from proto.text import time_of_day
@@ -57,14 +58,13 @@ class Waits:
         loop = asyncio.get_running_loop()
         key, reported = object(), ""
         timer: asyncio.TimerHandle | None = None
-        pause = SHOWN_SECONDS
+        backoff = Backoff(SHOWN_SECONDS, REPEAT_SECONDS_MAX)
 
         def look() -> None:
-            nonlocal reported, timer, pause
+            nonlocal reported, timer
             reason = what if isinstance(what, str) else what()
             sentence = f"waiting for {reason} since {time_of_day(since)}"
-            timer = loop.call_later(pause, look)
-            pause = min(2 * pause, REPEAT_SECONDS_MAX)
+            timer = loop.call_later(backoff.next_seconds(), look)
             if sentence == reported:
                 return
             reported = sentence

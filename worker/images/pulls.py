@@ -23,6 +23,7 @@ from weakref import WeakValueDictionary
 
 import structlog
 
+from proto.backoff import Backoff
 from proto.errors import UnavailableError
 from proto.images.references import registry_of
 from proto.objects import RegistryAuth
@@ -121,7 +122,7 @@ class SharedPulls:
         if is_check and self._check is not None:
             shared.doing = asked
             return await self._check(ref, auth, note, room)
-        pause = AWAY_SECONDS_MIN
+        backoff = Backoff(AWAY_SECONDS_MIN, AWAY_SECONDS_MAX)
         while True:
             async with room:
                 shared.doing = asked
@@ -131,6 +132,7 @@ class SharedPulls:
                     if not self._has_repository(ref):
                         raise
                     shared.doing = f"{asked}: {error.message}"
-                    log.info("registry_awaited", image=ref, reason=error.message, seconds=pause)
-            await asyncio.sleep(pause)
-            pause = min(2 * pause, AWAY_SECONDS_MAX)
+                    log.info(
+                        "registry_awaited", image=ref, reason=error.message, seconds=backoff.seconds
+                    )
+            await asyncio.sleep(backoff.next_seconds())

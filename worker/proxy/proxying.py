@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import msgspec
 import structlog
 
+from proto.backoff import Backoff
 from proto.errors import SwarmError, reason_of
 from proto.ids import TaskID
 from proto.networking.networks import NetworkUpdate
@@ -285,10 +286,9 @@ class NodeProxy:
             await proxy.close()
 
     async def _watch(self, told: frozenset[TaskID], confirm: Confirm) -> None:
-        pause = BUSY_SECONDS_MIN
+        backoff = Backoff(BUSY_SECONDS_MIN, BUSY_SECONDS_MAX)
         while told:
-            await asyncio.sleep(pause)
-            pause = min(2 * pause, BUSY_SECONDS_MAX)
+            await asyncio.sleep(backoff.next_seconds())
             async with self._lock:
                 busy = frozenset() if self.proxy is None else await self.proxy.busy()
                 if busy == told:

@@ -11,6 +11,7 @@ from typing import Protocol
 
 import structlog
 
+from proto.backoff import Backoff
 from proto.errors import RuntimeFailedError, SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID
 from proto.objects import VolumeStandby
@@ -138,7 +139,7 @@ class Link:
 
     async def send_snapshots(self) -> None:
         """Bring the standby up to date in each interval, until cancelled."""
-        pause = RETRY_SECONDS_MIN
+        backoff = Backoff(RETRY_SECONDS_MIN, RETRY_SECONDS_MAX)
         while True:
             is_connected = is_rejected = False
             try:
@@ -148,13 +149,13 @@ class Link:
                         while True:
                             began = self._clock.monotonic()
                             await peer.keep_alive(self._send_round(peer))
-                            pause = RETRY_SECONDS_MIN
+                            backoff.reset()
                             await peer.keep_alive(self._end_round(self._clock.monotonic() - began))
             except (SwarmError, OSError) as error:
                 self._note_failure(reason_of(error))
                 is_rejected = is_connected and not isinstance(error, UnavailableError)
+            pause = backoff.next_seconds()
             await _wait(self._is_due, FAILED_TRANSFER_SECONDS if is_rejected else pause)
-            pause = min(2 * pause, RETRY_SECONDS_MAX)
 
     def _note_failure(self, reason: str) -> None:
         if not self._error:

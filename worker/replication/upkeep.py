@@ -6,6 +6,7 @@ import asyncio
 
 import structlog
 
+from proto.backoff import grow_pause
 from proto.errors import SwarmError, reason_of
 from proto.system.waiting import cancel_tasks
 from worker.replication.copy import Copy, run_blocking
@@ -43,7 +44,8 @@ class Upkeep:
             if self._copy.is_open:
                 await self._reserve()
                 if clock.monotonic() >= balance_at:
-                    longer = min(2 * backoff + _CHECK_SECONDS, _BACKOFF_SECONDS_MAX)
+                    # The time of 1, 3, 7, ... checks.
+                    longer = grow_pause(backoff + _CHECK_SECONDS / 2, 0, _BACKOFF_SECONDS_MAX)
                     backoff = 0.0 if await self._balance() else longer
                     balance_at = clock.monotonic() + backoff
 

@@ -16,6 +16,7 @@ from typing import Literal
 
 import msgspec
 
+from proto.backoff import compute_pause
 from proto.errors import RuntimeFailedError
 from worker.files import tree
 
@@ -196,7 +197,7 @@ def freeze(layout: Layout, path: str, *, is_frozen: bool) -> None:
 
 
 def _pauses() -> Iterator[float]:
-    return (min(_RETRY_SECONDS * 2**number, _RETRY_SECONDS_MAX) for number in range(_RETRIES_MAX))
+    return (compute_pause(i, _RETRY_SECONDS, _RETRY_SECONDS_MAX) for i in range(_RETRIES_MAX))
 
 
 def thaw(layout: Layout, path: str) -> None:

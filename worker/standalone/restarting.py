@@ -6,6 +6,7 @@ from the beginning after a run of 10 s.
 
 from __future__ import annotations
 
+from proto.backoff import grow_pause
 from proto.objects import HostSettings
 from worker.standalone.record import Record
 
@@ -49,6 +50,6 @@ def next_delay(former: float, ran_seconds: float) -> float:
         former: the result before the run that has ended; 0 for a start by a user.
         ran_seconds: how long the container has run.
     """
-    if not former or ran_seconds >= STEADY_SECONDS:
+    if ran_seconds >= STEADY_SECONDS:
         return DELAY_SECONDS_MIN
-    return min(2 * former, DELAY_SECONDS_MAX)
+    return grow_pause(former, DELAY_SECONDS_MIN, DELAY_SECONDS_MAX)

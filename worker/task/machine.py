@@ -23,6 +23,7 @@ from typing import NamedTuple, assert_never
 
 import msgspec
 
+from proto.backoff import compute_pause
 from proto.errors import InvariantViolationError
 from proto.ids import ImageID, container_id_of
 from proto.objects import PortConfig, TaskStatus
@@ -523,9 +524,10 @@ class TaskMachine:
                     return self._enter(Phase.ENDED)
                 return [*self._enter(Phase.GONE), Forget(self.task_id)]
             case RemoveFailed():
-                pause = REMOVE_RETRY_SECONDS_MIN * 2**self._remove_attempts
-                self._remove_attempts = min(self._remove_attempts + 1, 8)
-                self._timer = now + min(pause, REMOVE_RETRY_SECONDS_MAX)
+                self._timer = now + compute_pause(
+                    self._remove_attempts, REMOVE_RETRY_SECONDS_MIN, REMOVE_RETRY_SECONDS_MAX
+                )
+                self._remove_attempts += 1
                 return []
             case _:
                 assert_never(event)

@@ -11,6 +11,7 @@ from cli.errors import CommandError
 from cli.output.views import Listing, inspect
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
+from proto.backoff import Backoff
 from proto.routing.issuer import CA_PATH, CERTIFICATES_PATH
 from proto.routing.routes import parse_host
 
@@ -45,15 +46,15 @@ def _fetch(console: Console, host: str) -> Any:
 
 def settled(console: Console, hosts: Collection[str]) -> list[Any]:
     """Wait for the hosts' pending certificates; return those that are not valid in the end."""
-    deadline, pause = console.monotonic + ORDER_SECONDS_MAX, _POLL_SECONDS_FIRST
+    deadline = console.monotonic + ORDER_SECONDS_MAX
+    backoff = Backoff(_POLL_SECONDS_FIRST, _POLL_SECONDS_MAX)
     while True:
         rows = console.engine.get(CERTIFICATES_PATH) if hosts else []
         rows = [row for row in rows if row["Host"] in hosts and row["State"] != "valid"]
         if all(row["State"] != "pending" for row in rows) or console.monotonic >= deadline:
             return rows
         console.flush()
-        time.sleep(pause)
-        pause = min(2 * pause, _POLL_SECONDS_MAX)
+        time.sleep(backoff.next_seconds())
 
 
 def warn_about(console: Console, hosts: Collection[str]) -> None:

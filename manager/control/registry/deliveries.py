@@ -5,10 +5,13 @@ The transaction that changes a repository also adds its deliveries, so a lost le
 
 from __future__ import annotations
 
+import math
+
 import msgspec
 
 from manager.store import Transaction, View
 from manager.store.repositories import split_name, subject_of_tag
+from proto.backoff import compute_pause
 from proto.images.imagestore import stored_digest
 from proto.levels import REGISTRY_LEVEL
 from proto.objects import Delivery, Repository, Service
@@ -111,7 +114,7 @@ def record_attempt(tx: Transaction, attempted: Delivery, error: str) -> None:
     if not error:
         tx.delete(Delivery, row.id)
     elif row.version == attempted.version:
-        pause = RETRY_SECONDS_MIN * 2**row.attempts
+        pause = compute_pause(row.attempts, RETRY_SECONDS_MIN, math.inf)
         due_at = tx.now + pause if row.attempts + 1 < ATTEMPTS_MAX else 0.0
         tx.update(replace(row, attempts=row.attempts + 1, due_at=due_at, error=error))
 

@@ -32,6 +32,7 @@ from manager.dispatcher.overload.timer import TimerDelays
 from manager.store import Store, View
 from manager.store.watch import Change, Event, Watch
 from nodeport.claims import checked_instance
+from proto.backoff import grow_pause
 from proto.clock import Clock
 from proto.errors import (
     NotImplementedYetError,
@@ -263,7 +264,7 @@ class SessionHost:
                 await until_first(self._try_uplink(leader), self._until_other(leader))
                 has_lasted = self.clock.monotonic() - began > RETRY_SECONDS_MAX
                 is_new = has_lasted or leader != former
-                pause = RETRY_SECONDS if is_new else min(2 * pause, RETRY_SECONDS_MAX)
+                pause = grow_pause(0 if is_new else pause, RETRY_SECONDS, RETRY_SECONDS_MAX)
                 former = leader
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(pause):

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import deque
 
 from nodeport.allowance import Allowance, Rate
+from proto.backoff import grow_pause
 from proto.ids import NodeID
 from proto.sessions.spread import spread_seconds
 
@@ -90,7 +91,7 @@ class Stretch:
         if self.factor < limit and sum(at > since for at in self._delays) == _DELAYS_OVERLOADED:
             if self._shortened_at > self._lengthened_at:
                 is_relapse = now - self._shortened_at < 2 * (_WINDOW_SECONDS + period * self.factor)
-                longer = min(2 * self._calm_seconds, _CALM_SECONDS_MAX)
+                longer = grow_pause(self._calm_seconds, _CALM_SECONDS, _CALM_SECONDS_MAX)
                 self._calm_seconds = longer if is_relapse else _CALM_SECONDS
             self.factor *= 2
             self._lengthened_at = self._calm_since = now

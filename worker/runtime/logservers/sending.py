@@ -17,6 +17,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
+from proto.backoff import Backoff
 from proto.containers.logtargets import LogTarget
 from proto.errors import SwarmError, reason_of
 from proto.ids import ContainerID
@@ -187,7 +188,7 @@ class _LogSender:
     async def _deliver(self, records: Sequence[LogRecord]) -> None:
         """Send lines; try until it succeeds."""
         batch, sent = self._write(records), 0
-        pause = RETRY_SECONDS
+        backoff = Backoff(RETRY_SECONDS, RETRY_SECONDS_MAX)
         while True:
             try:
                 connection = self._connection = self._connection or await connect(self._target)
@@ -205,8 +206,7 @@ class _LogSender:
                 self._connection = None
             if batch.receipt:
                 sent = 0  # What is confirmed as a whole is also sent again as a whole.
-            await asyncio.sleep(pause)
-            pause = min(2 * pause, RETRY_SECONDS_MAX)
+            await asyncio.sleep(backoff.next_seconds())
 
     def _note_failure(self, reason: str) -> None:
         if self._failing_since is None:
