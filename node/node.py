@@ -192,7 +192,7 @@ class SwarmNode:
     async def start(self) -> None:
         """Continue the stored membership. If that fails, the daemon runs on and shows the error."""
         if (self.config.run_dir / FROZEN_FILE).exists():
-            from worker.backups.freezer import thaw_leftovers  # noqa: PLC0415 -- after a crash
+            from worker.copying.freezer import thaw_leftovers  # noqa: PLC0415 -- after a crash
 
             thaw_leftovers(self.config.run_dir)
         if self._parts.resources.standalone is not None:

@@ -17,14 +17,7 @@ from cli.build.sources import Sources
 from cli.connection import dockerconfig
 from cli.connection.transport import DuplexStream, Engine, encoded
 from cli.errors import CommandError
-from proto.deployments.buildwire import (
-    HEADER,
-    Frame,
-    Kind,
-    decode_header,
-    encode_frame,
-    encode_json,
-)
+from proto.deployments.buildwire import FRAMING, Frame, Kind, encode_frame, encode_json
 
 _EPOCH = "SOURCE_DATE_EPOCH"
 
@@ -144,9 +137,6 @@ def _frames_of(stream: DuplexStream) -> Iterator[Frame]:
     pending = bytearray()
     while data := stream.read():
         pending += data
-        while len(pending) >= HEADER.size:
-            kind, channel, size = decode_header(bytes(pending[: HEADER.size]))
-            if len(pending) < (end := HEADER.size + size):
-                break
-            yield Frame(kind, channel, bytes(pending[HEADER.size : end]))
-            del pending[:end]
+        while frame := FRAMING.take(pending):
+            (kind, channel), payload = frame
+            yield Frame(kind, channel, payload)

@@ -14,17 +14,11 @@ from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any, Literal, TypeVar
 
 import msgspec
+from proto.channel.streams import FrameStream
 
 from proto.access.collections import ROOT
 from proto.access.imageaccess import ImageAccess
-from proto.deployments.buildwire import (
-    HEADER,
-    PIECE_BYTES,
-    Frame,
-    Kind,
-    decode_header,
-    encode_frame,
-)
+from proto.deployments.buildwire import FRAMING, PIECE_BYTES, Frame, Kind
 from proto.errors import InvalidError, SwarmError, make_error
 
 T = TypeVar("T")
@@ -156,24 +150,22 @@ class Link:
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.reader = reader
         self.writer = writer
+        self._frames = FrameStream(reader, writer, FRAMING)
 
     def post(self, kind: Kind, channel: int = 0, payload: bytes = b"") -> None:
         """Send a frame without waiting; nothing happens on a closed connection."""
-        if not self.writer.is_closing():
-            self.writer.write(encode_frame(kind, channel, payload))
+        self._frames.post(payload, kind, channel)
 
     async def send(self, kind: Kind, channel: int = 0, payload: bytes = b"") -> None:
         """Send a frame, and wait while the other side does not read."""
-        self.post(kind, channel, payload)
-        await self.writer.drain()
+        await self._frames.send(payload, kind, channel)
 
     async def receive(self) -> Frame | None:
         """Return the next frame; None when the connection has ended."""
-        try:
-            kind, channel, size = decode_header(await self.reader.readexactly(HEADER.size))
-            return Frame(kind, channel, await self.reader.readexactly(size))
-        except (asyncio.IncompleteReadError, ConnectionError):
+        if (frame := await self._frames.receive()) is None:
             return None
+        (kind, channel), payload = frame
+        return Frame(kind, channel, payload)
 
     async def send_from(
         self, source: socket.socket, watch: Callable[[bytes], None] | None = None

@@ -10,6 +10,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 from aiohttp import web
+from proto.channel.sockets import SILENCE_SECONDS_MAX
 
 from engine.gate.call import CALL
 from engine.interfaces.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of
@@ -21,7 +22,6 @@ from nodeport.relay.api import enlarge_buffer
 from proto.errors import DeniedError, UnavailableError
 from proto.ids import NodeID
 from proto.system.waiting import cancel_tasks
-from worker.backups.channel import SILENCE_SECONDS_MAX
 
 if TYPE_CHECKING:
     from manager.controllers.host import Manager

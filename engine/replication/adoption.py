@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 import structlog
 from aiohttp import web
 from msgspec.structs import replace
+from proto.channel.sockets import Channel
 
 from engine.gate.rights import rights_of
 from engine.replication.changes import begin_operation, get_store, read_change
@@ -25,7 +26,6 @@ from proto.levels import VOLUMES_LEVEL
 from proto.objects import Node, VolumeOperation
 from proto.replication.reports import LeftCopy
 from proto.replication.wire import VolumeChange
-from worker.backups.channel import Channel
 from worker.replication import messages as m
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

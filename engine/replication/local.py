@@ -22,7 +22,7 @@ from proto.ids import NodeID
 from proto.names import is_volume_name
 from proto.objects import Node, VolumeOperation
 from proto.objects.replication import DONE, MIGRATE
-from worker.backups.messages import Inventory, ListVolumes, VolumeFacts
+from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

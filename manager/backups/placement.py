@@ -22,7 +22,7 @@ from proto.objects import BackupJob, BackupSet, Node, NodeState, TaskSpec, Volum
 from proto.objects.backups import RESTORE
 from proto.storedtimes import has_elapsed
 from scheduler import eligible
-from worker.backups.messages import VolumeFacts
+from worker.copying.messages import VolumeFacts
 
 ARRIVAL_SECONDS_MAX = 30.0
 """How long a new node, such as the restored manager, may take to become ready."""

@@ -6,6 +6,7 @@ import random
 from collections.abc import Mapping
 
 from msgspec.structs import replace
+from worker.copying.messages import VolumeFacts
 
 from manager.store import Transaction, View
 from manager.store.backups import get_target
@@ -19,7 +20,6 @@ from proto.objects.backups import CLUSTER_SET_ID
 from proto.services.schedules import Schedule
 from proto.volumes.backuplabels import ENABLED, BackupPolicy, parse_policy, parse_schedule
 from proto.volumes.labellevels import limit_labels
-from worker.backups.messages import VolumeFacts
 
 USERS_MAX = 100
 """How many slots of services a set remembers."""

@@ -36,7 +36,7 @@ from proto.objects import (
 from proto.states import TaskState
 from scheduler import volumes_on_nodes
 from worker.backups.messages import name_staging_volume
-from worker.backups.swapping import UNSCHEDULED
+from worker.copying.volumes import UNSCHEDULED
 
 
 def stop_tasks(

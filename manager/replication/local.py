@@ -51,7 +51,7 @@ from proto.replication.snapshots import format_stamp
 from proto.replication.wire import VolumeChange
 from proto.text import quoted
 from scheduler import eligible
-from worker.backups.messages import VolumeFacts
+from worker.copying.messages import VolumeFacts
 
 Inventories = Mapping[NodeID, Sequence[VolumeFacts]]
 """The named volumes of the nodes that have responded."""

@@ -12,11 +12,13 @@ from collections.abc import Iterator
 from enum import IntEnum
 from typing import Any, NamedTuple, TypeAlias
 
+from proto.channel.frames import Framing
 from proto.errors import InvalidError
 
 HEADER = struct.Struct("!BII")
 """The kind, the channel and the length of the payload."""
 PAYLOAD_BYTES_MAX = 16 * 1024 * 1024
+FRAMING = Framing(HEADER, PAYLOAD_BYTES_MAX, "build")
 DOCKERFILE_BYTES_MAX = 2 << 20
 SECRET_BYTES_MAX = 1 << 20
 LINKS_MAX = 40
@@ -75,7 +77,7 @@ def is_archive(start: bytes) -> bool:
 
 def encode_frame(kind: Kind, channel: int = 0, payload: bytes = b"") -> bytes:
     """Return a frame as it is sent."""
-    return HEADER.pack(kind, channel, len(payload)) + payload
+    return FRAMING.encode(payload, kind, channel)
 
 
 def encode_json(value: object) -> bytes:
@@ -85,9 +87,7 @@ def encode_json(value: object) -> bytes:
 
 def decode_header(header: bytes) -> tuple[int, int, int]:
     """Return the kind, the channel and the payload's length, which is checked."""
-    kind, channel, size = HEADER.unpack(header)
-    if size > PAYLOAD_BYTES_MAX:
-        raise InvalidError(f"a message of the build protocol exceeds {PAYLOAD_BYTES_MAX} bytes")
+    (kind, channel), size = FRAMING.decode_header(header)
     return kind, channel, size
 
 

@@ -26,7 +26,7 @@ from worker.backups.restic import PIECE_BYTES, Restic
 from worker.backups.restoring import discard_staging, fill_staging
 from worker.backups.session import Host, Session
 from worker.backups.space import Destination, watch_space
-from worker.backups.swapping import UNSCHEDULED, find_volume
+from worker.copying.volumes import UNSCHEDULED, find_volume
 from worker.diskspace import compute_cleanup_bytes, reserve_bytes
 from worker.volume.store import VolumeStore
 

@@ -9,28 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-import msgspec
-from typing_extensions import override
-
+from proto.channel.messages import Failed, Message, Progress, Text
 from proto.errors import SwarmError
 from proto.ids import TaskID
-from proto.objects import VolumeUser
 from proto.text import system_reason
-
-
-class Message(msgspec.Struct, frozen=True, kw_only=True, tag=True):
-    """Base of all messages."""
-
-    @override
-    def __repr__(self) -> str:
-        """Hide the password."""
-        return f"{type(self).__name__}()"
-
-
-class ListVolumes(Message, frozen=True):
-    """Asks for `Inventory`, with the labels that the cluster's feature level knows."""
-
-    level: int = 0
+from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
 
 
 class ReadMarker(Message, frozen=True):
@@ -130,18 +113,6 @@ class Ping(Message, frozen=True):
     idle_seconds: float = 0.0
 
 
-class Progress(Message, frozen=True):
-    """The node's present step; it is sent every second.
-
-    `activity` grows with each sign of progress. It is None from a node that does not measure that.
-    """
-
-    step: str = ""
-    done_bytes: int = 0
-    total_bytes: int = 0
-    activity: int | None = None
-
-
 class NeedRepository(Message, frozen=True):
     """Asks for a connection with `Attach`; in `TakeBackups`, `name` says for which volume."""
 
@@ -173,25 +144,6 @@ class StopHelper(Message, frozen=True):
     """Asks for the end of that task."""
 
 
-class VolumeFacts(msgspec.Struct, frozen=True, kw_only=True):
-    """A named volume. `obstacle` says why it cannot be backed up; "" if it can."""
-
-    name: str
-    created_at: float
-    collection: str
-    labels: Mapping[str, str] = {}
-    users: tuple[VolumeUser, ...] = ()
-    obstacle: str = ""
-    is_replicated: bool = False
-
-
-class Inventory(Message, frozen=True):
-    """All named volumes of a node. `obstacle` says why the node can back up none; "" if it can."""
-
-    volumes: tuple[VolumeFacts, ...]
-    obstacle: str = ""
-
-
 class Snapshot(Message, frozen=True, kw_only=True):
     """A snapshot of restic; `id` may be shortened. The rest is as in `BackupEntry`."""
 
@@ -214,18 +166,6 @@ class Drilled(Message, frozen=True):
     """The drill has passed, unless `lack` says that this node has too little space for it."""
 
     lack: str = ""
-
-
-class Text(Message, frozen=True):
-    """The result of a small order."""
-
-    text: str = ""
-
-
-class Failed(Message, frozen=True):
-    """The order has failed."""
-
-    message: str
 
 
 class Snapshots(Message, frozen=True):

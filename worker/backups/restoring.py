@@ -26,7 +26,7 @@ from worker.backups.messages import RestoreBackup, StartHelper, StopHelper, name
 from worker.backups.restic import Restic, copy_stream, count_written_bytes, restores_holes
 from worker.backups.session import LOOK_SECONDS, PROGRESS_SECONDS, Host, Session
 from worker.backups.space import Destination, check_copy_fits, check_fit, watch_space
-from worker.backups.taking import find_obstacle
+from worker.copying.volumes import UNSCHEDULED, find_obstacle, find_volume
 from worker.runtime.api import Execution
 from worker.volume.access import name_taken
 from worker.volume.record import Volume
@@ -45,7 +45,7 @@ async def _wait_until_unused(host: Host, name: str) -> None:
 
 
 def _find_destination(host: Host, order: RestoreBackup) -> Volume | None:
-    volume = swapping.find_volume(host.agent.volumes, order.name)
+    volume = find_volume(host.agent.volumes, order.name)
     if volume is not None:
         if not is_within_any(volume.collection, order.allowed):
             raise name_taken(order.name)
@@ -135,7 +135,7 @@ async def _show_writes(session: Session, restic: Restic, total_bytes: int) -> No
 async def _fetch_files(session: Session, restic: Restic, order: RestoreBackup) -> None:
     host, is_sparse = session.host, await restores_holes()
     staging = host.agent.volumes.create(
-        name_staging_volume(order.job_id), now=host.clock.wall(), labels=swapping.UNSCHEDULED
+        name_staging_volume(order.job_id), now=host.clock.wall(), labels=UNSCHEDULED
     )
     target = Path(staging.path).with_name("incoming")
     options = ("--no-lock", "--verify", *(("--sparse",) if is_sparse else ()))
@@ -157,7 +157,7 @@ def _create_subpaths(host: Host, order: RestoreBackup) -> None:
     staging = host.agent.volumes.create(
         name_staging_volume(order.job_id),
         now=host.clock.wall(),
-        labels=swapping.UNSCHEDULED,
+        labels=UNSCHEDULED,
         collection=order.collection,
     )
     if any(Path(staging.path).iterdir()):  # It could have links that lead out of it.

@@ -13,6 +13,8 @@ from weakref import WeakValueDictionary
 import msgspec
 import structlog
 from msgspec.structs import replace
+from proto.channel.messages import Message, Text
+from proto.channel.sockets import Channel
 
 from disk import jobthread
 from proto.clock import Clock
@@ -22,13 +24,13 @@ from proto.system.waiting import until_first
 from proto.volumes.labellevels import limit_labels
 from worker.agent import Agent
 from worker.backups import messages as m
-from worker.backups.channel import Channel
 from worker.backups.drilling import Drills
 from worker.backups.restic import find_missing_program
 from worker.backups.restoring import discard_staging, restore_backup
 from worker.backups.session import Attachment, Host, Session
-from worker.backups.swapping import find_volume
-from worker.backups.taking import find_obstacle, take_backup, take_backups
+from worker.backups.taking import take_backup, take_backups
+from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
+from worker.copying.volumes import find_obstacle, find_volume
 from worker.standalone.containers import StandaloneContainers
 from worker.task.container import ANONYMOUS_LABEL
 from worker.volume.record import Volume
@@ -83,7 +85,7 @@ class VolumeBackups:
             arrival.set_result(attachment := Attachment(own, asyncio.Event()))
             await attachment.is_done.wait()
 
-    async def _run(self, order: m.Order, channel: Channel[m.FromLeader]) -> m.Message:
+    async def _run(self, order: m.Order, channel: Channel[m.FromLeader]) -> Message:
         results: list[m.Result] = []
 
         async def work() -> None:
@@ -100,14 +102,14 @@ class VolumeBackups:
     async def _carry_out(self, session: Session, order: m.Order) -> m.Result:  # noqa: PLR0911 -- one for each order
         host = session.host
         match order:
-            case m.ListVolumes():
+            case ListVolumes():
                 volumes = [
                     replace(volume, labels=limit_labels(volume.labels, order.level))
                     for volume in await jobthread.begin(host.agent.volumes.all)
                 ]
                 return _list_volumes(host, volumes)
             case m.ReadMarker():
-                return m.Text(await jobthread.begin(Path(order.path, MARKER_NAME).read_text))
+                return Text(await jobthread.begin(Path(order.path, MARKER_NAME).read_text))
             case m.TakeBackup():
                 async with self._lock(""), self._lock(order.name):
                     return await take_backup(session, order)
@@ -126,7 +128,7 @@ class VolumeBackups:
             case m.DiscardStaging():
                 async with self._lock(m.name_staging_volume(order.job_id)):
                     await discard_staging(host, order.job_id)
-                return m.Text()
+                return Text()
             case _:
                 assert_never(order)
 
@@ -134,8 +136,8 @@ class VolumeBackups:
         return self._locks.setdefault(name, asyncio.Lock())
 
 
-def _describe(volume: Volume, users: tuple[VolumeUser, ...]) -> m.VolumeFacts:
-    return m.VolumeFacts(
+def _describe(volume: Volume, users: tuple[VolumeUser, ...]) -> VolumeFacts:
+    return VolumeFacts(
         name=volume.name,
         created_at=volume.created_at,
         collection=volume.collection,
@@ -146,7 +148,7 @@ def _describe(volume: Volume, users: tuple[VolumeUser, ...]) -> m.VolumeFacts:
     )
 
 
-def _list_volumes(host: Host, volumes: list[Volume]) -> m.Inventory:
+def _list_volumes(host: Host, volumes: list[Volume]) -> Inventory:
     users: dict[str, set[tuple[str, int, str]]] = {}
     for machine, mount in host.agent.list_volume_mounts():
         task = machine.assignment.task
@@ -159,4 +161,4 @@ def _list_volumes(host: Host, volumes: list[Volume]) -> m.Inventory:
         if not volume.owner and ANONYMOUS_LABEL not in volume.labels
         if not volume.replica_id or host.agent.gate().owns(volume.replica_id)
     )
-    return m.Inventory(tuple(found), find_missing_program("restic"))
+    return Inventory(tuple(found), find_missing_program("restic"))

@@ -12,6 +12,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from msgspec.structs import replace
+from proto.channel.messages import Progress
+from proto.channel.sockets import SILENCE_SECONDS_MAX, Channel
 
 from proto.clock import Clock
 from proto.errors import ConflictError, UnavailableError
@@ -21,16 +23,7 @@ from worker.agent import Agent
 from worker.backups.activity import (
     Activity,
 )
-from worker.backups.channel import SILENCE_SECONDS_MAX, Channel
-from worker.backups.messages import (
-    Answer,
-    FromLeader,
-    NeedRepository,
-    Ping,
-    Progress,
-    Request,
-    StopTasks,
-)
+from worker.backups.messages import Answer, FromLeader, NeedRepository, Ping, Request, StopTasks
 from worker.backups.restic import Restic
 from worker.standalone.containers import StandaloneContainers
 from worker.task.machine import TaskMachine

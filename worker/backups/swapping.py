@@ -20,14 +20,13 @@ import msgspec
 
 from disk.files import sync_directory
 from disk.replace import replace_file
-from proto.errors import ConflictError, NotFoundError
-from proto.services.choices import BACKUP_LABEL
+from proto.errors import ConflictError
 from worker.backups.messages import name_staging_volume
+from worker.copying.volumes import UNSCHEDULED, find_volume
 from worker.files import filling, kernel
 from worker.volume.record import Volume
 from worker.volume.store import VolumeStore
 
-UNSCHEDULED = {BACKUP_LABEL: "false"}
 _MARK, _RECEIPT = "swap.json", "restored"
 
 
@@ -35,14 +34,6 @@ class _Mark(msgspec.Struct, frozen=True):
     inode: int
     name: str
     former_name: str
-
-
-def find_volume(volumes: VolumeStore, name: str) -> Volume | None:
-    """Return a volume of this node; None if it has none of this name."""
-    try:
-        return volumes.inspect(name)
-    except NotFoundError:
-        return None
 
 
 def is_restored_by(volume: Volume, job_id: str) -> bool:

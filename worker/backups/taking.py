@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
+from proto.channel.messages import Failed
 
 from proto.access.collections import is_within
 from proto.errors import ConflictError, RuntimeFailedError, SwarmError
@@ -23,19 +24,12 @@ from worker.backups.activity import (
     run_on_disk,
 )
 from worker.backups.commands import run_command
-from worker.backups.freezer import freeze_containers
-from worker.backups.messages import (
-    Failed,
-    Snapshot,
-    Snapshots,
-    TakeBackup,
-    TakeBackups,
-    describe_failure,
-)
+from worker.backups.messages import Snapshot, Snapshots, TakeBackup, TakeBackups, describe_failure
 from worker.backups.restic import VANISHED, Outcome, Restic, copy_stream
 from worker.backups.session import LOOK_SECONDS, Host, Session
+from worker.copying.freezer import freeze_containers
+from worker.copying.volumes import find_obstacle
 from worker.runtime.api import Execution
-from worker.volume.record import Volume
 
 _MARGIN_SECONDS = 1.0
 """Covers the coarse clock of file times, and a write that has begun and not ended."""
@@ -43,15 +37,6 @@ _PAUSE_IDLE_SECONDS, _PAUSE_IDLE_SHARE = 10.0, 0.1
 """Tasks resume after this time without progress, or this share of their limit if that is more."""
 _READERS_MAX = 4
 """How many volumes are read at a time while tasks are interrupted; otherwise it is one."""
-
-
-def find_obstacle(volume: Volume) -> str:
-    """Say why a volume cannot be backed up or restored; "" if it can."""
-    if volume.replica_id:
-        return ""
-    if not volume.is_local:
-        return f"it belongs to the plugin {volume.driver}"
-    return "it has mount options" if volume.options else ""
 
 
 async def take_backup(session: Session, order: TakeBackup) -> Snapshot:

@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import itertools
 import socket
+import struct
 from collections.abc import Awaitable, Callable
 from typing import Any, TypeVar
 
@@ -18,6 +19,8 @@ import msgspec
 import structlog
 
 from proto import errors
+from proto.channel.frames import Framing
+from proto.channel.streams import FrameStream
 from proto.errors import SwarmError, UnavailableError
 from worker.build.messages import Call
 from worker.images.work import to_the_end
@@ -28,7 +31,8 @@ T = TypeVar("T")
 Notify = Callable[[str], None]
 Handler = Callable[[Call, Notify], Awaitable[object]]
 
-_LENGTH_BYTES = 4
+# The daemon trusts its own child with any length.
+_FRAMING = Framing(struct.Struct(">I"), 1 << 32, "builder")
 _GONE = "the build was cancelled: the daemon has stopped"
 
 
@@ -48,37 +52,33 @@ class _Response(msgspec.Struct, frozen=True, omit_defaults=True):
     error: tuple[str, str] | None = None
 
 
-def _send(writer: asyncio.StreamWriter, frame: _Request | _Response) -> None:
-    if not writer.is_closing():
-        data = msgspec.msgpack.encode(frame)
-        writer.write(len(data).to_bytes(_LENGTH_BYTES, "big") + data)
+def _send(frames: FrameStream, message: _Request | _Response) -> None:
+    frames.post(msgspec.msgpack.encode(message))
 
 
-async def _receive(reader: asyncio.StreamReader, kind: type[T]) -> T | None:
-    """Return the next frame; None at the end of the connection."""
-    try:
-        length = int.from_bytes(await reader.readexactly(_LENGTH_BYTES), "big")
-        return msgspec.msgpack.decode(await reader.readexactly(length), type=kind)
-    except (asyncio.IncompleteReadError, ConnectionError):
-        return None
+async def _receive(frames: FrameStream, kind: type[T]) -> T | None:
+    """Return the next message; None at the end of the connection."""
+    frame = await frames.receive()
+    return None if frame is None else msgspec.msgpack.decode(frame[1], type=kind)
 
 
 async def serve_calls(connection: socket.socket, handle: Handler) -> None:
     """Answer calls until the connection ends or this is cancelled; then cancel and await them."""
     reader, writer = await asyncio.open_unix_connection(sock=connection)
+    frames = FrameStream(reader, writer, _FRAMING)
     running: dict[int, asyncio.Task[object]] = {}
 
     def begin(number: int, call: Call) -> None:
         async def answer() -> object:
-            return await handle(call, lambda note: _send(writer, _Response(number, note=note)))
+            return await handle(call, lambda note: _send(frames, _Response(number, note=note)))
 
         running[number] = asyncio.create_task(answer())
         running[number].add_done_callback(
-            lambda _: _send(writer, _response(number, running.pop(number)))
+            lambda _: _send(frames, _response(number, running.pop(number)))
         )
 
     try:
-        while request := await _receive(reader, _Request):
+        while request := await _receive(frames, _Request):
             if request.call is not None:
                 begin(request.number, request.call)
             elif request.number in running:
@@ -105,7 +105,7 @@ class HostChannel:
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Take over the streams; `run` reads the responses."""
-        self._reader = reader
+        self._frames = FrameStream(reader, writer, _FRAMING)
         self._writer = writer
         self._numbers = itertools.count(1)
         self._waiting: dict[int, tuple[asyncio.Future[_Response], Notify | None]] = {}
@@ -113,7 +113,7 @@ class HostChannel:
     async def run(self) -> None:
         """Deliver responses until the daemon closes the connection, or dies."""
         try:
-            while response := await _receive(self._reader, _Response):
+            while response := await _receive(self._frames, _Response):
                 future, notify = self._waiting[response.number]
                 if not response.note:
                     del self._waiting[response.number]
@@ -137,11 +137,11 @@ class HostChannel:
         number = next(self._numbers)
         future: asyncio.Future[_Response] = asyncio.get_running_loop().create_future()
         self._waiting[number] = (future, notify)
-        _send(self._writer, _Request(number, call))
+        _send(self._frames, _Request(number, call))
         try:
             response = await asyncio.shield(future)
         except asyncio.CancelledError:
-            _send(self._writer, _Request(number, None))
+            _send(self._frames, _Request(number, None))
             await to_the_end(asyncio.wait({future}))
             raise
         if response.error is not None:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from proto.channel.messages import Message
+
 from proto.volumes.volumereports import VolumeReport
-from worker.backups.messages import Message
 
 
 class ReportVolumes(Message, frozen=True):

@@ -9,13 +9,13 @@ from functools import partial
 
 import msgspec
 import structlog
+from proto.channel.messages import Failed
+from proto.channel.sockets import Channel
 
 from disk import jobthread
 from proto.errors import UnavailableError, reason_of
 from proto.ids import TaskID
 from proto.volumes.volumereports import NODE_VOLUMES_MAX, VolumeReport
-from worker.backups.channel import Channel
-from worker.backups.messages import Failed
 from worker.inventory.messages import ReportVolumes, VolumeList
 from worker.inventory.probing import MountedAt, probe_volume
 from worker.task.summary import ContainerSummary

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from proto.errors import RuntimeFailedError
 from proto.system.waiting import run_together
-from worker.backups.freezer import freeze_containers, thaw_leftovers
+from worker.copying.freezer import freeze_containers, thaw_leftovers
 from worker.replication import btrfs
 from worker.replication.copy import Copy, run_blocking
 from worker.volume.holds import FROZEN_FILE

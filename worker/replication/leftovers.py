@@ -23,7 +23,7 @@ from proto.objects.replication import REPLICATED_DRIVER
 from proto.replication import roles
 from proto.replication.options import format_settings
 from proto.replication.reports import LeftCopy
-from worker.backups.swapping import find_volume
+from worker.copying.volumes import find_volume
 from worker.replication.cutparts import read_parts
 from worker.replication.image import CopyRecord, Image
 from worker.volume.record import Volume

@@ -9,12 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from proto.channel.messages import Failed, Message, Progress, Text
+
 from proto.ids import NodeID
 from proto.objects import RegistryAuth, ReplicatedVolume
 from proto.replication.leases import Grant, LeaseRequest
 from proto.replication.reports import CopyReport, LeftCopy
 from proto.sessions.assignments import Assignment
-from worker.backups.messages import Failed, Message, Progress, Text
 from worker.volume.record import Volume
 
 

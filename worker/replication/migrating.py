@@ -12,15 +12,14 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 from msgspec.structs import replace
+from proto.channel.messages import Progress, Text
 
 from disk.files import sync_directory
 from disk.replace import replace_file
 from proto.errors import ConflictError, UnavailableError
 from proto.ids import NodeID
 from proto.system.waiting import run_together, until_first
-from worker.backups.messages import Progress, Text
-from worker.backups.swapping import UNSCHEDULED, find_volume
-from worker.backups.taking import find_obstacle
+from worker.copying.volumes import UNSCHEDULED, find_obstacle, find_volume
 from worker.diskspace import check_reserve
 from worker.files import filling, tree
 from worker.replication import messages as m

@@ -13,13 +13,15 @@ from typing import Any, Protocol, TypeVar
 
 import msgspec
 import structlog
+from proto.channel.frames import Framing
+from proto.channel.messages import Failed, Message, Progress
+from proto.channel.streams import FrameStream, translate_errors
 
 from proto.errors import RuntimeFailedError, SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID
 from proto.replication.wire import REPLICATION_PORT
 from proto.system.waiting import cancel_tasks, timeout_without_pauses
 from proto.text import printable
-from worker.backups.messages import Failed, Message, Progress
 from worker.replication.messages import FromPeer
 from worker.replication.trees import PIECE_BYTES
 
@@ -36,7 +38,8 @@ HANDSHAKES_MAX, SOURCE_HANDSHAKES_MAX = 256, 32
 FRAME_BYTES_MAX = 4 * PIECE_BYTES
 TEXT_CHARACTERS_MAX = 500
 
-_HEAD = struct.Struct(">?I")
+_LOST = "the connection was lost"
+_FRAMING = Framing(struct.Struct(">?I"), FRAME_BYTES_MAX, "replication")
 _DECODER: msgspec.json.Decoder[FromPeer] = msgspec.json.Decoder(FromPeer)
 
 
@@ -64,6 +67,7 @@ class Peer:
         self.sent_bytes = 0
         self._reader = reader
         self._writer = writer
+        self._frames = FrameStream(reader, writer, _FRAMING)
 
     def identify(self, security: Security) -> None:
         """Set `node_id` from the other side's certificate."""
@@ -74,30 +78,21 @@ class Peer:
         self._writer.transport.abort()
 
     async def _write(self, data: bytes, *, is_data: bool) -> None:
-        self.sent_bytes += _HEAD.size + len(data)
-        try:
-            if self._writer.is_closing():
-                raise ConnectionResetError
-            self._writer.write(_HEAD.pack(is_data, len(data)) + data)
+        self.sent_bytes += _FRAMING.header_bytes + len(data)
+        with translate_errors("the node", _LOST):
             async with timeout_without_pauses(10 * SILENCE_SECONDS_MAX):
-                await self._writer.drain()
-        except OSError as error:
-            raise UnavailableError("the connection was lost") from error
+                await self._frames.send(data, is_data)
 
     async def _read(self, seconds: float) -> Message | bytes:
         """Return the next message or piece; signs of life are skipped."""
         while True:
-            try:
+            with translate_errors("the node", _LOST):
                 async with timeout_without_pauses(seconds):
-                    is_data, size = _HEAD.unpack(await self._reader.readexactly(_HEAD.size))
-                    if size > FRAME_BYTES_MAX:
-                        raise UnavailableError("the node has sent a message that is too large")
-                    data = await self._reader.readexactly(size)
+                    frame = await self._frames.receive()
+                if frame is None:
+                    raise UnavailableError(_LOST)
+                (is_data,), data = frame
                 found = data if is_data else _DECODER.decode(data)
-            except (OSError, EOFError) as error:
-                raise UnavailableError("the connection was lost") from error
-            except msgspec.DecodeError:
-                raise UnavailableError("the node has sent an invalid message") from None
             if isinstance(found, Failed):
                 raise RuntimeFailedError(printable(found.message, TEXT_CHARACTERS_MAX))
             if not isinstance(found, Progress):

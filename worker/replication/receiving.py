@@ -7,6 +7,8 @@ import contextlib
 import secrets
 from collections.abc import Sequence
 
+from proto.channel.messages import Message, Text
+
 from proto.errors import ConflictError, RuntimeFailedError, UnavailableError
 from proto.replication import leases, roles
 from proto.replication.cuts import name_last_cut
@@ -21,7 +23,6 @@ from proto.replication.snapshots import (
     is_snapshot_id,
 )
 from proto.system.waiting import cancel_tasks
-from worker.backups.messages import Message, Text
 from worker.replication import btrfs
 from worker.replication import messages as m
 from worker.replication.copy import Copy, run_blocking

@@ -18,7 +18,7 @@ from proto.replication.options import format_settings
 from proto.replication.reports import NAME_TAKEN, NO_SPACE, CopyReport
 from proto.replication.snapshots import UNSENT
 from proto.system.waiting import cancel_tasks
-from worker.backups.swapping import UNSCHEDULED, find_volume
+from worker.copying.volumes import UNSCHEDULED, find_volume
 from worker.replication import btrfs
 from worker.replication.copy import Copy, run_blocking
 from worker.replication.cutparts import read_parts

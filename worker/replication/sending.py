@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator
 from typing import Protocol
 
 import structlog
+from proto.channel.messages import Text
 
 from proto.backoff import Backoff
 from proto.errors import RuntimeFailedError, SwarmError, UnavailableError, reason_of
@@ -19,7 +20,6 @@ from proto.replication.leases import LEASE_SECONDS, RENEW_SECONDS, Grant, LeaseR
 from proto.replication.reports import NO_SPACE, LinkReport
 from proto.replication.snapshots import get_time
 from proto.system.waiting import run_together
-from worker.backups.messages import Text
 from worker.replication import messages as m
 from worker.replication.copy import Copy
 from worker.replication.groups import Groups, Round

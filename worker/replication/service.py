@@ -12,6 +12,8 @@ from typing import assert_never
 
 import msgspec
 import structlog
+from proto.channel.messages import Failed, Message, Progress, Text
+from proto.channel.sockets import Channel
 
 from disk import jobthread
 from overlay.hostfirewall.notes import note_replication_port
@@ -31,8 +33,6 @@ from proto.replication.leases import (
 from proto.replication.reports import NAME_TAKEN, CopyReport
 from proto.replication.snapshots import REPLACED, format_snapshot_id
 from proto.system.waiting import cancel_tasks, until_first
-from worker.backups.channel import Channel
-from worker.backups.messages import Failed, Message, Progress, Text
 from worker.replication import messages as m
 from worker.replication.capturing import end_leftover_pauses
 from worker.replication.copy import Copy, run_blocking

@@ -12,6 +12,7 @@ from collections import Counter
 
 import msgspec
 import pytest
+from worker.copying.messages import VolumeFacts
 
 from manager.access.rights import ADMINISTRATOR
 from manager.backups import placement, requests, settings
@@ -59,7 +60,6 @@ from scheduler import Needs, Usage, meets_constraints
 from scheduler.filters import may_use_node
 from tests.unit.access.conftest import SHOP, World, node_of, spec_of
 from tests.unit.backups.conftest import KEYS, TARGET
-from worker.backups.messages import VolumeFacts
 
 pytestmark = pytest.mark.long
 

@@ -24,7 +24,7 @@ from proto.objects import (
 from proto.states import TaskState
 from tests.unit.access.conftest import node_of, spec_of
 from tests.unit.alerts.conftest import Story
-from worker.backups.messages import VolumeFacts
+from worker.copying.messages import VolumeFacts
 
 HOUR, DAY = 3600, 86_400
 KEYS = BackupKeys(key=bytes(32), lineage="lineage", owner="first")

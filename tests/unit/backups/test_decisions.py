@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
+from worker.copying.messages import VolumeFacts
 
 from manager.access.actions import BUILT_IN_ROLES
 from manager.access.rights import ADMINISTRATOR, Rights
@@ -35,7 +36,6 @@ from proto.states import TaskState
 from proto.volumes.backupwire import TargetAccess, VolumeChoice
 from tests.unit.access.conftest import BANK, SHOP, node_of
 from tests.unit.backups.conftest import DAY, HOUR, KEYS, TARGET
-from worker.backups.messages import VolumeFacts
 
 
 def list_due(story):

@@ -4,6 +4,7 @@ import asyncio
 from types import SimpleNamespace
 
 import pytest
+from proto.channel.messages import Progress, Text
 
 from cli.commands.backups.progress import JobFollower
 from manager.backups import jobs, placement, requests, waits
@@ -16,7 +17,6 @@ from proto.volumes.backupwire import VolumeChoice
 from tests.unit.access.conftest import BANK, SHOP
 from tests.unit.backups.conftest import DAY, HOUR
 from tests.unit.backups.test_decisions import list_due, restore, rights_on
-from worker.backups import messages as m
 from worker.backups.activity import Activity, limit_stall, note_progress
 from worker.backups.effort import Effort, EffortMeter
 
@@ -132,7 +132,7 @@ def test_slow_work_counts_and_idling_never_adds_up(per_second, is_work):
 @pytest.mark.parametrize(("counts", "signs"), [([0, 4, 4, 4], 1), ([None] * 4, 4)])
 async def test_node_that_measures_nothing_counts_as_working(counts, signs):
     """A current one has to report a change."""
-    messages = [*(m.Progress("step", activity=count) for count in counts), m.Text()]
+    messages = [*(Progress("step", activity=count) for count in counts), Text()]
 
     async def receive():
         return messages.pop(0)

@@ -2,6 +2,7 @@
 
 import pytest
 from msgspec.structs import replace
+from worker.copying.messages import VolumeFacts
 
 from manager.access.rights import ADMINISTRATOR
 from manager.backups import settings
@@ -16,7 +17,6 @@ from proto.objects import BackupEntry, BackupSet, NodeState, VolumeUser
 from proto.volumes.backupwire import VolumeChoice
 from tests.unit.backups.conftest import KEYS, TARGET
 from tests.unit.volumes.conftest import VolumeWorld, service
-from worker.backups.messages import VolumeFacts
 
 
 def describe(world, name="rows"):

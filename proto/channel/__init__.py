@@ -1,0 +1,1 @@
+"""Messages between processes and nodes, as frames with a length."""

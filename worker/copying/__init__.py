@@ -1,0 +1,1 @@
+"""What backups and replication both need to copy a volume."""

@@ -1,0 +1,35 @@
+"""How the leader asks a node for the volumes that it could copy. Fields are only added. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+
+from proto.channel.messages import Message
+from proto.objects import VolumeUser
+
+
+class ListVolumes(Message, frozen=True):
+    """Asks for `Inventory`, with the labels that the cluster's feature level knows."""
+
+    level: int = 0
+
+
+class VolumeFacts(msgspec.Struct, frozen=True, kw_only=True):
+    """A named volume. `obstacle` says why it cannot be backed up; "" if it can."""
+
+    name: str
+    created_at: float
+    collection: str
+    labels: Mapping[str, str] = {}
+    users: tuple[VolumeUser, ...] = ()
+    obstacle: str = ""
+    is_replicated: bool = False
+
+
+class Inventory(Message, frozen=True):
+    """All named volumes of a node. `obstacle` says why the node can back up none; "" if it can."""
+
+    volumes: tuple[VolumeFacts, ...]
+    obstacle: str = ""
