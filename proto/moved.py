@@ -374,6 +374,8 @@ MODULES = {
     "proto.waiting": "proto.system.waiting",
     "worker.addressing": "worker.network.addressing",
     "worker.apisockets": "worker.execution.apisockets",
+    "worker.backups.channel": "proto.channel.sockets",
+    "worker.backups.freezer": "worker.copying.freezer",
     "worker.container": "worker.task.container",
     "worker.contents": "worker.execution.contents",
     "worker.db": "worker.execution.db",
