@@ -19,6 +19,8 @@ from typing import TypeVar
 import structlog
 
 from proto.errors import reason_of
+from proto.system.machine import start_thread
+from proto.world import external
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -29,6 +31,7 @@ T = TypeVar("T")
 _LATER = threading.local()
 
 
+@external
 def afterwards(work: Callable[[], None]) -> None:
     """Do something when the present job's result has been handed over, in the job's own thread.
 
@@ -41,6 +44,7 @@ def afterwards(work: Callable[[], None]) -> None:
         later.append(work)
 
 
+@external
 def begin(job: Callable[[], T]) -> asyncio.Future[T]:
     """Run a job in a thread of its own, which ends with it; return the future of its result.
 
@@ -85,8 +89,7 @@ class JobThread:
         """Start the thread, as a daemon thread: it does not keep the process alive."""
         self._loop = loop
         self._jobs: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
-        self._thread = threading.Thread(target=self._work, name=name, daemon=True)
-        self._thread.start()
+        self._thread = start_thread(name, self._work)
 
     def submit(
         self, job: Callable[[], None], report: Callable[[BaseException | None], None]
@@ -128,3 +131,9 @@ class JobThread:
     def _work(self) -> None:
         while (job := self._jobs.get()) is not None:
             job()
+
+
+@external
+def start_job_thread(name: str, loop: asyncio.AbstractEventLoop) -> JobThread:
+    """Return a new `JobThread`."""
+    return JobThread(name, loop)

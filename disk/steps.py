@@ -13,9 +13,9 @@ from typing import Any, TypeVar
 
 import structlog
 
-from proto.clock import SystemClock
 from proto.errors import RuntimeFailedError
 from proto.text import time_of_day
+from proto.world import get_world
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -28,7 +28,7 @@ class BlockingSteps:
     def __init__(self, other_side: str) -> None:
         """Begin without steps; `other_side` is the name for messages."""
         self._other_side = other_side
-        self._clock = SystemClock()
+        self._clock = get_world().clock
         self._running: set[asyncio.Future[Any]] = set()
         # Those that have exceeded their limit, and when they began.
         self._stuck: dict[str, tuple[asyncio.Future[Any], float]] = {}

@@ -44,9 +44,10 @@ from engine.transport.streams import Streams
 from engine.uploads import UPLOADS, DirectUploads
 from engine.versions import API_VERSION, text_of
 from engine.webstate import WEB, WebState
-from proto.clock import Clock, SystemClock
+from proto.clock import Clock
 from proto.late import LateName
 from proto.system.pacing import Pace
+from proto.world import get_world
 
 if TYPE_CHECKING:
     import engine.alerts.table
@@ -204,8 +205,8 @@ def make_app(
     app[PACE] = Pace()
     app[SENDS] = asyncio.Semaphore(SENDS_MAX)
     app[FRESHNESS] = Freshness(patience)
-    app[CLOCK] = clock or SystemClock()
-    app[RNG] = rng or random.SystemRandom()
+    app[CLOCK] = clock or get_world().clock
+    app[RNG] = rng or get_world().rng
     app[API_FIGURES] = figures or ApiFigures()
     app[PAGE] = MetricsPage(backend, app[API_FIGURES])
     app[WEB] = web_state or WebState()

@@ -27,6 +27,7 @@ from engine.transport.serverlog import SERVER_LOGGER
 from engine.uploads import UPLOADS
 from proto.errors import InUseError, UnavailableError
 from proto.late import LateName, export_late
+from proto.system.machine import create_socket
 
 # A worker has no API port.
 if TYPE_CHECKING:
@@ -189,7 +190,7 @@ def _listen(path: Path, gid: int | None) -> socket.socket:
         raise UnavailableError(f"cannot create {path.parent}: {error.strerror}") from error
     _check_free(path)
     draft = path.with_name(f".{path.name}.{os.getpid()}")
-    listening = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
+    listening = create_socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
     try:
         draft.unlink(missing_ok=True)
         listening.bind(str(draft))
@@ -218,7 +219,7 @@ def _check_free(path: Path) -> None:
         return
     if not stat.S_ISSOCK(mode):
         raise InUseError(f"{path} exists and is not a socket: move it away or choose another path")
-    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
+    with create_socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         probe.settimeout(1.0)
         try:
             probe.connect(str(path))

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import grp
 import os
-import random
 import signal
 import socket
 import sys
@@ -58,9 +57,11 @@ from overlay.node import BridgeNetwork
 from overlay.tunnel import Tunnel
 from pki.identity import Credentials
 from proto.address import split_port
-from proto.clock import Clock, SystemClock
+from proto.clock import Clock
 from proto.errors import InUseError, InvalidError, RuntimeFailedError, SwarmError
+from proto.system.machine import create_socket
 from proto.system.waiting import until_first
+from proto.world import external, get_world
 from resolver.client import ResolverProcess
 from worker.diskspace import NOTE_VARIABLE
 from worker.images.registriesconf import REGISTRIES_VARIABLE, registries_text
@@ -179,9 +180,9 @@ async def serve(
     shutdown: asyncio.Event,
 ) -> None:
     """Compose and start the node, and serve its API until `ended` or `shutdown` is set."""
-    node = await compose(config, SystemClock())
+    node = await compose(config, get_world().clock)
     asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, reload, node, read_again)
-    async with audit_trail(config.audit_dir, config.audit, node, SystemClock()) as trail:
+    async with audit_trail(config.audit_dir, config.audit, node, get_world().clock) as trail:
         await _serve_node(node, trail, api, ended, shutdown)
 
 
@@ -190,11 +191,11 @@ async def _serve_node(
 ) -> None:
     config = node.config
     firewall = HostFirewall(config.instance)
-    journal, figures = Journal(node, SystemClock()), ApiFigures()
+    journal, figures = Journal(node, get_world().clock), ApiFigures()
     make_node_app = partial(
         make_app, node, journal=journal, figures=figures, trail=trail, admission=Admission(figures)
     )
-    policy = ClusterPolicy(node, SystemClock())
+    policy = ClusterPolicy(node, get_world().clock)
     web_state = WebState(node.standalone.published_ports, partial(firewall_warning, config))
     make_manager_app = partial(make_node_app, peers=node.peers, policy=policy, web_state=web_state)
     node.keep_web_by(WebKeeper(make_manager_app, node.peers, web_state))
@@ -238,7 +239,7 @@ async def _serve_node(
 
 async def shut_down_alone(config: DaemonConfig) -> None:
     """Stop the containers that a stopped or crashed daemon has left running."""
-    node = await compose(config, SystemClock())
+    node = await compose(config, get_world().clock)
     node.standalone.refuse_starts()
     await node.start()
     try:
@@ -268,6 +269,7 @@ def tell_ignored(config: DaemonConfig) -> None:
         log.warning("configuration_keys_without_effect", keys=config.ignored_keys)
 
 
+@external
 def end_within(seconds: float) -> None:
     """End the program after some seconds, if something still keeps it from ending.
 
@@ -390,7 +392,7 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
             nameservers=config.defaults.nameservers,
         ),
         clock=clock,
-        rng=random.SystemRandom(),
+        rng=get_world().rng,
         standalone=StandaloneContainers(
             config.standalone_dir,
             images=images,
@@ -500,6 +502,6 @@ def notify(state: str) -> None:
     address = os.environ.get("NOTIFY_SOCKET")
     if not address:
         return
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
+    with create_socket(socket.AF_UNIX, socket.SOCK_DGRAM) as channel:
         channel.connect("\0" + address[1:] if address.startswith("@") else address)
         channel.sendall(state.encode())

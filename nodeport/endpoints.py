@@ -15,6 +15,7 @@ from grpc import aio
 
 from nodeport.wakeups import prompt_wakeups
 from pki.identity import Credentials
+from proto.world import external
 from raft.limits import Limits
 
 Options = list[tuple[str, int | str]]
@@ -82,6 +83,7 @@ def server_options(limits: Limits) -> Options:
     ]
 
 
+@external
 def secure_channel(
     address: str, server_name: str, credentials: Credentials, limits: Limits
 ) -> aio.Channel:
@@ -140,6 +142,7 @@ class Services:
         self._server.add_registered_method_handlers(service, handlers)  # type: ignore[attr-defined]
 
 
+@external
 def secure_server(limits: Limits, interceptors: Sequence[Interceptor] = ()) -> aio.Server:
     """Create a server that has no services and no ports yet."""
     with prompt_wakeups():

@@ -17,6 +17,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 
+from proto.access.keys import generate_private_key
 from proto.errors import InvalidError
 
 # The longest chain that Swarm makes has three certificates: the node's, the new root's as signed by
@@ -159,7 +160,7 @@ def load_signing_key(key_pem: bytes, what: str) -> SigningKey:
 
 def new_key() -> ec.EllipticCurvePrivateKey:
     """Generate an ECDSA key on P-256."""
-    return ec.generate_private_key(ec.SECP256R1())
+    return generate_private_key()
 
 
 def key_to_pem(key: PrivateKeyTypes) -> str:

@@ -11,13 +11,13 @@ from __future__ import annotations
 import base64
 import binascii
 import hmac
-import os
 from collections.abc import Iterable
 
 from cryptography.exceptions import InvalidTag
 
 from pki.kek import Kek
 from proto.errors import CorruptError, InvalidError, LockedError
+from proto.world import draw_secret
 
 _BEGIN = "-----BEGIN SWARM SEALED KEY-----"
 _END = "-----END SWARM SEALED KEY-----"
@@ -34,7 +34,7 @@ def is_sealed(text: bytes) -> bool:
 
 def seal_key(key_pem: bytes, kek: Kek) -> bytes:
     """Seal a private key by a KEK."""
-    nonce = os.urandom(_NONCE_BYTES)
+    nonce = draw_secret(_NONCE_BYTES)
     associated = _CONTEXT + kek.identifier
     data = kek.identifier + nonce + kek.cipher().encrypt(nonce, key_pem, associated)
     encoded = base64.b64encode(data).decode("ascii")

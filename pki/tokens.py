@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import hashlib
 import hmac
-import random
 import re
 
 import msgspec
@@ -18,6 +17,7 @@ from typing_extensions import override
 
 from proto.errors import InvalidError
 from proto.ids import base36
+from proto.world import SecureRandom
 
 PREFIX = "SWMTKN-1"
 DIGEST_LENGTH = 50
@@ -50,7 +50,7 @@ def root_digest(root_certificate_pem: str) -> str:
     return hashlib.sha256(root_certificate_pem.encode()).hexdigest()
 
 
-def new_join_token(root_certificate_pem: str, rng: random.Random) -> str:
+def new_join_token(root_certificate_pem: str, rng: SecureRandom) -> str:
     """Make a join token for the cluster with this root certificate.
 
     Outside tests `rng` is a `SystemRandom`, because the secret must be unpredictable.

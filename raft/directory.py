@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import random
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -16,6 +15,7 @@ from proto.errors import (
     ConflictError,
     NotFoundError,
 )
+from proto.world import SecureRandom, draw_secret
 from raft.core import (
     Entries,
     HardState,
@@ -66,7 +66,7 @@ async def open_storage(
     directory: Path,
     keys: KeyRing,
     files: Files | None,
-    rng: random.Random,
+    rng: SecureRandom,
     segment_bytes: int,
 ) -> Storage:
     """Open a member's directory in a thread; see `Storage.open`."""
@@ -106,7 +106,7 @@ def force_cluster_of_one(
     address: str,
     rng: random.Random,
     files: Files | None = None,
-    rng_bytes: RandomBytes = os.urandom,
+    rng_bytes: RandomBytes = draw_secret,
 ) -> RaftID:
     """Make a cluster of one manager from the log of a survivor.
 

@@ -21,7 +21,6 @@ either stored or known to the caller, who has the old and the new one during a c
 from __future__ import annotations
 
 import hmac
-import os
 import struct
 import threading
 import zlib
@@ -42,6 +41,7 @@ from proto.errors import (
     LockedError,
     NotFoundError,
 )
+from proto.world import draw_secret
 
 __all__ = ["Kek", "KeyRing", "RandomBytes", "is_locked"]
 
@@ -126,7 +126,7 @@ class KeyRing:
     def create(
         cls,
         directory: Path,
-        rng_bytes: RandomBytes = os.urandom,
+        rng_bytes: RandomBytes = draw_secret,
         kek: Kek | None = None,
         *,
         files: Files | None = None,
@@ -174,7 +174,7 @@ class KeyRing:
         directory: Path,
         kek: Kek | None = None,
         *,
-        rng_bytes: RandomBytes = os.urandom,
+        rng_bytes: RandomBytes = draw_secret,
         files: Files | None = None,
     ) -> KeyRing:
         """Open the ring, and finish a change of the KEK that a crash interrupted.
@@ -217,7 +217,7 @@ class KeyRing:
         files = files or RealFiles()
         if not files.exists(directory / RING_NAME):
             raise NotFoundError("key ring", str(directory))
-        return cls._unseal(directory, kek, os.urandom, files, None)
+        return cls._unseal(directory, kek, draw_secret, files, None)
 
     @classmethod
     def _unseal(

@@ -34,6 +34,7 @@ from proto.errors import (
     reason_of,
 )
 from proto.monitoring.metrics import Histogram
+from proto.world import get_world
 from raft.core import (
     Entries,
     HardState,
@@ -101,7 +102,7 @@ class RaftNode(Members):
             ConflictError: the directory has a log already.
             InUseError, ResourceExhaustedError, UnavailableError: as for `open`.
         """
-        storage = await open_storage(directory, keys, files, rng, segment_bytes)
+        storage = await open_storage(directory, keys, files, get_world().secure_rng, segment_bytes)
         async with closed_on_error(storage):
             check_new(storage)
             me = Member(new_id(rng), True, node_id, address)
@@ -144,7 +145,7 @@ class RaftNode(Members):
             CorruptError: something stored is damaged or missing; nothing was applied.
             ResourceExhaustedError, UnavailableError: the disk failed.
         """
-        storage = await open_storage(directory, keys, files, rng, segment_bytes)
+        storage = await open_storage(directory, keys, files, get_world().secure_rng, segment_bytes)
         async with closed_on_error(storage):
             stored = existing(storage)
             found = newest_membership(stored).find(stored.member_id)
@@ -186,7 +187,7 @@ class RaftNode(Members):
             ConflictError: the directory has a log already.
             InUseError, ResourceExhaustedError, UnavailableError: as for `open`.
         """
-        storage = await open_storage(directory, keys, files, rng, segment_bytes)
+        storage = await open_storage(directory, keys, files, get_world().secure_rng, segment_bytes)
         async with closed_on_error(storage):
             check_new(storage)
             await write_first(storage, member_id, (HardState(), None))

@@ -270,7 +270,7 @@ class MemberState(ABC):
     # Tasks and waiting.
 
     def _new_thread(self, name: str) -> jobthread.JobThread:
-        return jobthread.JobThread(name, self._loop)
+        return jobthread.start_job_thread(name, self._loop)
 
     def _spawn_soon(self, work: Coroutine[None, None, None]) -> None:
         """Start a task whose end nobody waits for."""

@@ -16,7 +16,6 @@ in threads. A *step* is what one Ready of the core has to store. Invariants besi
 from __future__ import annotations
 
 import contextlib
-import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -26,6 +25,7 @@ import structlog
 from disk.files import Files, Lock, RealFiles, disk_error
 from disk.replace import replace_file
 from proto.errors import CorruptError, SwarmError, reason_of
+from proto.world import draw_secret
 from raft import format as layout
 from raft import snapshot as snapshots
 from raft.core import NOBODY, Entries, HardState, Snapshot
@@ -113,7 +113,7 @@ class Storage:
         keys: KeyRing,
         *,
         files: Files | None = None,
-        rng_bytes: RandomBytes = os.urandom,
+        rng_bytes: RandomBytes = draw_secret,
         segment_bytes: int = SEGMENT_BYTES,
     ) -> Storage:
         """Open a member's directory, and read and check everything in it.

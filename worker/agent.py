@@ -313,7 +313,9 @@ class Agent:
 
     async def _open_db(self) -> WorkerDB:
         """Open the database, in the thread that will also write it."""
-        thread = self._thread = jobthread.JobThread(DATABASE_THREAD, asyncio.get_running_loop())
+        thread = self._thread = jobthread.start_job_thread(
+            DATABASE_THREAD, asyncio.get_running_loop()
+        )
         self._db_closing = None
         path, wall = self._state_dir / DATABASE, self._clock.wall()
         opening = asyncio.create_task(

@@ -20,6 +20,7 @@ from typing import NamedTuple
 
 from proto.late import split_name
 from proto.system.linux import memfd_create
+from proto.world import external
 from worker.runtime import helpers, spawn
 
 OOM_SCORE = 500
@@ -98,6 +99,7 @@ def _lower_priority(
             os.setpriority(os.PRIO_PROCESS, process.pid, program.niceness)
 
 
+@external
 def spawn_child(
     program: Program, arguments: Sequence[str], descriptors: Sequence[int]
 ) -> subprocess.Popen[bytes]:
@@ -119,6 +121,7 @@ def spawn_child(
     return process
 
 
+@external
 async def start_child(
     program: Program,
     arguments: Sequence[str] = (),
@@ -146,6 +149,7 @@ async def start_child(
     return process
 
 
+@external
 async def start_tool(
     command: Sequence[str],
     variables: Mapping[str, str],
@@ -199,6 +203,7 @@ async def end_tool(process: asyncio.subprocess.Process) -> None:
             await process.wait()
 
 
+@external
 def kill_child(process: subprocess.Popen[bytes] | asyncio.subprocess.Process) -> None:
     """Kill a child that still runs, with the programs that it has started."""
     if process.returncode is None:

@@ -26,6 +26,7 @@ from proto.monitoring.alertwire import (
     check_channel_name,
 )
 from proto.objects import Alert, AlertChannel, AlertSilence
+from proto.world import draw_secret
 
 _KEY_BYTES = 32
 
@@ -62,7 +63,7 @@ async def create(request: web.Request) -> web.StreamResponse:
         name=spec.name,
         collection=collection_for(request, "channel.create"),
         url=spec.url,
-        signing_key=rng.randbytes(_KEY_BYTES).hex() if classify_url(spec.url) == WEBHOOK else "",
+        signing_key=draw_secret(_KEY_BYTES).hex() if classify_url(spec.url) == WEBHOOK else "",
         is_restricted=not rights.is_admin,
         author=rights.name,
         has_logs=spec.logs,

@@ -24,6 +24,7 @@ from engine.audit.record import LONG_SECONDS, AuditRecord, Selection, lines_of, 
 from engine.audit.settings import AuditSettings
 from proto.clock import Clock
 from proto.errors import ResourceExhaustedError, UnavailableError, reason_of
+from proto.system.machine import start_thread
 
 FLUSH_SECONDS = 0.1
 QUEUED_BATCHES_MAX = 4096
@@ -99,8 +100,7 @@ class AuditLog:
 
     def _submit(self, job: _Job) -> None:
         if self._writer is None:
-            self._writer = threading.Thread(target=self._work, name="audit", daemon=True)
-            self._writer.start()
+            self._writer = start_thread("audit", self._work)
         self._jobs.put(job)
 
     def _work(self) -> None:

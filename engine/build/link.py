@@ -20,6 +20,7 @@ from proto.access.collections import ROOT
 from proto.access.imageaccess import ImageAccess
 from proto.deployments.buildwire import FRAMING, PIECE_BYTES, Frame, Kind
 from proto.errors import InvalidError, SwarmError, make_error
+from proto.system.machine import create_socket_pair
 
 T = TypeVar("T")
 
@@ -205,7 +206,7 @@ async def linked(connected: socket.socket, early: bytes = b"") -> AsyncIterator[
 
 def socket_pair() -> tuple[socket.socket, socket.socket]:
     """Return two connected sockets that do not block."""
-    pair = socket.socketpair()
+    pair = create_socket_pair()
     for end in pair:
         end.setblocking(False)
     return pair

@@ -11,7 +11,6 @@ from __future__ import annotations
 import asyncio
 import bisect
 import itertools
-import os
 import threading
 import unicodedata
 from collections.abc import Callable
@@ -25,6 +24,8 @@ from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
 from engine.credentials.throttle import CLEAN_PENALTY
 from proto.errors import InvalidError, TooManyRequestsError
+from proto.system.machine import start_thread
+from proto.world import draw_secret
 
 T = TypeVar("T")
 
@@ -58,7 +59,7 @@ class _HashQueue:
                 self._drop_last()
             self._lock.notify()
             if not self._is_running:
-                threading.Thread(target=self._work, name="passwords", daemon=True).start()
+                start_thread("passwords", self._work)
                 self._is_running = True
         return await asyncio.wrap_future(future)
 
@@ -103,7 +104,7 @@ def _encoded(password: str) -> bytes:
 
 def _hash(password: str) -> str:
     kdf = Argon2id(
-        salt=os.urandom(_SALT_BYTES),
+        salt=draw_secret(_SALT_BYTES),
         length=_HASH_BYTES,
         iterations=_ITERATIONS,
         lanes=1,

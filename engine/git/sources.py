@@ -12,7 +12,6 @@ from engine.gate.state import transact, view_of
 from engine.git.convert import convert_deployment, convert_source
 from engine.git.variables import get_stack_name
 from engine.requests import (
-    RNG,
     attempt_of,
     backend_of,
     body_bytes,
@@ -34,10 +33,12 @@ from proto.deployments.gitwire import FollowChange, WireGitLog
 from proto.errors import NotFoundError, UnauthorizedError
 from proto.objects import StackSource
 from proto.text import printable
+from proto.world import external, get_world
 
 _INSPECT = "stack.inspect"
 
 
+@external
 def _create_key() -> settings.KeyPair:
     key, encoding = Ed25519PrivateKey.generate(), serialization.Encoding
     private = key.private_bytes(
@@ -92,7 +93,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
 async def follow(request: web.Request) -> web.StreamResponse:
     """Let a stack follow a repository, or change how it does."""
     stack, change = get_stack_name(request), await body_decoder(FollowChange)(request)
-    rng = request.app[RNG]
+    rng = get_world().secure_rng
     await transact(request, lambda tx: settings.follow(tx, stack, change, rng, _create_key))
     return await _describe(request, "stack.deploy")
 

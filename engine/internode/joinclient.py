@@ -33,6 +33,7 @@ from proto.ids import ClusterID, NodeID
 from proto.json_text import JsonError, decode_json
 from proto.objects import NodeAvailability, NodeRole
 from proto.sessions.managers import ManagerPeer
+from proto.system.machine import create_socket
 from proto.text import printable
 
 REACH_SECONDS_MAX = 3.0
@@ -143,7 +144,7 @@ def _is_own(host: str) -> bool:
     if address is None:
         return False  # The host is a name.
     family = socket.AF_INET6 if address.version == 6 else socket.AF_INET  # noqa: PLR2004 -- IP's
-    with socket.socket(family, socket.SOCK_DGRAM) as probe:
+    with create_socket(family, socket.SOCK_DGRAM) as probe:
         try:
             probe.bind((host, 0))
         except OSError:

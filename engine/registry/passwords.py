@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import hmac
-import secrets
 from http import HTTPStatus
 from weakref import WeakValueDictionary
 
@@ -22,6 +21,7 @@ from proto.access.signin import CODE_REQUIRED
 from proto.errors import TooManyRequestsError, UnauthorizedError, UnavailableError
 from proto.json_text import decode_json
 from proto.objects import ApiToken
+from proto.world import draw_secret
 
 REMEMBERED_MAX = 4096
 PROVIDER_PASSWORD_SECONDS = 3600.0
@@ -44,7 +44,7 @@ class Passwords:
 
     def __init__(self) -> None:
         """Begin without any."""
-        self._key = secrets.token_bytes(32)
+        self._key = draw_secret(32)
         self._sessions: dict[bytes, str] = {}
         self._locks: WeakValueDictionary[bytes, asyncio.Lock] = WeakValueDictionary()
 

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from proto.errors import TooManyRequestsError
 from proto.objects import ImageBlob
+from proto.world import draw_secret
 from worker.diskspace import check_reserve
 from worker.images.blobs.directory import BlobDirectory
 from worker.images.blobs.verify import in_blob_thread
@@ -125,7 +126,8 @@ class Uploads:
                         f"you have {CALLER_UPLOADS_MAX} uploads in progress: try again later"
                     )
                 self.end(idle)
-            upload = Upload(f"{uuid.uuid4()}.{node_id}", caller, repository, path)
+            token = uuid.UUID(bytes=draw_secret(16), version=4)
+            upload = Upload(f"{token}.{node_id}", caller, repository, path)
             upload.cleanup = stack.pop_all()
         self._by_caller.setdefault(caller, {})[upload.id] = upload
         self._rest(upload)

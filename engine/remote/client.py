@@ -19,6 +19,7 @@ from engine.remote.messages import (
 )
 from nodeport.relay.api import NodeConnection
 from proto.errors import SwarmError, UnavailableError, reason_of
+from proto.system.machine import create_socket_pair
 from proto.system.waiting import cancel_tasks
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -171,7 +172,7 @@ async def open_socket(
     Leaving the block breaks the connection, so the node ends what the request has started. With
     `is_reused`, a block without an error first waits for the connection to become free.
     """
-    own, relayed = socket.socketpair()
+    own, relayed = create_socket_pair()
     with own, relayed:
         own.setblocking(False)
         relayed.setblocking(False)

@@ -21,6 +21,7 @@ from engine.transport.takeover import Answered, detached
 from nodeport.relay.api import enlarge_buffer
 from proto.errors import DeniedError, UnavailableError
 from proto.ids import NodeID
+from proto.system.machine import create_socket_pair
 from proto.system.waiting import cancel_tasks
 
 if TYPE_CHECKING:
@@ -77,7 +78,7 @@ class NodeLinks:
 
     @contextlib.asynccontextmanager
     async def _connect_self(self) -> AsyncIterator[socket.socket]:
-        own, other = socket.socketpair()
+        own, other = create_socket_pair()
         with own, other:
             own.setblocking(False)
             other.setblocking(False)

@@ -25,7 +25,6 @@ from engine.requests import (
     CLOCK,
     FRESHNESS,
     PEERS,
-    RNG,
     STREAMS,
     backend_of,
     flag,
@@ -40,6 +39,7 @@ from gotext.units import human_size
 from proto.errors import InvalidError, ResourceExhaustedError, UnavailableError
 from proto.text import printable, quoted, whole_number
 from proto.volumes.backups import BACKUP_BYTES_MAX, BACKUP_KEY_BYTES, BACKUP_KEY_HEADER
+from proto.world import get_world
 
 if TYPE_CHECKING:
     from manager.store import View
@@ -91,7 +91,7 @@ async def create(request: web.Request) -> web.StreamResponse:
         )
     view, peers = backend.control().cluster.state(), request.app[PEERS]
     backup = Backup(request.app[CLOCK].wall(), view, peers.credentials() if peers else None)
-    body = await seal_backup(backup, key, request.app[RNG])
+    body = await seal_backup(backup, key, get_world().secure_rng)
     if not flag(request, "images"):
         if flag(request, "scheduled"):
             reason = request.query.get("omitted", "") if len(view.images) else ""

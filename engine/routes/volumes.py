@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import secrets
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
@@ -72,6 +71,7 @@ from proto.services.choices import backup_labels_in
 from proto.validation.fields import Field, check_fields
 from proto.validation.mounts import check_backup_labels, check_volume_driver, check_volume_options
 from proto.volumes.volumereports import NODE_PATH
+from proto.world import draw_name
 from worker.files import tree
 from worker.task.container import ANONYMOUS_LABEL
 from worker.volume.access import may_mount, name_taken
@@ -217,7 +217,7 @@ async def create(request: web.Request) -> web.StreamResponse:
             )
     create_volume = partial(
         volume_backend_of(request).volumes.create,
-        wanted.Name or secrets.token_hex(32),
+        wanted.Name or draw_name(32),
         now=request.app[CLOCK].wall(),
         driver=wanted.Driver,
         labels=labels if wanted.Name else {ANONYMOUS_LABEL: "", **labels},

@@ -18,10 +18,11 @@ from sansldap import LDAPResultCode
 from engine.signin import ldapstatus
 from engine.signin.outbound import RESPONSE_BYTES_MAX, talking_to, tls_context
 from manager.control.signin.external import ExternalUser
-from proto.clock import SystemClock
 from proto.errors import InvalidError, ProviderError
 from proto.objects import IdentityProvider
+from proto.system.machine import create_socket
 from proto.text import quoted
+from proto.world import get_world
 
 _PORTS = {"ldap": 389, "ldaps": 636}
 _READ_BYTES = 1 << 14
@@ -135,7 +136,7 @@ class Directory:
         if len(entries) != 1:
             return None
         status = {name: text for name in ldapstatus.ATTRIBUTES for text in _texts(entries[0], name)}
-        return None if ldapstatus.is_disabled(status, SystemClock().wall()) else entries[0]
+        return None if ldapstatus.is_disabled(status, get_world().clock.wall()) else entries[0]
 
     async def _described(self, entry: sansldap.SearchResultEntry) -> ExternalUser:
         names = sorted(_texts(entry, self._provider.username_field))
@@ -196,7 +197,7 @@ async def _plain_socket(host: str, port: int) -> socket.socket:
     for family, kind, _, _, address in await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM):
         with contextlib.ExitStack() as stack:
             try:
-                plain = stack.enter_context(socket.socket(family, kind | socket.SOCK_NONBLOCK))
+                plain = stack.enter_context(create_socket(family, kind | socket.SOCK_NONBLOCK))
                 await loop.sock_connect(plain, address)
             except OSError as error:
                 failure = error

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Callable, Sequence
 
 import structlog
@@ -23,6 +22,7 @@ from proto.address import ip_of, join_port
 from proto.errors import InUseError, SwarmError, reason_of
 from proto.objects import WebSettings
 from proto.routing.proxy import HostCertificate
+from proto.system.machine import read_hostname
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -141,6 +141,6 @@ class WebPort:
         if all(ip_of(host) is not None for host in asked):
             public = (host for host in hosts if ip_of(host) is not None)
             return self._peers.credentials_for([*dict.fromkeys((*asked, *public))])
-        if hosts and not {*hosts, socket.gethostname().lower(), "localhost"}.issuperset(asked):
+        if hosts and not {*hosts, read_hostname().lower(), "localhost"}.issuperset(asked):
             return None
         return self._peers.credentials_for(asked)

@@ -12,6 +12,8 @@ from pathlib import Path
 
 import structlog
 
+from proto.system.machine import adopt_socket
+
 _FIRST = 3
 _NAMES = ("LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES")
 
@@ -30,7 +32,7 @@ def take_inherited(path: Path) -> socket.socket | None:
     found = None
     for descriptor in range(_FIRST, _FIRST + int(count)):
         os.set_inheritable(descriptor, False)
-        opened = socket.socket(fileno=descriptor)
+        opened = adopt_socket(descriptor)
         if opened.family == socket.AF_UNIX and _is_same(opened.getsockname(), path):
             opened.setblocking(False)
             found = opened

@@ -7,10 +7,12 @@ import socket
 
 from proto.address import split_port
 from proto.errors import InUseError, InvalidError, UnavailableError
+from proto.world import external
 
 BACKLOG = 1024
 
 
+@external
 def listen_on(listen_addr: str, option: str) -> socket.socket:
     """Listen on an address. 0.0.0.0 and [::] both mean all addresses, of IPv4 and IPv6.
 

@@ -18,6 +18,7 @@ import termios
 from collections.abc import AsyncIterator
 
 from aiohttp import web
+from proto.system.machine import adopt_socket
 from typing_extensions import override
 
 from engine.transport.earlyinput import UpgradeFilter
@@ -128,7 +129,7 @@ async def detached(request: web.Request) -> AsyncIterator[tuple[socket.socket, b
             yield plain, rest.data
         return
     original = transport.get_extra_info("socket")
-    own = socket.socket(fileno=os.dup(original.fileno()))
+    own = adopt_socket(os.dup(original.fileno()))
     own.setblocking(False)
     try:
         yield own, rest.data

@@ -18,6 +18,8 @@ from collections.abc import AsyncIterator
 
 from typing_extensions import override
 
+from proto.system.machine import create_socket_pair
+
 PIECE_BYTES = 1 << 16
 LINGER_SECONDS_MAX = 30.0
 """How long a client may take to close the connection after the end of the output.
@@ -153,7 +155,7 @@ async def bridged(transport: asyncio.Transport) -> AsyncIterator[socket.socket]:
     If the block is cancelled, the client's connection is cut off at once.
     """
     bridge = _Bridge(transport)
-    own, other = socket.socketpair()
+    own, other = create_socket_pair()
     own.setblocking(False)
     loop = asyncio.get_running_loop()
     try:

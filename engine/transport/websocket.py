@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import socket
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager
 
@@ -12,6 +11,7 @@ from aiohttp import WSMsgType, web
 
 from engine.transport.takeover import Conversation
 from proto.errors import InvalidError
+from proto.system.machine import create_socket_pair
 
 PROTOCOL = "swarm"
 """A browser that offers its CSRF token as a subprotocol needs another one that the server picks."""
@@ -47,7 +47,7 @@ async def opened(
 @contextlib.asynccontextmanager
 async def _carried(websocket: web.WebSocketResponse) -> AsyncIterator[Conversation]:
     """Yield one end of a pair of sockets, whose other end the WebSocket reads and writes."""
-    own, far = socket.socketpair()
+    own, far = create_socket_pair()
     reader, writer = await asyncio.open_unix_connection(sock=own)
     far_reader, far_writer = await asyncio.open_unix_connection(sock=far)
     receiving = asyncio.create_task(_receive(websocket, far_writer))

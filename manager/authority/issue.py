@@ -34,6 +34,7 @@ from pki.chain import (
 from pki.clocks import BACKDATE_SECONDS
 from pki.identity import subject_alternative_names
 from pki.tokens import root_digest
+from proto.access.keys import generate_serial_number
 from proto.errors import InvalidError
 from proto.ids import ClusterID, NodeID
 from proto.objects import Cluster, TLSInfo
@@ -182,7 +183,7 @@ def sign_certificate(
     builder = (
         x509.CertificateBuilder()
         .public_key(key)
-        .serial_number(x509.random_serial_number())
+        .serial_number(generate_serial_number())
         .subject_name(subject)
         .issuer_name(issuer.subject)
         .not_valid_before(moment - dt.timedelta(seconds=BACKDATE_SECONDS))

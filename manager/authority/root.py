@@ -7,11 +7,11 @@ import datetime as dt
 import msgspec
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 from typing_extensions import override
 
 from pki.clocks import BACKDATE_SECONDS
+from proto.access.keys import generate_private_key, generate_serial_number
 
 COMMON_NAME = "swarm-ca"
 # Source: swarmkit ca/certificates.go (RootCAExpiration).
@@ -57,7 +57,7 @@ def create_root(now: float) -> RootCA:
     Args:
         now: seconds since the epoch.
     """
-    key = ec.generate_private_key(ec.SECP256R1())
+    key = generate_private_key()
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, COMMON_NAME)])
     moment = dt.datetime.fromtimestamp(int(now), tz=dt.UTC)
     certificate = (
@@ -65,7 +65,7 @@ def create_root(now: float) -> RootCA:
         .subject_name(name)
         .issuer_name(name)
         .public_key(key.public_key())
-        .serial_number(x509.random_serial_number())
+        .serial_number(generate_serial_number())
         .not_valid_before(moment - dt.timedelta(seconds=BACKDATE_SECONDS))
         .not_valid_after(moment + dt.timedelta(seconds=VALIDITY_SECONDS))
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)

@@ -22,7 +22,6 @@ Source of rules and limits: swarmkit ca/reconciler.go, manager/control/ca_rotati
 from __future__ import annotations
 
 import datetime as dt
-import random
 from collections.abc import Iterable, Sequence
 
 import msgspec
@@ -52,9 +51,11 @@ from pki.chain import (
 )
 from pki.clocks import BACKDATE_SECONDS
 from pki.tokens import new_join_token
+from proto.access.keys import generate_serial_number
 from proto.errors import InvalidError
 from proto.ids import NodeID
 from proto.objects import Cluster, ClusterSpec, JoinTokens, Node, NodeState, RootRotation
+from proto.world import SecureRandom
 
 # Source: swarmkit ca/reconciler.go (IssuanceStateRotateMaxBatchSize, the retry of a batch).
 BATCH_NODES_MAX = 30
@@ -213,7 +214,7 @@ def cross_sign(old_certificate_pem: str, old_key_pem: str, new_pem: str, now: fl
         .subject_name(new.subject)
         .issuer_name(old.subject)
         .public_key(key)
-        .serial_number(x509.random_serial_number())
+        .serial_number(generate_serial_number())
         .not_valid_before(moment - dt.timedelta(seconds=BACKDATE_SECONDS))
         .not_valid_after(min(new.not_valid_after_utc, old.not_valid_after_utc))
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
@@ -255,7 +256,7 @@ def is_finished(cluster: Cluster, nodes: Iterable[Node]) -> bool:
     return cluster.root_rotation is not None and not pending_nodes(cluster, nodes)
 
 
-def finish_rotation(cluster: Cluster, rng: random.Random) -> Cluster:
+def finish_rotation(cluster: Cluster, rng: SecureRandom) -> Cluster:
     """Return the cluster's row with the new root only, and with join tokens that name it."""
     rotation = cluster.root_rotation
     assert rotation is not None, "no rotation to finish"

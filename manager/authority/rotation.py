@@ -8,7 +8,6 @@ if an external authority has the present root's key, it has the new root signed 
 from __future__ import annotations
 
 import asyncio
-import random
 from collections.abc import Callable
 
 import msgspec
@@ -38,6 +37,7 @@ from proto.clock import Clock
 from proto.errors import InvalidError, SwarmError
 from proto.ids import NodeID
 from proto.objects import Cluster, Node
+from proto.world import SecureRandom, get_world
 
 __all__ = [
     "NewRoot",
@@ -55,11 +55,11 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 class RootRotator:
     """Brings a rotation of the root certificate to its end while this manager leads."""
 
-    def __init__(self, store: Store, clock: Clock, *, rng: random.Random | None = None) -> None:
+    def __init__(self, store: Store, clock: Clock, *, rng: SecureRandom | None = None) -> None:
         """Follow the rotation in `store`; `rng` draws join tokens, by default the system's."""
         self._store = store
         self._clock = clock
-        self._rng = rng or random.SystemRandom()
+        self._rng = rng or get_world().secure_rng
         self._batch: frozenset[NodeID] = frozenset()
         self._subscribers: list[Callable[[], None]] = []
 

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import random
 from collections.abc import Mapping
 
 from msgspec.structs import replace
-from worker.copying.messages import VolumeFacts
+from proto.world import SecureRandom
 
 from manager.store import Transaction, View
 from manager.store.backups import get_target
@@ -20,6 +19,7 @@ from proto.objects.backups import CLUSTER_SET_ID
 from proto.services.schedules import Schedule
 from proto.volumes.backuplabels import ENABLED, BackupPolicy, parse_policy, parse_schedule
 from proto.volumes.labellevels import limit_labels
+from worker.copying.messages import VolumeFacts
 
 USERS_MAX = 100
 """How many slots of services a set remembers."""
@@ -27,7 +27,7 @@ _PASSWORD_BYTES = 32
 _NAME_CHARACTERS_MAX = 64
 
 
-def create_set(tx: Transaction, rng: random.Random, name: str = "") -> BackupSet:
+def create_set(tx: Transaction, rng: SecureRandom, name: str = "") -> BackupSet:
     """Add the set of a volume, or without a name that of the cluster."""
     set_id = new_id(rng) if name else CLUSTER_SET_ID
     directory = f"{name[:_NAME_CHARACTERS_MAX]}-{set_id[:12]}" if name else set_id
@@ -100,7 +100,7 @@ def find_set(view: View, node_id: NodeID, facts: VolumeFacts) -> BackupSet | Non
 
 
 def record_volume(
-    tx: Transaction, node: Node, facts: VolumeFacts, rng: random.Random, *, is_wanted: bool = False
+    tx: Transaction, node: Node, facts: VolumeFacts, rng: SecureRandom, *, is_wanted: bool = False
 ) -> None:
     """Update a volume's set. It gets one if a service uses it, or a label or a user wants that."""
     row, shared = find_set(tx, node.id, facts), find_volume(tx, facts.name)

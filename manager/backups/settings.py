@@ -19,6 +19,7 @@ from proto.ids import new_id
 from proto.objects import BackupJob, BackupKeys, BackupSet, BackupTarget
 from proto.objects.backups import CLUSTER_SET_ID, PRUNE, QUEUED
 from proto.volumes.backups import BACKUP_KEY_BYTES
+from proto.world import SecureRandom
 
 MARKER_FORMAT = 1
 
@@ -81,7 +82,7 @@ def expect_losses(tx: Transaction) -> None:
 
 
 def choose_keys(
-    view: View, marker: Marker | None, rng: random.Random, *, is_forced: bool, is_empty: bool
+    view: View, marker: Marker | None, rng: SecureRandom, *, is_forced: bool, is_empty: bool
 ) -> BackupKeys:
     """Return the keys for a target that is being set: the present ones if it has our backups.
 
@@ -109,7 +110,7 @@ def choose_keys(
 
 
 def store_target(
-    tx: Transaction, target: BackupTarget, keys: BackupKeys, rng: random.Random
+    tx: Transaction, target: BackupTarget, keys: BackupKeys, rng: SecureRandom
 ) -> None:
     """Store a target that was tested. With new keys, the sets of the former one are forgotten."""
     former, former_keys = get_target(tx), get_keys(tx)

@@ -12,6 +12,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from manager.certificates.schedule import with_renewal
 from pki.chain import key_to_pem, load_certificates, load_signing_key, new_key, to_pem
+from proto.access.keys import generate_serial_number
 from proto.objects.certificates import ManagedCertificate, PrivateCA, certificate_id
 from proto.routing.issuer import CLUSTER
 
@@ -39,7 +40,7 @@ def _builder(
     return (
         x509.CertificateBuilder()
         .public_key(public)
-        .serial_number(x509.random_serial_number())
+        .serial_number(generate_serial_number())
         .not_valid_before(datetime.fromtimestamp(now - BACKDATE_SECONDS, UTC))
         .not_valid_after(datetime.fromtimestamp(now + seconds, UTC))
         .add_extension(x509.BasicConstraints(is_ca, 0 if is_ca else None), critical=True)

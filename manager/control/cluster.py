@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from collections.abc import Awaitable, Callable
 
 import msgspec
@@ -23,6 +22,7 @@ from pki.tokens import new_join_token
 from proto.clock import Clock
 from proto.errors import InvalidError
 from proto.objects import Cluster, ClusterSpec, JoinTokens
+from proto.world import SecureRandom, draw_secret
 from raft.keys import Kek
 
 
@@ -33,7 +33,7 @@ class ClusterControl:
         self,
         store: Store,
         clock: Clock,
-        rng: random.Random,
+        rng: SecureRandom,
         *,
         credentials: CredentialsSource | None = None,
         seal: Callable[[], Awaitable[None]] | None = None,
@@ -108,7 +108,7 @@ class ClusterControl:
             tokens = self._tokens(cluster, worker=rotate_worker_token, manager=rotate_manager_token)
             key = cluster.unlock_key if spec.auto_lock_managers else ""
             if spec.auto_lock_managers and (rotate_unlock_key or not key):
-                key = Kek.generate(self._rng.randbytes).format()
+                key = Kek.generate(draw_secret).format()
             changed = msgspec.structs.replace(
                 cluster, spec=spec, join_tokens=tokens, unlock_key=key
             )

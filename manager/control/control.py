@@ -29,6 +29,7 @@ from proto.clock import Clock
 from proto.ids import NodeID, ServiceID
 from proto.objects import Alert, Config, Secret
 from proto.routing.traffic import Traffic, TrafficLog
+from proto.world import get_world
 
 if TYPE_CHECKING:
     from manager.control.images.control import ImageControl
@@ -87,7 +88,9 @@ class Control:
         self._traffic = traffic or TrafficLog()
         self._store = store
         self._clock = clock
-        self.cluster = ClusterControl(store, clock, rng, credentials=credentials, seal=seal)
+        self.cluster = ClusterControl(
+            store, clock, get_world().secure_rng, credentials=credentials, seal=seal
+        )
         self.clients = ClientControl(store, rng)
         self.networks = NetworkControl(store, rng)
         self.nodes = NodeControl(store, observe_managers)

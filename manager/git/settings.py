@@ -29,6 +29,7 @@ from proto.deployments.gitwire import FOLLOW, FORCE, REDEPLOY, FollowChange
 from proto.errors import InvalidError, PreconditionError
 from proto.objects import GitCredentials, SourceSpec, StackSource
 from proto.text import quoted
+from proto.world import SecureRandom
 
 _SECRET_BYTES = 24
 
@@ -53,7 +54,7 @@ def follow(
     tx: Transaction,
     stack: str,
     change: FollowChange,
-    rng: random.Random,
+    rng: SecureRandom,
     create_key: Callable[[], KeyPair],
 ) -> None:
     """Let a stack follow a repository, or change how; `create_key` returns a private key first.
@@ -106,7 +107,7 @@ def _list_inputs(source: StackSource) -> object:
     return (*what, spec.host, spec.port, spec.service, source.account_id)
 
 
-def _create_source(tx: Transaction, stack: str, rng: random.Random) -> StackSource:
+def _create_source(tx: Transaction, stack: str, rng: SecureRandom) -> StackSource:
     rights, present = rights_in(tx), stack_collections(tx, stack)
     if len(present) > 1:
         raise PreconditionError(

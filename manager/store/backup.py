@@ -8,7 +8,6 @@ passphrase or the private key that protects the file (`cli/files/backupfile.py`)
 from __future__ import annotations
 
 import asyncio
-import random
 
 import msgspec
 from cryptography.exceptions import InvalidTag
@@ -22,6 +21,7 @@ from pki.identity import Credentials
 from proto.errors import CorruptError, InvalidError, ResourceExhaustedError
 from proto.objects import Cluster, Node
 from proto.volumes.backups import BACKUP_BYTES_MAX, NONCE_BYTES
+from proto.world import SecureRandom
 
 VERSION_GAP = 1_000_000_000
 """How far the versions of a restored cluster begin after that of its backup.
@@ -53,7 +53,7 @@ class _BackupBody(msgspec.Struct, frozen=True, array_like=True):
     credentials: Credentials | None = None
 
 
-async def seal_backup(backup: Backup, key: bytes, rng: random.Random) -> bytes:
+async def seal_backup(backup: Backup, key: bytes, rng: SecureRandom) -> bytes:
     """Encode and encrypt a state. A view never changes, so writes go on meanwhile.
 
     Raises:

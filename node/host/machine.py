@@ -37,7 +37,9 @@ from proto.objects import (
     Platform,
     Resources,
 )
+from proto.system.machine import read_hostname
 from proto.version import built_from, swarm_version
+from proto.world import external
 from worker.volume.plugins import installed_plugins
 
 _ROUTES_READ_MAX = 1_000
@@ -92,7 +94,7 @@ def _machine_id() -> str:
     for path in (Path("/etc/machine-id"), Path("/proc/sys/kernel/random/boot_id")):
         if path.exists() and (text := path.read_text().strip()):
             return text
-    return socket.gethostname()
+    return read_hostname()
 
 
 def _swap_bytes(meminfo: str) -> int:
@@ -107,7 +109,7 @@ def read_machine() -> Machine:
     uname = os.uname()
     return Machine(
         id=_machine_id(),
-        hostname=socket.gethostname(),
+        hostname=read_hostname(),
         kernel=uname.release,
         architecture=uname.machine,
         operating_system=names.get("PRETTY_NAME", "Linux"),
@@ -228,6 +230,7 @@ def machine_addresses(*, is_lasting: bool = True) -> list[InterfaceAddress]:
     ]
 
 
+@external
 def address_towards(remote: str) -> str:
     """Return this machine's address on the way to `host:port`; "" if there is no way.
 

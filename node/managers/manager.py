@@ -81,6 +81,7 @@ from proto.objects import (
     root_certificates_pem,
 )
 from proto.sessions.managers import ManagerPeer
+from proto.world import get_world
 
 if TYPE_CHECKING:
     from manager.dispatcher.hosting.host import SessionHost
@@ -337,7 +338,7 @@ class Manager:
         """Encrypt the keys on this disk with the cluster's unlock key."""
         await self.membership.seal_keys()
         # The old TLS key could be read by anybody with access to this disk, so it is replaced.
-        if await self.membership.replace_exposed_tls_key(self._credentials, self._rng):
+        if await self.membership.replace_exposed_tls_key(self._credentials, get_world().secure_rng):
             certificate = self._credentials.source().certificate_pem
             if certificate != self._exposed_certificate:
                 # One call is enough: the renewal is repeated until it succeeds.

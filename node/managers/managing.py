@@ -27,6 +27,7 @@ from pki.kek import Kek
 from proto.address import node_port_address
 from proto.clock import Clock
 from proto.errors import SwarmError
+from proto.world import draw_secret
 from raft.settings import Settings
 
 if TYPE_CHECKING:
@@ -190,7 +191,7 @@ class Managing:
         from raft.node import force_cluster_of_one  # noqa: PLC0415 -- a worker never loads it
 
         keys = KeyRing.open(
-            self._config.raft_dir, self._key, rng_bytes=self._rng.randbytes, files=self._files
+            self._config.raft_dir, self._key, rng_bytes=draw_secret, files=self._files
         )
         try:
             force_cluster_of_one(

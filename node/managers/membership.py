@@ -55,6 +55,7 @@ from proto.objects import (
     Reachability,
     root_certificates_pem,
 )
+from proto.world import SecureRandom, draw_secret, get_world
 from raft.core import Member
 from raft.keys import Kek, KeyRing
 from raft.node import RaftNode, Settings
@@ -119,12 +120,12 @@ class ManagerMembership:
     ) -> tuple[ManagerMembership, Founding]:
         """Create a cluster in an empty directory; its first node has a certificate already."""
         if new.restored is None:
-            kek = Kek.generate(rng.randbytes) if new.spec.auto_lock_managers else None
+            kek = Kek.generate(draw_secret) if new.spec.auto_lock_managers else None
         else:
             await refuse_living(new.restored)
             unlock_key = new.restored.view.require_cluster().unlock_key
             kek = Kek.parse(unlock_key) if unlock_key else None
-        keys = await asyncio.to_thread(KeyRing.create, directory, rng.randbytes, kek, files=files)
+        keys = await asyncio.to_thread(KeyRing.create, directory, draw_secret, kek, files=files)
         cluster_id, node_id = ClusterID(new_id(rng)), NodeID(new_id(rng))
         membership = await cls._take_up(
             keys,
@@ -142,9 +143,11 @@ class ManagerMembership:
         )
         store, node = membership.store, _first_node(node_id, new)
         try:
-            await asyncio.to_thread(keys.seal, TLS_KEY, rng.randbytes(KEY_BYTES))
+            await asyncio.to_thread(keys.seal, TLS_KEY, draw_secret(KEY_BYTES))
             if new.restored is None:
-                cluster = _first_cluster(cluster_id, new, kek, now=clock.wall(), rng=rng)
+                cluster = _first_cluster(
+                    cluster_id, new, kek, now=clock.wall(), rng=get_world().secure_rng
+                )
                 founding = await store.update(lambda tx: _found(tx, cluster, node))
             else:
                 own = await restore(store, new.restored, node, clock=clock, rng=rng)
@@ -181,12 +184,12 @@ class ManagerMembership:
             node_id: this node's.
             address: of its node port.
             clock: for ticks and times.
-            rng: for keys and time-outs.
+            rng: for timeouts.
             settings: the settings of the log.
             files: the disk.
         """
         kek = Kek.parse(admission.unlock_key) if admission.unlock_key else None
-        keys = await asyncio.to_thread(KeyRing.create, directory, rng.randbytes, kek, files=files)
+        keys = await asyncio.to_thread(KeyRing.create, directory, draw_secret, kek, files=files)
         membership = await cls._take_up(
             keys,
             RaftNode.join(
@@ -204,7 +207,7 @@ class ManagerMembership:
             clock,
         )
         try:
-            await asyncio.to_thread(keys.seal, TLS_KEY, rng.randbytes(KEY_BYTES))
+            await asyncio.to_thread(keys.seal, TLS_KEY, draw_secret(KEY_BYTES))
         except BaseException:
             await membership.close()
             raise
@@ -234,7 +237,7 @@ class ManagerMembership:
             CorruptError: the log or a snapshot is damaged.
         """
         keys = await asyncio.to_thread(
-            KeyRing.open, directory, kek, rng_bytes=rng.randbytes, files=files
+            KeyRing.open, directory, kek, rng_bytes=draw_secret, files=files
         )
         membership = await cls._take_up(
             keys,
@@ -284,7 +287,7 @@ class ManagerMembership:
         return tls_key(self._keys)
 
     async def replace_exposed_tls_key(
-        self, credentials: NodeCredentials, rng: random.Random
+        self, credentials: NodeCredentials, rng: SecureRandom
     ) -> bool:
         """Replace secrets that were exposed; tell if the certificate must be renewed, too."""
         new = rng.randbytes(KEY_BYTES)
@@ -349,7 +352,7 @@ class ManagerMembership:
 
 
 def _first_cluster(
-    cluster_id: ClusterID, new: NewCluster, kek: Kek | None, *, now: float, rng: random.Random
+    cluster_id: ClusterID, new: NewCluster, kek: Kek | None, *, now: float, rng: SecureRandom
 ) -> Cluster:
     root = create_root(now=now)
     return Cluster(

@@ -29,6 +29,7 @@ from proto.clock import Clock
 from proto.errors import ConflictError, DeniedError
 from proto.levels import RESTORE_LEVEL
 from proto.objects import ApiToken, BackupKeys, ClientCertificate, JoinTokens, Node
+from proto.world import get_world
 
 PROBES_MAX = 256
 """How many nodes are asked at the same time whether they are managers."""
@@ -107,8 +108,8 @@ async def restore(
         lost,
         feature_level=max(lost.feature_level, RESTORE_LEVEL),
         join_tokens=JoinTokens(
-            worker=new_join_token(lost.root_ca_certificate_pem, rng),
-            manager=new_join_token(lost.root_ca_certificate_pem, rng),
+            worker=new_join_token(lost.root_ca_certificate_pem, get_world().secure_rng),
+            manager=new_join_token(lost.root_ca_certificate_pem, get_world().secure_rng),
         ),
     )
     spec = msgspec.structs.replace(manager.spec, labels=request.labels)

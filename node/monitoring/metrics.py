@@ -17,11 +17,11 @@ import structlog
 from engine.interfaces.backend import NodeInfo
 from node.monitoring import families
 from pki.credentials import NodeCredentials
-from proto.clock import SystemClock
 from proto.errors import RuntimeFailedError
 from proto.ids import ContainerID
 from proto.monitoring.metrics import Family
 from proto.objects import BackupTarget, PrivateCA
+from proto.world import get_world
 from worker.network.networking import ContainerNetworks, NetworkFigures
 from worker.runtime.api import ResourceUsage
 from worker.task.summary import ContainerSummary
@@ -78,14 +78,14 @@ async def _build_backup_families(view: View) -> list[Family]:
         return []
     from manager.backups.metrics import build_backup_families  # noqa: PLC0415 -- only with a target
 
-    return await asyncio.to_thread(build_backup_families, view, SystemClock().wall())
+    return await asyncio.to_thread(build_backup_families, view, get_world().clock.wall())
 
 
 def _build_alert_family(manager: Manager) -> Family:
     from manager.alerts.metrics import build_alert_family  # noqa: PLC0415 -- not on workers
 
     local_alerts = manager.local_alerts.values()
-    return build_alert_family(manager.store.view(), local_alerts, SystemClock().wall())
+    return build_alert_family(manager.store.view(), local_alerts, get_world().clock.wall())
 
 
 async def _certificate_figures(view: View) -> list[Family]:
@@ -93,7 +93,7 @@ async def _certificate_figures(view: View) -> list[Family]:
         return []
     from manager.certificates.reports import certificate_families  # noqa: PLC0415 -- only with a proxy
 
-    return await asyncio.to_thread(certificate_families, view, SystemClock().wall())
+    return await asyncio.to_thread(certificate_families, view, get_world().clock.wall())
 
 
 async def _network_figures(network: ContainerNetworks) -> NetworkFigures | None:

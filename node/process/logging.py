@@ -20,8 +20,9 @@ import msgspec
 import structlog
 
 from node.install.report import is_journal
-from proto.clock import Clock, SystemClock
+from proto.clock import Clock
 from proto.text import printable_lines
+from proto.world import get_world
 
 _PLAIN = {str, int, float, bool, NoneType}
 # Source: sd-daemon(3).
@@ -125,7 +126,7 @@ def configure_logging(*, is_debug: bool) -> None:
         processors=[
             structlog.contextvars.merge_contextvars,
             structlog.processors.add_log_level,
-            Stamp(SystemClock()),
+            Stamp(get_world().clock),
             structlog.processors.format_exc_info,
             *((_printable,) if is_terminal else ()),  # JSON escapes what is not ASCII
             renderer,

@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
-import random
 import ssl
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -20,6 +19,7 @@ from proto.clock import Clock
 from proto.containers.logtargets import LogTarget, target_of
 from proto.errors import InvalidError
 from proto.text import printable, quoted, system_reason
+from proto.world import get_world
 
 
 def add_audit_options(parser: argparse.ArgumentParser) -> None:
@@ -116,4 +116,4 @@ async def audit_trail(
 
             sender = SyslogSender(audit, settings.syslog, backend.facts().name)
             stack.callback(asyncio.create_task(sender.run()).cancel)
-        yield Trail(audit, backend, clock, random.SystemRandom())
+        yield Trail(audit, backend, clock, get_world().rng)

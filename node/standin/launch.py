@@ -19,11 +19,25 @@ from proto.errors import reason_of
 from proto.ids import TaskID
 from proto.objects.absence import RESTART_SECONDS
 from proto.sessions.managers import ManagerPeer
+from proto.world import external
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _LAST_SECONDS = 5.0
 """The managers count the time to register on top of `RESTART_SECONDS`."""
+
+
+@external
+def _start_program() -> subprocess.Popen[bytes]:
+    return subprocess.Popen(
+        [sys.executable, "-I", "-S", program.__file__],
+        bufsize=0,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.DEVNULL,
+        cwd="/",
+        start_new_session=True,
+    )
 
 
 class StandIn:
@@ -33,15 +47,7 @@ class StandIn:
         """Start the process. Without it, the tasks leave the load balancers during the restart."""
         self._process: subprocess.Popen[bytes] | None = None
         try:
-            self._process = subprocess.Popen(
-                [sys.executable, "-I", "-S", program.__file__],
-                bufsize=0,
-                stdin=subprocess.PIPE,
-                stdout=subprocess.DEVNULL,
-                stderr=subprocess.DEVNULL,
-                cwd="/",
-                start_new_session=True,
-            )
+            self._process = _start_program()
         except OSError as error:
             log.warning("stand_in_not_started", error=reason_of(error))
 

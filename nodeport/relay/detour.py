@@ -27,6 +27,7 @@ from proto.address import split_port
 from proto.errors import NotFoundError, UnavailableError, reason_of
 from proto.ids import ClusterID, NodeID
 from proto.sessions.managers import ManagerPeer
+from proto.system.machine import create_socket
 from proto.system.waiting import until_first
 from proto.v1 import relay_pb2 as pb
 from proto.v1 import relay_pb2_grpc
@@ -132,7 +133,7 @@ class Detours:
     async def _through(self, other: ManagerPeer, peer: ManagerPeer) -> AsyncGenerator[aio.Channel]:
         """Open a channel to a local socket, whose connections `other` passes on to `peer`."""
         async with self._open(other) as outer:
-            listener = socket.socket(socket.AF_UNIX)
+            listener = create_socket(socket.AF_UNIX)
             listener.bind("")  # The kernel chooses an abstract name.
             name = listener.getsockname()[1:].decode()
             serving: set[asyncio.Task[None]] = set()

@@ -8,7 +8,6 @@ manager ends streams that nobody uses for a while.
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import Collection
 
 import structlog
@@ -24,6 +23,7 @@ from proto.errors import NotFoundError, SwarmError, UnavailableError
 from proto.ids import ClusterID, NodeID
 from proto.sessions.connections import ConnectionRequest
 from proto.sessions.managers import ManagerPeer
+from proto.system.machine import create_socket_pair
 from proto.system.waiting import until_first
 from proto.v1 import relay_pb2 as pb
 from proto.v1 import relay_pb2_grpc
@@ -115,7 +115,7 @@ class ConnectionOffers:
         while isinstance(first := await call.read(), pb.RelayPiece):
             if first.needs_another:
                 self._begin(peer)
-            own, served = socket.socketpair()
+            own, served = create_socket_pair()
             own.setblocking(False)
             with own:
                 end = await self._accept(served)

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
+
+from proto.access.keys import generate_private_key
 
 
 def new_key_and_csr(common_name: str = "") -> tuple[bytes, bytes]:
@@ -14,7 +15,7 @@ def new_key_and_csr(common_name: str = "") -> tuple[bytes, bytes]:
     The key is an ECDSA key on the curve P-256, in PKCS #8 and unencrypted. The request's common
     name is only informative: the authority decides which names the certificate gets.
     """
-    key = ec.generate_private_key(ec.SECP256R1())
+    key = generate_private_key()
     names = [x509.NameAttribute(NameOID.COMMON_NAME, common_name)] if common_name else []
     csr = (
         x509.CertificateSigningRequestBuilder()

@@ -8,10 +8,10 @@ and its tasks are replaced elsewhere.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections import deque
 
-from proto.clock import SystemClock
+from proto.system.machine import pause_thread
+from proto.world import get_world
 
 PIECES_MAX = 16
 """How many pieces of data that are only copied are handled in one turn of the event loop."""
@@ -59,14 +59,14 @@ class Breaks:
 
     def __init__(self) -> None:
         """Begin with work."""
-        self._clock = SystemClock()
+        self._clock = get_world().clock
         self._since = self._clock.monotonic()
 
     def __call__(self) -> None:
         """Take a break if one is due; the thread calls this between two steps of its work."""
         worked = self._clock.monotonic() - self._since
         if worked >= WORK_SECONDS:
-            time.sleep(worked)
+            pause_thread(worked)
             self._since = self._clock.monotonic()
 
 

@@ -19,6 +19,7 @@ IMPURE = {
     "select", "selectors", "shutil", "signal", "socket", "sqlite3", "ssl", "structlog",
     "subprocess", "sys", "tempfile", "threading", "time", "urllib", "uuid",
 }  # fmt: skip
+WORLD = {"proto.world", "proto.system.machine"}
 IMPURE_FUNCTIONS = {"input", "open", "print"}
 
 # What of these is a number, a name or a computation.
@@ -26,6 +27,7 @@ HARMLESS = re.compile(
     r"http\.HTTPStatus"
     r"|os\.(PathLike|fspath|strerror)"
     r"|pathlib\.Pure\w+"
+    r"|proto\.world\.SecureRandom"
     r"|random\.Random"
     r"|signal\.(SIG[A-Z0-9]+|Signals)"
     r"|socket\.(AF_\w+|AddressFamily|inet_\w+)"
@@ -76,7 +78,7 @@ def _used(node, whole):
         case ast.AsyncFunctionDef() | ast.Await() | ast.AsyncFor() | ast.AsyncWith():
             yield "async"
         case ast.ImportFrom(module=str(module), names=names, level=0):
-            if module.partition(".")[0] in IMPURE:
+            if module.partition(".")[0] in IMPURE or module in WORLD:
                 yield from (f"{module}.{alias.name}" for alias in names)
         case ast.Attribute(value=ast.Name(id=module), attr=attr) if module in whole:
             yield f"{module}.{attr}"

@@ -7,7 +7,6 @@ and after a crash the next daemon removes it as an orphan.
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import os
 from collections import deque
 from functools import partial
@@ -19,6 +18,7 @@ from proto.errors import ResourceExhaustedError, SwarmError, reason_of
 from proto.ids import ContainerID, TaskID, container_id_of
 from proto.names import is_volume_name
 from proto.system.waiting import until_first
+from proto.world import create_context
 from worker.backups import messages as m
 from worker.backups.activity import assume_progress, note_progress, run_on_disk
 from worker.backups.commands import run_command
@@ -54,7 +54,7 @@ class Drills:
             return m.Drilled(lack=error.message)
         finally:
             removal = asyncio.create_task(
-                _remove_copies(session.host, order), context=contextvars.Context()
+                _remove_copies(session.host, order), context=create_context()
             )
             self._removals.add(removal)
             removal.add_done_callback(self._removals.discard)

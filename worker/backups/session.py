@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import secrets
 import socket
 from collections.abc import AsyncIterator
 from functools import partial
@@ -19,6 +18,7 @@ from proto.clock import Clock
 from proto.errors import ConflictError, UnavailableError
 from proto.objects import is_job
 from proto.services.restarts import is_moved
+from proto.world import draw_secret
 from worker.agent import Agent
 from worker.backups.activity import (
     Activity,
@@ -136,7 +136,7 @@ class Session:
 
     @contextlib.asynccontextmanager
     async def _connect(self, name: str) -> AsyncIterator[socket.socket]:
-        token = secrets.token_hex(16)
+        token = draw_secret(16).hex()
         arrival = self._awaited[token] = asyncio.get_running_loop().create_future()
         try:
             await self.ask(NeedRepository(token, name))

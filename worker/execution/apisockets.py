@@ -19,6 +19,7 @@ import structlog
 from proto.access.taskapi import socket_path_of
 from proto.errors import RuntimeFailedError, reason_of
 from proto.ids import TaskID
+from proto.system.machine import create_socket
 from worker.api import Assignment
 from worker.runtime.api import ContainerMount
 from worker.runtime.remounting import remount_sockets
@@ -138,7 +139,7 @@ def bind_socket(path: Path, mode: int = 0o666) -> socket.socket:
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     path.unlink(missing_ok=True)
     with contextlib.ExitStack() as until_ready:
-        listening = until_ready.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM))
+        listening = until_ready.enter_context(create_socket(socket.AF_UNIX, socket.SOCK_STREAM))
         directory = os.open(path.parent, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             # The whole path may be too long for a socket's address.

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable
 from overlay import netns
 from proto.errors import ConflictError, reason_of
 from proto.ids import ContainerID
+from proto.world import external
 from worker.runtime import procfs
 
 CONNECT_SECONDS_MAX = 5.0
@@ -49,6 +50,7 @@ async def connect_inside(
         os.close(process)
 
 
+@external
 def _connect(process: int, port: int) -> socket.socket:
     netns.enter_namespace(process)
     *others, last = _LOOPBACK

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import secrets
 import shutil
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
+
+from proto.world import draw_name
 
 from proto.errors import RuntimeFailedError
 from proto.system.waiting import run_together
@@ -102,7 +103,7 @@ async def _pause_tasks(copies: Sequence[Copy]) -> AsyncIterator[None]:
     if not containers or host.standalone is None:
         yield
         return
-    directory = host.run_dir / _PAUSES_DIRECTORY / secrets.token_hex(8)
+    directory = host.run_dir / _PAUSES_DIRECTORY / draw_name(8)
     directory.mkdir(mode=0o700, parents=True)
     try:
         runtime = host.standalone.runtime

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import secrets
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -15,6 +14,7 @@ from disk import jobthread
 from overlay.netns import uncancelled
 from proto.objects import ReplicatedVolume
 from proto.replication.snapshots import SYNC, format_snapshot_id, get_kind
+from proto.world import draw_name
 from worker.replication import btrfs
 from worker.replication.cutparts import CutPart, write_parts
 from worker.replication.host import ReplicationHost
@@ -101,7 +101,7 @@ class Copy:
 
     def name_snapshot(self, kind: str) -> str:
         """Return the ID for a snapshot that is taken now."""
-        return format_snapshot_id(kind, self.host.clock.wall(), secrets.token_hex(6))
+        return format_snapshot_id(kind, self.host.clock.wall(), draw_name(6))
 
     async def take_snapshot(self, name: str) -> None:
         """Snapshot the writable state; the caller holds the lock."""

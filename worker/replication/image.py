@@ -24,6 +24,7 @@ from disk.files import sync_directory
 from proto.errors import PreconditionError, RuntimeFailedError, SwarmError, reason_of
 from proto.objects import ReplicatedVolume
 from proto.replication.snapshots import REPLACED, format_snapshot_id, is_snapshot_id
+from proto.world import external
 from worker.files import kernel, tree
 from worker.replication import btrfs, nested
 from worker.replication.records import replace_record
@@ -190,6 +191,7 @@ class Image:
             os.utime(self.root / LIVE)
             btrfs.sync(self.root)
 
+    @external
     def _format(self, size_bytes: int) -> None:
         check_support()
         draft = self._file.with_suffix(".new")

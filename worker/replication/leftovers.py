@@ -7,13 +7,13 @@ mounted. From then on its name differs from the ID in its record, which says aft
 
 from __future__ import annotations
 
-import secrets
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
 import structlog
 from msgspec.structs import replace
+from proto.world import draw_name
 
 from disk.files import sync_directory
 from proto.errors import ConflictError, SwarmError, reason_of
@@ -114,7 +114,7 @@ class Leftovers:
         """Free a copy's ID and name for the present cluster. It stays as `NAME-left-SUFFIX`."""
         record = Image(self._directory / copy_id).read_record()
         if record is not None:
-            self._rename(copy_id, new_id := secrets.token_hex(12))
+            self._rename(copy_id, new_id := draw_name(12))
             self.name_moved(new_id, record.row)
         self._drop_names(copy_id)
 

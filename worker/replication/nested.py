@@ -17,6 +17,7 @@ from pathlib import Path
 
 from proto.errors import ResourceExhaustedError, RuntimeFailedError
 from proto.replication.reports import NO_SPACE
+from proto.world import external
 from worker.files import beneath, tree
 from worker.replication import btrfs
 
@@ -86,6 +87,7 @@ def _count_files(part: Path) -> int:
         os.close(top)
 
 
+@external
 def _copy_part(part: Path, draft: Path, place: Path) -> None:
     """Replace the empty directory that stands for a subvolume with a copy of its snapshot."""
     top = os.open(draft, tree.DIRECTORY_FLAGS)

@@ -13,10 +13,11 @@ from typing import Any, Protocol, TypeVar
 
 import msgspec
 import structlog
+from proto.world import external
+
 from proto.channel.frames import Framing
 from proto.channel.messages import Failed, Message, Progress
 from proto.channel.streams import FrameStream, translate_errors
-
 from proto.errors import RuntimeFailedError, SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID
 from proto.replication.wire import REPLICATION_PORT
@@ -194,13 +195,8 @@ class Port:
         """Begin to listen, or raise `RuntimeFailedError`."""
         if self._listener is not None:
             return
-        has_both = socket.has_dualstack_ipv6()
         try:
-            listener = socket.create_server(
-                ("", REPLICATION_PORT),
-                family=socket.AF_INET6 if has_both else socket.AF_INET,
-                dualstack_ipv6=has_both,
-            )
+            listener = _listen()
         except OSError as error:
             message = f"it cannot listen on TCP port {REPLICATION_PORT}: {reason_of(error)}"
             raise RuntimeFailedError(message) from error
@@ -256,3 +252,13 @@ class Port:
                 await peer.refuse(reason_of(error))
         finally:
             peer.close()
+
+
+@external
+def _listen() -> socket.socket:
+    has_both = socket.has_dualstack_ipv6()
+    return socket.create_server(
+        ("", REPLICATION_PORT),
+        family=socket.AF_INET6 if has_both else socket.AF_INET,
+        dualstack_ipv6=has_both,
+    )

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import secrets
 from collections.abc import Sequence
 
-from proto.channel.messages import Message, Text
+from proto.world import draw_name
 
+from proto.channel.messages import Message, Text
 from proto.errors import ConflictError, RuntimeFailedError, UnavailableError
 from proto.replication import leases, roles
 from proto.replication.cuts import name_last_cut
@@ -53,7 +53,7 @@ class Standby:
         # After a reboot, an extension counts from the boot: it was granted before.
         began = record.promised.uptime if record.promised.boot_id == host.boot_id else 0.0
         until = max(host.clock.monotonic() + LEASE_SECONDS, began + record.promised_seconds)
-        self._promise = Promise(until, secrets.token_hex(6))
+        self._promise = Promise(until, draw_name(6))
         self._confirmed = record.confirmed
         self._serving: dict[bool, tuple[m.Hello, str, asyncio.Task[None]]] = {}
 

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 
 from overlay.ports.listeners import listeners
 from proto.objects import ALL_ADDRESSES, ALL_ADDRESSES6, NodePort, are_addresses_apart
+from proto.system.machine import create_socket
 
 _KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 
@@ -15,7 +16,7 @@ _KINDS = {"tcp": socket.SOCK_STREAM, "udp": socket.SOCK_DGRAM}
 def has_address(address: str) -> bool:
     """Tell whether this node has an address."""
     try:
-        with socket.socket(_family_of(address)) as probe:
+        with create_socket(_family_of(address)) as probe:
             probe.bind((address, 0))
     except OSError:
         return False
@@ -51,7 +52,7 @@ def is_used(port: NodePort) -> bool:
 
 def _is_bound(address: str, number: int, kind: socket.SocketKind) -> bool:
     try:
-        with socket.socket(_family_of(address), kind) as probe:
+        with create_socket(_family_of(address), kind) as probe:
             if kind == socket.SOCK_STREAM:
                 # Connections that have just ended do not count.
                 probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

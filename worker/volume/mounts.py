@@ -25,6 +25,7 @@ import structlog
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
 from proto.ids import ContainerID
 from proto.text import quoted
+from proto.world import external
 from worker.runtime import syscalls
 from worker.volume.options import VolumeFilesystem, filesystem_of
 from worker.volume.plugins import VolumePlugin
@@ -142,6 +143,7 @@ def _locked(directory: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
+@external
 def _mount(wanted: VolumeFilesystem, volume: Volume) -> None:
     data = list(wanted.data)
     try:

@@ -16,7 +16,6 @@ from __future__ import annotations
 import contextlib
 import os
 import posixpath
-import secrets
 import threading
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
@@ -39,6 +38,7 @@ from proto.ids import ContainerID
 from proto.names import NAMESPACE_LABEL, check_volume_name, is_volume_name
 from proto.objects import Ownership
 from proto.services.choices import backup_labels_in
+from proto.world import draw_name
 from worker.files import tree
 from worker.options.mounts import VolumePath, VolumeRequest
 from worker.runtime.api import ContainerConfig, ContainerMount
@@ -189,7 +189,7 @@ class VolumeStore:
 
     def create_staging(self) -> Path:
         """Create a directory for `install`. If the daemon ends before that, the next deletes it."""
-        staging = self._root / f"{_DELETING}{secrets.token_hex(8)}"
+        staging = self._root / f"{_DELETING}{draw_name(8)}"
         self._root.mkdir(mode=0o701, parents=True, exist_ok=True)
         staging.mkdir(mode=0o701)
         return staging
@@ -470,7 +470,7 @@ class VolumeStore:
             # A volume with a damaged record cannot be used, but users can remove it.
             log.warning("damaged_volume_removed", volume=name, error=error.message)
         self._damaged.discard(name)
-        aside = self._root / f"{_DELETING}{secrets.token_hex(8)}"
+        aside = self._root / f"{_DELETING}{draw_name(8)}"
         try:
             (self._root / name).rename(aside)
         except OSError as error:
@@ -576,7 +576,7 @@ class VolumeStore:
                 directory / _RECORD,
                 msgspec.json.encode(volume),
                 mode=0o644,
-                temporary=directory / f"{_RECORD}.{secrets.token_hex(8)}",
+                temporary=directory / f"{_RECORD}.{draw_name(8)}",
             )
             sync_directory(self._root)
         except OSError as error:

@@ -11,12 +11,13 @@ from engine.convert import signin as wire
 from engine.credentials.passwords import check_password, hash_password
 from engine.gate.call import principal_of
 from engine.gate.policy import Resource
-from engine.requests import RNG, backend_of, body_decoder, json_response
+from engine.requests import backend_of, body_decoder, json_response
 from engine.signin.routes.proofs import attempt, code_attempt, proved
 from manager.control.signin import logins, totp
 from manager.control.signin.creators import account_named
 from proto.errors import PreconditionError, UnauthorizedError
 from proto.objects import Account
+from proto.world import get_world
 
 
 def _own_account(request: web.Request) -> Account:
@@ -56,7 +57,10 @@ async def change_password(request: web.Request) -> web.StreamResponse:
 
 async def begin_totp(request: web.Request) -> web.StreamResponse:
     """Create a key, which counts once it is confirmed."""
-    asked, secret = await body_decoder(wire.WireProof)(request), totp.new_secret(request.app[RNG])
+    asked, secret = (
+        await body_decoder(wire.WireProof)(request),
+        totp.new_secret(get_world().secure_rng),
+    )
     async with _proving(request, asked.password) as account:
         await backend_of(request).control().signin.commit(logins.begin_totp, account, secret)
     return json_response(wire.WireTotpKey(secret, totp.setup_uri(secret, account.name)))

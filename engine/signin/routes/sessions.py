@@ -47,6 +47,7 @@ from proto.errors import (
 )
 from proto.ids import new_id
 from proto.objects import ApiToken, ClientCertificate, IdentityProvider, root_certificates_pem
+from proto.world import get_world
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -145,7 +146,7 @@ async def create(request: web.Request) -> web.StreamResponse:
     """Sign a user in."""
     asked, view = await body_decoder(wire.WireSignIn)(request), _view_for_stranger(request)
     rng, control = request.app[RNG], backend_of(request).control().signin
-    new = NewToken.drawn(attempt_of(request).object_id or new_id(rng), rng)
+    new = NewToken.drawn(attempt_of(request).object_id or new_id(rng), get_world().secure_rng)
     if asked.provider:
         session = await _with_provider(request, find_provider(view, asked.provider), asked, new)
     else:
@@ -163,7 +164,10 @@ async def set_up(request: web.Request) -> web.StreamResponse:
     rng, control = request.app[RNG], backend_of(request).control().signin
     with attempt(request, ""):
         check_setup(view, asked.token, request.app[CLOCK].wall())
-    new, password_hash = NewToken.drawn(new_id(rng), rng), await hash_password(asked.password)
+    new, password_hash = (
+        NewToken.drawn(new_id(rng), get_world().secure_rng),
+        await hash_password(asked.password),
+    )
     session = await control.commit(
         complete_setup, asked.token, asked.username, password_hash, new, account_id=new_id(rng)
     )

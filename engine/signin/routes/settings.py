@@ -14,7 +14,7 @@ from engine.convert import signin as wire
 from engine.convert.signin import WEB_NODE_PATH
 from engine.gate.call import CALL
 from engine.proxy.certificates import certificate_to_json
-from engine.requests import CLOCK, PEERS, RNG, backend_of, body_decoder, json_response
+from engine.requests import CLOCK, PEERS, backend_of, body_decoder, json_response
 from engine.signin.port import check_port_free
 from engine.ui.files import is_installed
 from engine.webstate import WEB
@@ -31,6 +31,7 @@ from proto.errors import InvalidError
 from proto.json_text import JsonError, decode_json
 from proto.objects import Node, WebSettings
 from proto.sessions.managers import ManagerPeer
+from proto.world import draw_secret
 
 MANAGER_SECONDS_MAX = 3.0
 """How long `inspect` waits for another manager."""
@@ -83,7 +84,7 @@ async def disable(request: web.Request) -> web.StreamResponse:
 
 async def create_setup_link(request: web.Request) -> web.StreamResponse:
     """Return the secret of a link that creates the first administrator."""
-    secret = request.app[RNG].randbytes(32).hex()
+    secret = draw_secret(32).hex()
     expiry = await backend_of(request).control().signin.commit(offer_setup, secret)
     return json_response(wire.WireSetupLink(secret, rfc3339(expiry)), 201)
 

@@ -16,6 +16,7 @@ from manager.store import View
 from proto.errors import NotFoundError
 from proto.ids import new_id
 from proto.objects import ApiToken
+from proto.world import get_world
 
 
 def _to_json(view: View, row: ApiToken, text: str = "") -> wire.WireToken:
@@ -56,7 +57,9 @@ async def create(request: web.Request) -> web.StreamResponse:
     asked = tokens.TokenRequest(
         given.name, given.account, seconds, given.roles, given.actions, given.collections
     )
-    new = tokens.NewToken.drawn(attempt_of(request).object_id or new_id(rng), rng)
+    new = tokens.NewToken.drawn(
+        attempt_of(request).object_id or new_id(rng), get_world().secure_rng
+    )
     control = backend_of(request).control().signin
     row = await control.commit(tokens.create_token, creator_of(request), asked, new)
     return json_response(_to_json(control.view(), row, new.text), 201)

@@ -9,7 +9,6 @@ from __future__ import annotations
 import hashlib
 import hmac
 import itertools
-import random
 import re
 from collections import defaultdict
 from collections.abc import Iterator
@@ -27,6 +26,7 @@ from proto.errors import InvalidError, NameConflictError, NotFoundError, Resourc
 from proto.names import check_name
 from proto.objects import ApiToken, ClientCertificate
 from proto.text import did_you_mean, printable, quoted
+from proto.world import SecureRandom
 
 TOKEN_SECONDS_DEFAULT = 30 * 86_400.0
 SESSION_SECONDS = 12 * 3600.0
@@ -46,7 +46,7 @@ class NewToken(NamedTuple):
     secret: str
 
     @classmethod
-    def drawn(cls, token_id: str, rng: random.Random) -> NewToken:
+    def drawn(cls, token_id: str, rng: SecureRandom) -> NewToken:
         """Draw a secret."""
         return cls(token_id, rng.randbytes(32).hex())
 

@@ -7,18 +7,19 @@ from __future__ import annotations
 
 import base64
 import hmac
-import random
 from urllib.parse import quote
 
 from cryptography.hazmat.primitives.hashes import SHA1
 from cryptography.hazmat.primitives.twofactor.hotp import HOTP
+
+from proto.world import SecureRandom
 
 STEP_SECONDS = 30
 _DIGITS = 6
 _KEY_BYTES = 20
 
 
-def new_secret(rng: random.Random) -> str:
+def new_secret(rng: SecureRandom) -> str:
     """Draw a key, in base32."""
     return base64.b32encode(rng.randbytes(_KEY_BYTES)).decode("ascii")
 

@@ -46,7 +46,7 @@ def wanted_settings(
         InvalidError: they are incomplete or malformed.
     """
     settings = former or StorageSettings(
-        id=STORAGE_ID, folder=f"swarm-{rng.randbytes(8).hex()}", cache_bytes=CACHE_BYTES_DEFAULT
+        id=STORAGE_ID, folder=f"swarm-{rng.getrandbits(64):016x}", cache_bytes=CACHE_BYTES_DEFAULT
     )
     given = {
         "endpoint": change.endpoint and checked_endpoint(change.endpoint),
@@ -69,7 +69,7 @@ def wanted_settings(
         bucket=bucket,
         prefix=settings.prefix if change.prefix is None else checked_prefix(change.prefix),
         cache_bytes=cache_bytes,
-        owner=rng.randbytes(16).hex() if is_new_owner else settings.owner,
+        owner=f"{rng.getrandbits(128):032x}" if is_new_owner else settings.owner,
     )
 
 

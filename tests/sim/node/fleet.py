@@ -43,8 +43,10 @@ from proto.objects import (
     Task,
     TaskStatus,
 )
+from proto.world import enter_world
 from raft.keys import KeyRing
 from raft.node import RaftNode
+from tests.sim.seeded import SeededWorld
 from worker.agent import Agent
 
 from . import checks
@@ -767,7 +769,9 @@ def _installed(fleet: Fleet) -> Iterator[None]:
     before = structlog.get_config()
     structlog.configure(processors=[fleet.log], cache_logger_on_first_use=False)
     try:
-        with mock.patch.object(jobthread, "JobThread", fleet.disk.lane):
+        with enter_world(
+            SeededWorld(fleet.seed, fleet.clock, {jobthread.start_job_thread: fleet.disk.lane})
+        ):
             yield
     finally:
         structlog.configure(**before)

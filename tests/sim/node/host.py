@@ -50,8 +50,10 @@ from proto.objects import (
     NodeStatus,
     TaskStatus,
 )
+from proto.world import enter_world
 from raft.keys import Kek, KeyRing
 from raft.node import RaftNode
+from tests.sim.seeded import SeededWorld
 from worker import agent as agent_module
 from worker.execution import db as db_module
 from worker.execution.db import WorkerDB
@@ -439,7 +441,9 @@ def installed(host: Host) -> Iterator[None]:
             mock.patch.object(Managing, "serve", begun),
             mock.patch.object(Store, "_fall_back", fallen_back),
             mock.patch.object(Store, "_end_queue", queue_ended),
-            mock.patch.object(jobthread, "JobThread", host.disk.lane),
+            enter_world(
+                SeededWorld(host.seed, host.clock, {jobthread.start_job_thread: host.disk.lane})
+            ),
             mock.patch.object(manager_module, "Orchestrator", orchestrator),
             mock.patch.object(agent_module, "WorkerDB", database),
             # SQLite would wait in real time for a lock that is not released in virtual time.
