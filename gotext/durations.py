@@ -1,4 +1,4 @@
-"""Reads and writes durations ("1h30m"), times and ages in the forms of Docker's client. Pure.
+"""Writes durations ("1h30m") and ages, and reads and writes times, as Docker's client does. Pure.
 
 A duration is a whole number of nanoseconds, as in the Engine API. An age is in seconds.
 """
@@ -7,72 +7,16 @@ from __future__ import annotations
 
 import re
 from datetime import UTC, datetime
+from typing import TYPE_CHECKING
 
+from proto.aliases import module_getattr
 from proto.errors import InvalidError
 from proto.text import quoted
-
-_UNITS = {
-    "ns": 1,
-    "us": 1_000,
-    "µs": 1_000,
-    "μs": 1_000,
-    "ms": 1_000_000,
-    "s": 1_000_000_000,
-    "m": 60_000_000_000,
-    "h": 3_600_000_000_000,
-}
-SECOND = _UNITS["s"]
-DURATION_MAX = 2**63 - 1
-_PART = re.compile(r"([0-9]*)(?:\.([0-9]*))?([^0-9.]*)")
-_DAYS = re.compile(r"(?<![0-9.])([0-9]{1,6}(?:\.[0-9]{1,9})?)([dw])")
-_DIGITS_MAX = 19
-"""More digits than `DURATION_MAX` has are too many before the point, and no use behind it."""
-
-
-def parse_duration(text: str) -> int:
-    """Read a duration in Go's form: decimal numbers, each with a unit, and an optional sign.
-
-    Raises:
-        InvalidError: the text is no duration. The message is Go's.
-    """
-    sign = -1 if text.startswith("-") else 1
-    rest = text.lstrip("+-") if text[:1] in {"+", "-"} else text
-    if rest == "0":
-        return 0
-    total, at = 0, 0
-    invalid = InvalidError(f"time: invalid duration {quoted(text)}")
-    if not rest or text[:2] in {"--", "++", "+-", "-+"}:
-        raise invalid
-    while at < len(rest):
-        match = _PART.match(rest, at)
-        if match is None or not (match[1] or match[2]):
-            raise invalid
-        whole, fraction, unit = match[1].lstrip("0"), (match[2] or "")[:_DIGITS_MAX], match[3]
-        if not unit:
-            raise InvalidError(f"time: missing unit in duration {quoted(text)}")
-        if unit not in _UNITS:
-            raise InvalidError(f"time: unknown unit {quoted(unit)} in duration {quoted(text)}")
-        if len(whole) > _DIGITS_MAX:
-            raise invalid
-        scale = _UNITS[unit]
-        total += int(whole or "0") * scale + int(fraction or "0") * scale // 10 ** len(fraction)
-        at = match.end()
-    if total > DURATION_MAX:
-        raise invalid
-    return sign * total
-
-
-def expand_days(text: str) -> str:
-    """Write the days and weeks of a duration, which Go's form lacks, as hours."""
-    return _DAYS.sub(lambda part: f"{float(part[1]) * (24 if part[2] == 'd' else 168):f}h", text)
-
-
-def parse_positive_duration(text: str) -> int:
-    """Read a duration in Go's form, and refuse a negative one."""
-    value = parse_duration(text)
-    if value < 0:
-        raise InvalidError("duration cannot be negative")
-    return value
+from proto.units.durations import (
+    SECOND,
+    UNIT_NANOSECONDS,
+    parse_duration,
+)
 
 
 def format_duration(nanoseconds: int) -> str:
@@ -81,9 +25,9 @@ def format_duration(nanoseconds: int) -> str:
     if value == 0:
         return "0s"
     if value < SECOND:
-        unit = next(unit for unit in ("ms", "µs", "ns") if value >= _UNITS[unit])
-        return f"{sign}{_decimal(value, _UNITS[unit])}{unit}"
-    minutes, value = divmod(value, _UNITS["m"])
+        unit = next(unit for unit in ("ms", "µs", "ns") if value >= UNIT_NANOSECONDS[unit])
+        return f"{sign}{_decimal(value, UNIT_NANOSECONDS[unit])}{unit}"
+    minutes, value = divmod(value, UNIT_NANOSECONDS["m"])
     hours, minutes = divmod(minutes, 60)
     text = f"{hours}h{minutes}m" if hours else f"{minutes}m" if minutes else ""
     return f"{sign}{text}{_decimal(value, SECOND)}s"
@@ -166,7 +110,7 @@ def since_to_instant(text: str, now: float) -> str:
     Raises:
         InvalidError: the text has none of these forms.
     """
-    if not text or re.fullmatch(r"\d+(\.\d+)?", text):
+    if not text or re.fullmatch(r"[0-9]+(\.[0-9]+)?", text):
         return text
     try:
         return f"{now - parse_duration(text) / SECOND:.9f}"
@@ -175,7 +119,13 @@ def since_to_instant(text: str, now: float) -> str:
     try:
         instant = datetime.fromisoformat(text)
     except ValueError:
-        message = f'invalid value for "since": failed to parse value as time or duration: "{text}"'
+        message = (
+            f'invalid value for "since": failed to parse value as time or duration: {quoted(text)}'
+        )
         raise InvalidError(message) from None
     # As in Docker, a time without a zone is in the time zone of this machine.
     return f"{instant.timestamp():.9f}"
+
+
+if not TYPE_CHECKING:
+    __getattr__ = module_getattr(__name__)

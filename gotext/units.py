@@ -1,43 +1,18 @@
-"""Reads and writes sizes and numbers of CPUs in the forms of Docker's client. Pure.
+"""Writes sizes and reads numbers of CPUs in the forms of Docker's client. Pure.
 
-Sizes are read in binary units: "512m" means 512 MiB. They are written in binary units for resources
-("512MiB") and in decimal units for images ("1.23GB").
+Sizes have binary units for resources ("512MiB") and decimal units for images ("1.23GB").
 """
 
 from __future__ import annotations
 
 import re
+from typing import TYPE_CHECKING
 
+from proto.aliases import module_getattr
 from proto.errors import InvalidError
 
-_SIZE = re.compile(r"(\d+(?:\.\d+)*) ?(.*)", re.DOTALL | re.ASCII)
-_SCALES = {letter: 1024**power for power, letter in enumerate("bkmgtpezy") if letter != "b"}
 _RATIONAL = re.compile(r"[-+0-9./]{1,50}(?:[eE][-+]?[0-9]{1,2})?")
 NANO = 1_000_000_000
-
-
-def parse_bytes(text: str) -> int:
-    """Read a size in binary units, such as "512m" or "1.5 GiB"; without a unit, in bytes.
-
-    Raises:
-        InvalidError: the text is no size. The message is that of Docker's client.
-    """
-    from decimal import Decimal, InvalidOperation  # noqa: PLC0415 -- most commands need it not
-
-    invalid = InvalidError(f"invalid size: '{text}'")
-    match = _SIZE.fullmatch(text)
-    if match is None:
-        raise invalid
-    number, suffix = match[1], match[2].lower()
-    scale = 1
-    if suffix and suffix != "b":
-        scale = _SCALES.get(suffix[0], 0)
-        if not scale or suffix[1:] not in {"", "b", "ib"}:
-            raise InvalidError(f"invalid suffix: '{match[2].lower()}'")
-    try:
-        return int(Decimal(number) * scale)
-    except InvalidOperation:
-        raise invalid from None
 
 
 def parse_nano_cpus(text: str) -> int:
@@ -46,7 +21,7 @@ def parse_nano_cpus(text: str) -> int:
     Raises:
         InvalidError: the text is no number of CPUs. The message is that of Docker's client.
     """
-    from fractions import Fraction  # noqa: PLC0415 -- as above
+    from fractions import Fraction  # noqa: PLC0415 -- most commands do not need it
 
     try:
         # A number such as 1e999999999 would fill the memory.
@@ -81,3 +56,7 @@ def binary_size(size: float) -> str:
     """Write a size in binary units: "512MiB", "7.675GiB"."""
     value, unit = _scaled(size, 1024.0, ("B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"))
     return _significant(value, 4) + unit
+
+
+if not TYPE_CHECKING:
+    __getattr__ = module_getattr(__name__)

@@ -116,6 +116,8 @@ RESTORES_LEVEL = 16
 """The level of drills, of marks on damaged backups, and of time limits for backup jobs."""
 OUTAGES_LEVEL = 17
 """From this level on a cluster waits when many nodes go silent, and stores their use of memory."""
+UNITS_LEVEL = 17
+"""From this level on labels and options may have any duration or size of `proto/units`."""
 
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),

@@ -10,9 +10,11 @@ not all texts that are shown come from the store.
 from __future__ import annotations
 
 import codecs
-import re
 from collections.abc import Iterable
 from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+from proto.aliases import module_getattr
 
 CUT_MARK = "…"
 """The last character of a text that was shortened."""
@@ -123,30 +125,6 @@ def whole_number(text: str) -> int | None:
     return int(text)
 
 
-_DURATION = re.compile(r"(?:([0-9]+)h)?(?:([0-9]+)m)?(?:([0-9]+(?:\.[0-9]+)?)s)?(?:([0-9]+)ms)?")
-_UNIT_SECONDS = (3600.0, 60.0, 1.0, 0.001)
-
-
-def duration_seconds(text: str) -> float | None:
-    """Read a duration such as `1m30s`, or `0`; None if the text is not one."""
-    if text == "0":
-        return 0.0
-    match = _DURATION.fullmatch(text)
-    if not text or match is None:
-        return None
-    return sum(
-        float(number) * unit for number, unit in zip(match.groups("0"), _UNIT_SECONDS, strict=True)
-    )
-
-
-def parse_long_duration(text: str) -> float | None:
-    """Like `duration_seconds`, also with weeks and days first, as in `2w` or `1d12h`."""
-    match = re.fullmatch(r"(?:([0-9]{1,6})w)?(?:([0-9]{1,6}(?:\.[0-9]+)?)d)?(.*)", text)
-    if not text or match is None or (rest := duration_seconds(match[3] or "0")) is None:
-        return None
-    return (7 * int(match[1] or 0) + float(match[2] or 0)) * 86_400 + rest
-
-
 def quoted(text: str) -> str:
     """Return a text as a message can quote it: in double quotes, printable and not too long."""
     return f'"{printable(text, QUOTED_CHARACTERS_MAX)}"'
@@ -177,3 +155,7 @@ def _shown(character: str) -> str:
 def time_of_day(wall: float) -> str:
     """Write seconds since the epoch as the time of day, for "since 12:34:56 UTC" in messages."""
     return datetime.fromtimestamp(wall, UTC).strftime("%H:%M:%S UTC")
+
+
+if not TYPE_CHECKING:
+    __getattr__ = module_getattr(__name__)

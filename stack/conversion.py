@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
-from gotext.durations import parse_duration
 from gotext.units import parse_nano_cpus
 from proto.deployments.stacks import IMAGE_LABEL as IMAGE_LABEL  # noqa: PLC0414 -- exported
 from proto.errors import InvalidError
@@ -20,6 +19,7 @@ from proto.networking.linknames import OPTION_INTERFACE
 from proto.services.choices import PUBLISH_ADDRESS
 from proto.services.dependencies import DEPENDS_ON
 from proto.text import whole_number
+from proto.units.durations import parse_duration
 from stack.capabilities import effective_capabilities
 from stack.dependencies import apply_one_off_policies, dependencies_label, in_order
 from stack.duplicates import duplicated, file_target

@@ -11,12 +11,13 @@ import re
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Any, NamedTuple
 
-from gotext.durations import expand_days, format_duration, parse_duration
-from gotext.units import parse_bytes
+from gotext.durations import format_duration
 from gotext.words import command_words
 from proto.address import PORT_MAX
 from proto.errors import InvalidError
 from proto.text import did_you_mean, quoted
+from proto.units.durations import parse_duration
+from proto.units.sizes import parse_bytes
 from stack.document import Path, Position
 from stack.overrides import Effect, Override, Overrides
 from stack.report import Report
@@ -200,7 +201,7 @@ def duration(value: Any, spot: Spot) -> str:
     """Read a duration in Go's notation, or with days and weeks; a duration of 0 is omitted."""
     if type(value) in {int, float}:
         raise spot.wrong(f"must be a duration with a unit, such as {value}s")
-    written = expand_days(text(value, spot))
+    written = text(value, spot)
     try:
         nanoseconds = parse_duration(written)
     except InvalidError as error:

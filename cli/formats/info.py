@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from gotext.durations import SECOND, human_duration
+from gotext.durations import human_duration
 from gotext.units import binary_size
+from proto.units.durations import SECOND
 
 _COMPONENT = (
     ("Version", "Version"),

@@ -18,7 +18,6 @@ import msgspec
 from engine.convert.common import Json
 from engine.convert.task import state_word
 from engine.schema.words import choices, word_of
-from gotext.durations import expand_days, parse_duration
 from gotext.timestamps import parse_moment
 from proto.errors import InvalidError
 from proto.ids import ImageID, NodeID, ServiceID
@@ -38,6 +37,7 @@ from proto.objects import (
 )
 from proto.patterns import searcher
 from proto.states import TaskState
+from proto.units.durations import parse_duration
 from worker.images.api import Image
 from worker.task.summary import ContainerSummary
 from worker.volume.record import Volume
@@ -424,7 +424,7 @@ def _moment(text: str, now: float) -> float:
     """Read a duration such as `1h30m` before now, or a time; a number alone is a time."""
     if text[-1:].isalpha() and "-" not in text:
         with contextlib.suppress(InvalidError):
-            return now - parse_duration(expand_days(text)) / NANOSECONDS
+            return now - parse_duration(text) / NANOSECONDS
     return parse_moment(text, "until") / NANOSECONDS
 
 

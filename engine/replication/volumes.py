@@ -117,7 +117,9 @@ async def create(
             wanted.options and wanted.driver != REPLICATED_DRIVER
         ):
             raise ConflictError(f"volume {name} already exists with driver {REPLICATED_DRIVER}")
-        if parse_settings(wanted.options, row.settings) != row.settings:
+        # As texts, since earlier versions have stored 1400ms as 1.4000000000000001 seconds.
+        settings = parse_settings(wanted.options, row.settings)
+        if format_settings(settings) != format_settings(row.settings):
             raise ConflictError(f"volume {name} exists with other options: see swarm volume update")
         if backup_labels_in(wanted.labels):
             require_backup_commands(rights, row.collection, wanted.labels, row.labels)

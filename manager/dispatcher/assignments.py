@@ -24,7 +24,7 @@ from proto.networking.ports import with_allocated_numbers
 from proto.objects import PortConfig, Service, ServiceSpec, Task, spec_version_id
 from proto.sessions.assignments import Assignment, AssignmentChanges, CompleteAssignments
 from proto.states import TaskState
-from proto.volumes.labellevels import limit_mount_labels
+from proto.volumes.labellevels import limit_spec
 from scheduler import Difference, difference_of
 
 # Source: swarmkit manager/dispatcher/dispatcher.go (modificationBatchLimit).
@@ -196,8 +196,8 @@ def _assignment(view: View, task: Task) -> Assignment:
     row = view.spec_versions.get(spec_version_id(task.service_id, task.spec_version))
     assert row is not None, "a spec version is kept while a task names it"
     spec = row.spec
-    if spec.task.container.mounts and (node := view.nodes.get(task.node_id)) is not None:
-        spec = limit_mount_labels(spec, node.description.engine.feature_level)
+    if (node := view.nodes.get(task.node_id)) is not None:
+        spec = limit_spec(spec, node.description.engine.feature_level)
     service = find_reachable(view, task.service_id)
     allocated = service.endpoint.ports if service is not None else ()
     is_present = service is not None and service.spec_version == task.spec_version

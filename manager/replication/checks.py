@@ -14,7 +14,7 @@ from manager.store.interruptions.successors import find_next_version, list_neede
 from proto.objects import VolumeOperation, spec_version_id
 from proto.objects.replication import MIGRATE, RUNNING
 from proto.sessions.assignments import Assignment
-from proto.volumes.labellevels import limit_mount_labels
+from proto.volumes.labellevels import limit_spec
 from worker.replication.messages import CheckTask
 
 
@@ -34,7 +34,7 @@ def list_checks(view: View, operation: VolumeOperation) -> Iterator[CheckTask]:
             is_moving = task.node_id in {"", operation.source}
             if is_moving and spec_version_id(service.id, version) == row.id:
                 successor = replace(task, node_id=operation.destination, spec_version=version)
-                assignment = Assignment(successor, limit_mount_labels(row.spec, level))
+                assignment = Assignment(successor, limit_spec(row.spec, level))
                 yield CheckTask(operation.id, assignment, auth, needs_image)
 
 

@@ -5,9 +5,10 @@ from __future__ import annotations
 import argparse
 from collections.abc import Callable
 
-from gotext.units import parse_bytes, parse_nano_cpus
+from gotext.units import parse_nano_cpus
 from proto.errors import InvalidError
 from proto.text import quoted
+from proto.units.sizes import parse_bytes
 from worker.build.settings import (
     CACHE_BYTES_DEFAULT_MAX,
     CACHE_PERCENT_DEFAULT,

@@ -32,6 +32,7 @@ from node.settings.dockerdkeys import arguments_of, key_of
 from node.settings.proxies import Proxies
 from overlay.instance import Instance, derived_suffix
 from proto.errors import InvalidError
+from proto.units.durations import read_seconds
 
 CONFIG_FILE = Path("/etc/swarm/swarmd.toml")
 JSON_FILE = CONFIG_FILE.with_suffix(".json")
@@ -119,6 +120,17 @@ def _naming_key(message: str) -> str:
         lambda found: f'key "{key_of(found[1])}":',
         message,
     )
+
+
+def _parse_tick(text: str) -> float:
+    try:
+        return float(text)
+    except ValueError:
+        if (seconds := read_seconds(text)) is None:
+            raise argparse.ArgumentTypeError(
+                "must be seconds, or a duration such as 100ms"
+            ) from None
+        return seconds
 
 
 def _installed_file() -> Path | None:
@@ -311,9 +323,9 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--raft-tick",
-        type=float,
+        type=_parse_tick,
         default=default.raft_tick_seconds,
-        metavar="SECONDS",
+        metavar="DURATION",
         help=(
             "duration of a Raft tick, the unit of swarm update --election-tick (default: "
             "%(default)s)"

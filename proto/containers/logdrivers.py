@@ -18,13 +18,16 @@ from proto.objects import Driver
 from proto.objects.notes import INT64_MAX
 from proto.patterns import searcher
 from proto.text import quoted
+from proto.units.sizes import read_bytes
 
 LOG_DRIVERS = tuple(sorted(("json-file", "local", "none", *OPTIONS)))
 
 FORMAT_OPTION = "format"
 """Of the driver json-file: `cri`, the default, or `json` for files that log shippers can read."""
 
-_SIZE = re.compile(r"(\d+(?:\.\d+)?) ?([kmgtp]?)i?b?", re.IGNORECASE | re.ASCII)
+SIZE_BASE = 1000
+"""As in Docker, the sizes of logs are decimal."""
+
 _DETAILS = frozenset({"env", "env-regex", "labels", "labels-regex", "tag"})
 _FILES = frozenset({"max-file", "max-size"})
 # Options that do not change the lines which a reader gets: they are accepted and have no effect.
@@ -178,12 +181,6 @@ def _names_of(text: str) -> tuple[str, ...]:
 
 
 def _bytes_of(text: str, option: str) -> int:
-    """Read a size such as `10m` or `1.5g`, in powers of 1000."""
-    match = _SIZE.fullmatch(text)
-    size = 0
-    if match is not None:
-        power = " kmgtp".index(match[2].lower() or " ")
-        size = int(min(float(match[1]) * 1000**power, INT64_MAX))
-    if size <= 0:
-        raise InvalidError(f"log opt {option}: {text!r} is not a valid size, such as 10m")
-    return size
+    if not (size := read_bytes(text, base=SIZE_BASE)):
+        raise InvalidError(f"log opt {option}: {text[:60]!r} is not a valid size, such as 10m")
+    return min(size, INT64_MAX)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 
 from msgspec.structs import replace
@@ -10,7 +9,9 @@ from msgspec.structs import replace
 from proto.errors import InvalidError
 from proto.objects.replication import REPLICATED_OPTIONS, VolumeSettings
 from proto.replication.leases import LEASE_SECONDS
-from proto.text import did_you_mean, duration_seconds, quoted, whole_number
+from proto.text import did_you_mean, quoted, whole_number
+from proto.units.durations import read_seconds
+from proto.units.sizes import read_bytes
 
 SIZE_BYTES_MIN, SIZE_BYTES_MAX = 256 << 20, 15 << 40
 """btrfs needs the first, and a file on ext4 has less than 16 TiB."""
@@ -19,7 +20,6 @@ INTERVAL_SECONDS_MIN, INTERVAL_SECONDS_MAX = 1.0, 3600.0
 LOSS_MARGIN_SECONDS = LEASE_SECONDS + 4.0
 """What a fail-over may lose beyond the interval: the lease, a transfer and an election."""
 
-_SIZE = re.compile(r"([0-9]{1,15}(?:\.[0-9]{1,9})?) ?(?:([kmgt])i?)?b?", re.IGNORECASE)
 _MIB = 1 << 20
 
 
@@ -58,13 +58,10 @@ def parse_settings(
 
 
 def _parse_size(text: str) -> int:
-    match = _SIZE.fullmatch(text)
-    size = (
-        0.0 if match is None else float(match[1]) * 1024 ** " kmgt".index((match[2] or " ").lower())
-    )
+    size = read_bytes(text) or 0
     if not SIZE_BYTES_MIN <= size <= SIZE_BYTES_MAX:
         raise InvalidError(f"invalid size {quoted(text)}: use 256M to 15T, such as 20G")
-    return -(-int(size) // _MIB) * _MIB
+    return -(-size // _MIB) * _MIB
 
 
 def _parse_copies(text: str) -> int:
@@ -75,7 +72,7 @@ def _parse_copies(text: str) -> int:
 
 
 def _parse_interval(text: str) -> float:
-    seconds = duration_seconds(text)
+    seconds = read_seconds(text)
     if seconds is None or not INTERVAL_SECONDS_MIN <= seconds <= INTERVAL_SECONDS_MAX:
         raise InvalidError(f"invalid interval {quoted(text)}: use 1s to 1h, such as 5s")
     return seconds
@@ -84,7 +81,7 @@ def _parse_interval(text: str) -> float:
 def _parse_loss(text: str) -> float | None:
     if text in {"", "none"}:
         return None
-    seconds = duration_seconds(text)
+    seconds = read_seconds(text)
     if seconds is None:
         raise InvalidError(f"invalid max-loss {quoted(text)}: use a duration such as 30s, or none")
     return seconds
@@ -97,5 +94,5 @@ def format_settings(settings: VolumeSettings) -> dict[str, str]:
         "size": f"{mebibytes}M" if mebibytes % 1024 else f"{mebibytes // 1024}G",
         "copies": str(settings.copies),
         "interval": f"{settings.interval_seconds:.10g}s",
-        **({} if loss is None else {"max-loss": f"{loss:.10g}s"}),
+        **({} if loss is None else {"max-loss": f"{loss:f}".rstrip("0").rstrip(".") + "s"}),
     }

@@ -18,7 +18,8 @@ import msgspec
 from proto.address import PORT_MAX
 from proto.errors import InvalidError
 from proto.routing.forwardauth import parse_auth_address
-from proto.text import did_you_mean, duration_seconds, quoted, whole_number
+from proto.text import did_you_mean, quoted, whole_number
+from proto.units.durations import read_seconds
 
 ROUTE_LABEL = "swarm.route"
 
@@ -420,7 +421,7 @@ def _flag(what: str, text: str) -> bool:
 
 
 def _timeout(what: str, text: str) -> float:
-    seconds = duration_seconds(text)
+    seconds = read_seconds(text)
     if seconds is None or not 1 <= seconds <= TIMEOUT_SECONDS_MAX:
         raise InvalidError(f"{what} is {quoted(text)}: use a duration from 1s to 24h, such as 5m")
     return seconds

@@ -6,12 +6,12 @@ program `swarm` has the flag `--autoscale` for it.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
 from proto.errors import InvalidError
 from proto.text import quoted, whole_number
+from proto.units.durations import read_seconds
 
 AUTOSCALE = "swarm.autoscale"
 
@@ -25,7 +25,6 @@ _EXAMPLE = (
     "use the form min=2,max=10,cpu=70%, optionally with the stabilization windows up=15s and "
     "down=5m"
 )
-_UNIT_SECONDS = {"s": 1, "m": 60, "h": 3600}
 
 
 class ScalingRule(NamedTuple):
@@ -103,11 +102,10 @@ def _share(text: str, parts: Mapping[str, str], key: str) -> float:
 def _seconds(text: str, parts: Mapping[str, str], key: str, default: float) -> float:
     if key not in parts:
         return default
-    match = re.fullmatch(r"([0-9]{1,6})([smh])", parts[key])
-    seconds = int(match[1]) * _UNIT_SECONDS[match[2]] if match else WINDOW_SECONDS_MAX + 1
-    if seconds > WINDOW_SECONDS_MAX:
+    seconds = read_seconds(parts[key])
+    if seconds is None or seconds > WINDOW_SECONDS_MAX:
         raise _invalid(text, f"{key} must be a duration such as 30s or 5m, at most one hour")
-    return float(seconds)
+    return seconds
 
 
 def _invalid(text: str, reason: str) -> InvalidError:

@@ -14,9 +14,7 @@ from proto.containers.signals import is_signal
 from proto.errors import InvalidError
 from proto.services.dependencies import check_dependencies
 from proto.services.updatesteps import check_update_steps
-from proto.text import duration_seconds, parse_long_duration
-
-_DAY_SECONDS = 86_400
+from proto.units.durations import read_seconds
 
 
 class Choice(NamedTuple):
@@ -70,9 +68,7 @@ class Period(NamedTuple):
             )
 
     def _read(self, labels: Mapping[str, str]) -> float | None:
-        # Older workers read some of the shorter periods, and know no days.
-        parse = parse_long_duration if self.seconds_max > _DAY_SECONDS else duration_seconds
-        seconds = parse(labels.get(self.label, ""))
+        seconds = read_seconds(labels.get(self.label, ""))
         return seconds if seconds is not None and seconds <= self.seconds_max else None
 
 

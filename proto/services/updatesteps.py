@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from proto.errors import InvalidError
-from proto.text import duration_seconds
+from proto.units.durations import read_seconds
 
 UPDATE_STEPS = "swarm.update.steps"
 STEPS_MAX = 20
@@ -72,7 +72,7 @@ def _parsed(text: str) -> tuple[UpdateStep, ...] | None:
         if size is not None:
             steps.append(UpdateStep(int(size[1]), is_share=bool(size[2])))
             continue
-        seconds = duration_seconds(word)
+        seconds = read_seconds(word)
         if not steps or (word != PAUSE and not 0 < (seconds or 0) <= SECONDS_MAX):
             return None
         steps[-1] = steps[-1]._replace(

@@ -9,7 +9,8 @@ from typing import NamedTuple
 from proto.errors import InvalidError
 from proto.services.choices import BACKUP_CHECK_LABEL, BACKUP_LABEL, Choice, backup_labels_in
 from proto.services.schedules import Schedule
-from proto.text import did_you_mean, parse_long_duration, quoted
+from proto.text import did_you_mean, quoted
+from proto.units.durations import read_seconds
 
 PAUSE, STOP, DUMP, LIVE = "pause", "stop", "dump", "live"
 ENABLED = Choice(BACKUP_LABEL, ("true", "false"), "whether the volume is backed up on a schedule")
@@ -64,7 +65,7 @@ def parse_retention(text: str) -> Retention:
     within, counts = 0.0, dict[str, int]()
     for part in text.split(","):
         key, _, value = (word.strip() for word in part.partition("="))
-        if key == "within" and (seconds := parse_long_duration(value)) is not None:
+        if key == "within" and (seconds := read_seconds(value)) is not None:
             within = seconds
         elif key in PERIODS and re.fullmatch(r"[0-9]{1,9}", value):
             counts[key] = int(value)
@@ -114,7 +115,7 @@ def parse_policy(labels: Mapping[str, str]) -> BackupPolicy:
 def _parse_limit(labels: Mapping[str, str], method: str) -> float:
     if LIMIT_LABEL not in labels:
         return STOP_SECONDS if method == STOP else PAUSE_SECONDS
-    seconds = parse_long_duration(labels[LIMIT_LABEL])
+    seconds = read_seconds(labels[LIMIT_LABEL])
     if not seconds or seconds > LIMIT_SECONDS_MAX:
         raise InvalidError(
             f"the volume label {LIMIT_LABEL} is {quoted(labels[LIMIT_LABEL])}: use a duration of "

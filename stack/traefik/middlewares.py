@@ -10,7 +10,8 @@ import msgspec
 from proto.errors import InvalidError
 from proto.routing.forwardauth import IDENTITY_PREFIXES, parse_auth_address
 from proto.routing.routes import RATE_PERIODS, parse_network
-from proto.text import duration_seconds, whole_number
+from proto.text import whole_number
+from proto.units.durations import read_seconds
 from stack.traefik.headers import convert_headers
 from stack.traefik.labels import Labels, split_list
 
@@ -162,7 +163,7 @@ def _forward_auth(effects: Effects, settings: Mapping[str, str]) -> list[str]:
 
 def _rate_limit(effects: Effects, settings: Mapping[str, str]) -> list[str]:
     average, period = whole_number(settings.get("average", "0")), settings.get("period", "1s")
-    seconds = whole_number(period) or duration_seconds(period)
+    seconds = whole_number(period) or read_seconds(period)
     if average is None or not seconds or seconds < 0:
         raise InvalidError("its average or period is not valid")
     if not average:

@@ -14,10 +14,10 @@ from collections.abc import Collection, Mapping, Sequence
 
 import msgspec
 
-from gotext.durations import expand_days, parse_positive_duration
 from proto.errors import ConflictError, InvalidError, NotFoundError
 from proto.ids import ImageID
 from proto.images import references
+from proto.units.durations import parse_positive_duration
 from worker.images import state as states
 from worker.images.api import Deletion, ImageConfig
 from worker.images.config import seconds_of
@@ -153,7 +153,7 @@ def _moment(text: str, now: float) -> float:
         return float(text)
     if seconds := seconds_of(text):
         return seconds
-    return now - parse_positive_duration(expand_days(text)) / _NANOSECONDS
+    return now - parse_positive_duration(text) / _NANOSECONDS
 
 
 def _has_label(labels: Mapping[str, str], wanted: str) -> bool:

@@ -12,12 +12,13 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 from msgspec.structs import replace
-from proto.channel.messages import Progress, Text
 
 from disk.files import sync_directory
 from disk.replace import replace_file
+from proto.channel.messages import Progress, Text
 from proto.errors import ConflictError, UnavailableError
 from proto.ids import NodeID
+from proto.services.oldunits import find_volume_rewrites
 from proto.system.waiting import run_together, until_first
 from worker.copying.volumes import UNSCHEDULED, find_obstacle, find_volume
 from worker.diskspace import check_reserve
@@ -90,7 +91,9 @@ class Migrations:
             await peer.send(m.Transfer(order.operation_id))
             for volume in volumes:
                 _mark_sent(volume, order.operation_id)
-                await peer.send(m.Content(volume))
+                # This node does not know the versions of the destination and the leader.
+                labels = {**volume.labels, **find_volume_rewrites(volume.labels)}
+                await peer.send(m.Content(replace(volume, labels=labels)))
                 sending = self._send_content(peer, volume, report)
                 await peer.keep_alive(run_together(sending, peer.receive(Text)))
         if self._is_any_used(volumes):

@@ -15,7 +15,6 @@ from typing import Literal
 
 import msgspec
 
-from gotext.units import parse_bytes
 from proto.containers.healthchecks import check_health
 from proto.containers.logdrivers import LOG_DRIVERS, log_settings_of
 from proto.errors import ConflictError, InvalidError
@@ -33,6 +32,7 @@ from proto.objects import (
     StandaloneSpec,
 )
 from proto.text import quoted
+from proto.units.sizes import parse_bytes
 from proto.validation.mounts import PROPAGATIONS
 from proto.validation.texts import split_extra_host
 from worker.images.api import ImageConfig

@@ -9,7 +9,8 @@ from cli.commands.access.common import DESCRIPTION, PREFIX, Objects, given
 from cli.output.views import Row
 from cli.parsing.flags import Flag, Flags, unsigned
 from cli.program import Console, Spec
-from gotext.units import binary_size, parse_bytes, parse_nano_cpus
+from gotext.units import binary_size, parse_nano_cpus
+from proto.units.sizes import parse_bytes
 
 _NO_LIMIT = -1
 _QUOTA_MEMBERS = {

@@ -14,8 +14,9 @@ from cli.files.contentfile import given_text
 from cli.output.views import inspect
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from gotext.durations import expand_days, format_duration, parse_positive_duration
+from gotext.durations import format_duration
 from proto.text import system_reason
+from proto.units.durations import parse_positive_duration
 from proto.volumes.backupwire import JOBS_PATH, TARGET_PATH, VOLUMES_PATH
 
 _RECORD_BYTES_MAX = 16 * 1024 * 1024
@@ -41,7 +42,7 @@ def _set(console: Console, flags: Flags, arguments: list[str]) -> None:
     if "drill-schedule" in flags:
         body["DrillSchedule"] = flags["drill-schedule"] or "off"
     if "stall-timeout" in flags:
-        body["StallSeconds"] = parse_positive_duration(expand_days(flags["stall-timeout"])) / 1e9
+        body["StallSeconds"] = parse_positive_duration(flags["stall-timeout"]) / 1e9
     coverage = console.engine.post(TARGET_PATH, body)
     target = console.engine.get(TARGET_PATH)
     console.line(f"Backups go to {target['URL']}, on the schedule {target['Schedule']} (UTC).")

@@ -8,7 +8,6 @@ from typing import Any
 from cli.commands import common
 from cli.commands.backups.progress import DETACH, follow_jobs
 from cli.commands.images.repo import ago
-from cli.commands.signin.client import expiry
 from cli.errors import CommandError
 from cli.output.views import Listing, Row
 from cli.parsing.flags import Flag, Flags
@@ -17,6 +16,7 @@ from gotext.durations import since_to_instant
 from gotext.units import human_size
 from proto.errors import InvalidError
 from proto.text import quoted
+from proto.units.durations import parse_seconds
 from proto.volumes.backupwire import STATUS_PATH, VOLUMES_PATH
 
 _SHORT_ID = 12
@@ -117,7 +117,7 @@ def _back_up(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 def _parse_moment(text: str, now: float) -> float:
     try:
-        return now - expiry(text)
+        return now - parse_seconds(text)
     except InvalidError:
         try:
             # The list shows whole seconds, and such a time includes its backup.

@@ -19,9 +19,10 @@ from cli.parsing import values
 from cli.parsing.flags import Flag, Flags, signed
 from cli.parsing.keyvalues import as_mapping, label
 from cli.program import Console, Spec
-from gotext.units import human_size, parse_bytes, parse_nano_cpus
+from gotext.units import human_size, parse_nano_cpus
 from proto.errors import InvalidError
 from proto.text import whole_number
+from proto.units.sizes import parse_bytes
 from stack.ports import Port, parse_short, split_host
 
 _CONTAINERS = "[OPTIONS] CONTAINER [CONTAINER...]"

@@ -18,15 +18,15 @@ from cli.output.views import Listing, inspect
 from cli.parsing.flags import Flag, Flags, unsigned
 from cli.program import Console, Spec
 from cli.signin.prompts import secrets_from_stdin
-from gotext.durations import expand_days, parse_positive_duration
 from proto.deployments.gitwire import DEPLOYED, SOURCES_PATH, UNCHANGED
+from proto.units.durations import parse_positive_duration
 
 _COLUMNS = ("Stack", "URL", "Ref", "State", "Commit", "Result")
 _SOURCES = Listing({name: name.upper() for name in _COLUMNS}, _COLUMNS)
 
 
 def _parse_seconds(text: str) -> float:
-    return parse_positive_duration(expand_days(text)) / 1e9
+    return parse_positive_duration(text) / 1e9
 
 
 _FIELDS = {

@@ -12,15 +12,16 @@ from cli.errors import CommandError
 from cli.output.views import Listing, Row
 from cli.parsing.flags import Flag, Flags, unsigned
 from cli.program import Console, Spec
-from gotext.durations import human_duration, parse_instant, parse_positive_duration
-from gotext.units import human_size, parse_bytes
+from gotext.durations import human_duration, parse_instant
+from gotext.units import human_size
 from proto.errors import InvalidError
 from proto.images.registry import REGISTRY_PATH, check_repository_name, is_tag
+from proto.units.durations import parse_seconds
+from proto.units.sizes import parse_bytes
 
 _REPOSITORIES = f"{REGISTRY_PATH}/repositories"
 _NONE = "none"
 _NO_LIMIT = -1
-_DAYS = re.compile(r"([0-9]{1,6})d")
 _MEMBERS = {
     "collection": "Collection",
     "description": "Description",
@@ -37,11 +38,6 @@ def address(name: str) -> str:
     return f"{_REPOSITORIES}/{name.replace('/', '%2F')}"
 
 
-def _seconds(text: str) -> float:
-    days = _DAYS.fullmatch(text)
-    return int(days[1]) * 86_400.0 if days else parse_positive_duration(text) / 1e9
-
-
 def parse_rule(text: str, pattern_key: str = "tags") -> dict[str, Any] | None:
     """Read a retention rule as the API has it; None for `none`."""
     if text == _NONE:
@@ -49,7 +45,7 @@ def parse_rule(text: str, pattern_key: str = "tags") -> dict[str, Any] | None:
     readers: dict[str, tuple[str, Callable[[str], object]]] = {
         pattern_key: ("Pattern", str),
         "last": ("KeepLast", unsigned),
-        "age": ("KeepSeconds", _seconds),
+        "age": ("KeepSeconds", parse_seconds),
     }
     rule: dict[str, Any] = {}
     for part in text.split(","):
@@ -81,7 +77,7 @@ _FLAGS = (
         "keep-untagged",
         "duration",
         "How long a manifest stays without a tag, or forever (default)",
-        parse=lambda text: _NO_LIMIT if text == "forever" else _seconds(text),
+        parse=lambda text: _NO_LIMIT if text == "forever" else parse_seconds(text),
     ),
     Flag("public", "", "Let anybody pull, without signing in"),
     Flag(

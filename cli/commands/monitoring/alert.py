@@ -6,13 +6,13 @@ from typing import Any
 
 from cli.commands import common
 from cli.commands.images.repo import ago
-from cli.commands.signin.client import expiry
 from cli.errors import CommandError
 from cli.output.views import Listing, Row
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from proto.monitoring.alertwire import ALERTS_PATH, SILENCES_PATH
 from proto.text import quoted
+from proto.units.durations import parse_seconds
 
 _SHORT_ID = 12
 _COLUMNS = ("ID", "Severity", "Object", "State", "Began", "Summary")
@@ -82,7 +82,7 @@ def _unsilence(console: Console, _flags: Flags, arguments: list[str]) -> None:
 
 
 _ALL = Flag("all", "", "Also show resolved alerts", "a")
-_FOR = Flag("for", "duration", "How long, such as 2h or 7d", parse=expiry)
+_FOR = Flag("for", "duration", "How long, such as 2h or 7d", parse=parse_seconds)
 LIST = Spec(_list, (_ALL, common.FORMAT, common.QUIET_IDS), "[OPTIONS]")
 INSPECT = Spec(_inspect, (), "ALERT|OBJECT [ALERT|OBJECT...]", least=1, most=None)
 SILENCE = Spec(_silence, (_FOR, common.FORMAT), "[OPTIONS] [OBJECT...]", most=None)

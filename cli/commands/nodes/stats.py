@@ -6,7 +6,6 @@ import json
 import shutil
 
 from cli.commands import common
-from cli.commands.signin.client import expiry
 from cli.connection.transport import quoted
 from cli.errors import CommandError
 from cli.parsing.flags import Flag, Flags
@@ -17,13 +16,14 @@ from cli.stats.rows import NODES, SERVICES, format_node, format_service
 from proto.errors import InvalidError
 from proto.monitoring.historypaths import SPAN_SECONDS_DEFAULT, SPAN_SECONDS_MAX
 from proto.text import printable_json
+from proto.units.durations import parse_seconds
 
 EVENTS_MAX = 10
 """How many deployments and alerts are listed below the charts."""
 
 
 def _parse_span(text: str) -> int:
-    seconds = int(expiry(text))
+    seconds = int(parse_seconds(text))
     if not 0 < seconds <= SPAN_SECONDS_MAX:
         raise InvalidError("the history reaches from 1s to 30d")
     return seconds

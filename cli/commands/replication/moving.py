@@ -11,7 +11,8 @@ from cli.errors import CommandError
 from cli.parsing.flags import Flag, Flags
 from cli.parsing.keyvalues import as_mapping
 from cli.program import Console, Spec
-from proto.text import duration_seconds, quoted
+from proto.text import quoted
+from proto.units.durations import read_seconds
 
 OPTION = Flag("opt", "map", "Set an option: size, copies, interval or max-loss", "o", many=True)
 _FROM = Flag("from", "string", "The node of a local volume whose name several have")
@@ -57,7 +58,7 @@ def _promote(console: Console, flags: Flags, arguments: list[str]) -> None:
     body: dict[str, object] = {"Name": arguments[0]}
     if flags.is_on("ignore-obstacles"):
         body["IgnoreObstacles"] = True
-    limit = duration_seconds(flags["max-loss"]) if "max-loss" in flags else None
+    limit = read_seconds(flags["max-loss"]) if "max-loss" in flags else None
     if "max-loss" in flags and not limit:
         raise CommandError(f"invalid --max-loss {quoted(flags['max-loss'])}: use 30s or 5m")
     plan = send_change(console, "promote", body | {"DryRun": True})

@@ -8,7 +8,6 @@ from cli.collectionflag import COLLECTION
 from cli.commands import common
 from cli.commands.scanning import output
 from cli.commands.scanning.output import Json
-from cli.commands.signin.client import expiry
 from cli.connection.transport import quoted
 from cli.errors import CommandError
 from cli.output.tables import layout
@@ -17,6 +16,7 @@ from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from gotext.durations import parse_instant
 from proto.images.scanning import SCANS_PATH
+from proto.units.durations import parse_seconds
 
 _DISMISSALS = f"{SCANS_PATH}/dismissals"
 _SECONDS_MAX = 100 * 366 * 86_400
@@ -91,7 +91,7 @@ def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
 def _expiry(text: str) -> float | datetime:
     """Read a date or time, or else a duration in seconds."""
     moment = parse_instant(text) if "-" in text else None
-    return expiry(text) if moment is None else datetime.fromtimestamp(moment, UTC)
+    return parse_seconds(text) if moment is None else datetime.fromtimestamp(moment, UTC)
 
 
 def _dismiss(console: Console, flags: Flags, arguments: list[str]) -> None:

@@ -13,7 +13,6 @@ from typing import IO, Any
 
 from cli.commands.scanning import output
 from cli.commands.scanning.output import Json
-from cli.commands.signin.client import expiry
 from cli.connection.transport import encoded
 from cli.errors import CommandError
 from cli.parsing.flags import Flag, Flags
@@ -22,6 +21,7 @@ from gotext.durations import human_duration
 from gotext.units import human_size
 from proto.images.scanning import SCANS_PATH
 from proto.text import system_reason, well_formed
+from proto.units.durations import parse_seconds
 
 _PATH = f"{SCANS_PATH}/database"
 _DEFAULT = "default"
@@ -124,7 +124,7 @@ def _status(console: Console, flags: Flags, _arguments: list[str]) -> None:
 
 
 def _interval(text: str) -> int:
-    return 0 if text in {"0", "never"} else max(1, round(expiry(text)))
+    return 0 if text in {"0", "never"} else max(1, round(parse_seconds(text)))
 
 
 def _schedule(console: Console, flags: Flags, _arguments: list[str]) -> None:

@@ -9,10 +9,11 @@ from cli.parsing.keyvalues import label
 from cli.parsing.mounts import parse_mount
 from cli.parsing.ports import parse_publish, parse_unpublish
 from cli.specs import hostaccess
-from gotext.durations import parse_positive_duration
-from gotext.units import parse_bytes, parse_nano_cpus
+from gotext.units import parse_nano_cpus
 from gotext.words import command_words
 from proto.errors import InvalidError
+from proto.units.durations import parse_positive_duration
+from proto.units.sizes import parse_bytes
 
 _DURATION = "(ns|us|ms|s|m|h)"
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 from cli.commands import common
-from cli.commands.signin.client import expiry
 from cli.connection.transport import Query, quoted
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from cli.signin.listings import PROVIDERS, provider_rows
 from cli.signin.prompts import pem_in, secrets_from_stdin
 from proto.access.signin import GOOGLE_ISSUER
+from proto.units.durations import parse_seconds
 
 _PATH = "/providers/v1"
 _MEMBERS = {
@@ -20,7 +20,7 @@ _MEMBERS = {
         "validity",
         "duration",
         'How long its answer about a user counts (default "1h")',
-        parse=expiry,
+        parse=parse_seconds,
     ),
     "AllowedGroups": Flag("allow-group", "list", "Admit only members of this group", many=True),
     "UsernameField": Flag(

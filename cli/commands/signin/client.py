@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 from collections.abc import Mapping
 from pathlib import Path
 from shutil import rmtree
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.commands import common
 from cli.connection.contexts import (
@@ -25,28 +24,16 @@ from cli.errors import CommandError
 from cli.files.privatefile import DIRECTORY_MODE, write_private
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from gotext.durations import parse_instant, parse_positive_duration
+from gotext.durations import parse_instant
 from proto.access.csr import new_key_and_csr
 from proto.access.signin import env_script
 from proto.address import MANAGER_PORT, join_port
+from proto.aliases import module_getattr
 from proto.errors import InvalidError
+from proto.units.durations import parse_seconds
 
-_DAYS = re.compile(r"(?P<days>[0-9]+)d(?P<rest>.*)")
-_DAYS_MAX = 1e9
-_DAY_SECONDS = 86_400
-_NANOSECONDS = 10**9
 _CLOCK_SKEW_SECONDS = 60
 EXPIRY_DEFAULT = "90d"
-
-
-def expiry(text: str) -> float:
-    """Read a duration in days and smaller units, such as `90d` or `12h`; return seconds."""
-    days = _DAYS.fullmatch(text)
-    if days is None:
-        return parse_positive_duration(text) / _NANOSECONDS
-    rest = parse_positive_duration(days["rest"]) / _NANOSECONDS if days["rest"] else 0.0
-    # The manager refuses what is too long; a number that JSON does not have would say less.
-    return min(float(days["days"]), _DAYS_MAX) * _DAY_SECONDS + rest
 
 
 def issued(
@@ -65,7 +52,7 @@ def certified(
     body = {
         "Name": name,
         "CertificateRequest": request.decode(),
-        "ExpirySeconds": expiry(EXPIRY_DEFAULT) if seconds is None else seconds,
+        "ExpirySeconds": parse_seconds(EXPIRY_DEFAULT) if seconds is None else seconds,
         **more,
     }
     answer = engine.post("/clients/v1", body)
@@ -231,7 +218,7 @@ CREATE = Spec(
             "expiry",
             "duration",
             f'Validity period of the certificate, such as 12h or 30d (default "{EXPIRY_DEFAULT}")',
-            parse=expiry,
+            parse=parse_seconds,
         ),
         Flag(
             "output",
@@ -249,3 +236,7 @@ CREATE = Spec(
 )
 LIST = Spec(_list, (common.FORMAT, common.QUIET_IDS), "[OPTIONS]")
 REVOKE = Spec(_revoke, (), "CLIENT [CLIENT...]", least=1, most=None)
+
+
+if not TYPE_CHECKING:
+    __getattr__ = module_getattr(__name__)

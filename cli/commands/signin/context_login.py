@@ -11,7 +11,7 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
-from cli.commands.signin.client import certified, expiry
+from cli.commands.signin.client import certified
 from cli.commands.signin.context import USE, forget_current, read_file
 from cli.connection import contexts, dockerconfig
 from cli.connection.choice import chosen_context
@@ -24,6 +24,7 @@ from cli.signin import prompts, trust
 from proto.access.signin import CODE_REQUIRED, LOCAL_PROVIDER, WEB_PORT_DEFAULT, certificates_in
 from proto.address import join_port, split_port
 from proto.text import decoded_text
+from proto.units.durations import parse_seconds
 
 LOGIN_EXPIRY_DEFAULT = "30d"
 _SESSION_PATH = "/signin/v1/session"
@@ -137,7 +138,7 @@ def _log_in(console: Console, flags: Flags, arguments: list[str]) -> None:
         address = trusted.address._replace(token=session["Token"])
         with contextlib.closing(Engine(address, is_versioned=False)) as engine:
             try:
-                seconds = flags.get("expiry") or expiry(LOGIN_EXPIRY_DEFAULT)
+                seconds = flags.get("expiry") or parse_seconds(LOGIN_EXPIRY_DEFAULT)
                 _store(engine, name, session["User"], trusted, seconds)
                 if former is not None and not _revoke_former(engine, former):
                     _warn_of_former(console, former, host, session["User"])
@@ -207,7 +208,7 @@ LOGIN = Spec(
             "expiry",
             "duration",
             f'Validity period of the context (default "{LOGIN_EXPIRY_DEFAULT}")',
-            parse=expiry,
+            parse=parse_seconds,
         ),
         Flag("fingerprint", "string", "SHA-256 fingerprint of the CA", parse=trust.fingerprint),
         Flag("name", "string", "Name of the context (default: the host)"),

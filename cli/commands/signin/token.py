@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from cli.commands import common
-from cli.commands.signin.client import expiry, warn_if_shortened
+from cli.commands.signin.client import warn_if_shortened
 from cli.connection.transport import quoted
 from cli.errors import CommandError
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from cli.signin.listings import TOKENS, token_rows
+from proto.units.durations import parse_seconds
 
 _PATH = "/tokens/v1"
 
@@ -51,7 +52,12 @@ CREATE = Spec(
         Flag("account", "string", "Service account that gets the token (administrators)"),
         Flag("action", "list", "Allow only this action, besides those of --role", many=True),
         Flag("collection", "list", "Allow only this collection and those below it", many=True),
-        Flag("expiry", "duration", 'Validity period, such as 12h (default "30d")', parse=expiry),
+        Flag(
+            "expiry",
+            "duration",
+            'Validity period, such as 12h (default "30d")',
+            parse=parse_seconds,
+        ),
         Flag("quiet", "", "Only display the token", "q"),
         Flag("role", "list", "Allow only the actions of this role", many=True),
         Flag("user", "string", "User who gets the token (default: the caller)"),

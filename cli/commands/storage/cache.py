@@ -13,9 +13,11 @@ from cli.formats.image import NONE, SIZE_DIGITS, short_id
 from cli.output.views import Listing, Row, inspect
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from gotext.durations import format_duration, human_duration, parse_positive_duration
-from gotext.units import binary_size, human_size, parse_bytes
+from gotext.durations import format_duration, human_duration
+from gotext.units import binary_size, human_size
 from proto.images.storenames import CACHE_PATH
+from proto.units.durations import parse_positive_duration
+from proto.units.sizes import parse_bytes
 
 VIEW = Listing(
     headers={

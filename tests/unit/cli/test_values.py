@@ -17,14 +17,13 @@ from gotext.durations import (
     format_duration,
     format_instant,
     human_duration,
-    parse_duration,
     parse_instant,
-    parse_positive_duration,
     since_to_instant,
 )
 from gotext.words import command_words
 from proto.errors import InvalidError
 from proto.images.references import parse_reference
+from proto.units.durations import parse_duration, parse_positive_duration
 from stack.envfile import env_lines
 
 SECOND = 1_000_000_000

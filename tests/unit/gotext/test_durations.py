@@ -2,11 +2,10 @@
 
 import pytest
 
-from cli.commands.signin.client import expiry
 from cli.parsing.flags import decimal, signed, unsigned
-from gotext.durations import DURATION_MAX, parse_duration
 from proto.errors import InvalidError
 from proto.text import whole_number
+from proto.units.durations import DURATION_MAX, parse_duration, parse_seconds
 
 MANY = 5_000 * "9"
 
@@ -30,7 +29,7 @@ def test_a_duration_in_go_s_form(text, nanoseconds):
 @pytest.mark.parametrize(
     ("text", "sentence"),
     [
-        ("99d", 'time: unknown unit "d" in duration "99d"'),
+        ("99y", 'time: unknown unit "y" in duration "99y"'),
         ("5", 'time: missing unit in duration "5"'),
         ("\u0661s", "invalid duration"),
         ("nan", "invalid duration"),
@@ -51,14 +50,15 @@ def test_a_wrong_duration_is_refused(text, sentence):
     [("30d", 30 * 86_400), ("1d12h", 129_600), ("5m", 300), ("99999999d", 99_999_999 * 86_400)],
 )
 def test_the_expiry_of_a_client_may_have_days(text, seconds):
-    """Any number of them; the manager says how many are too many."""
-    assert seconds == expiry(text)
+    """Even very many; the manager says how many are too many."""
+    assert seconds == parse_seconds(text)
 
 
 def test_numbers_of_thousands_of_digits_are_refused():
     """Python raises another exception for them."""
     assert whole_number(MANY) is None
-    assert expiry(f"{MANY}d") < float("inf")
+    with pytest.raises(InvalidError):
+        parse_seconds(f"{MANY}d")
     for read in (signed, unsigned, decimal):
         with pytest.raises(InvalidError):
             read(MANY)

@@ -39,7 +39,7 @@ def test_the_command_line_wins_over_the_file(tmp_path):
             r'swarmd\.json: unknown key "log-optz"; did you mean log-opts',
         ),
         ('{"zzz": [1]}', r'swarmd\.json: unknown key "zzz"$'),
-        ('{"raft-tick": "fast"}', r'swarmd\.json: key "raft-tick": invalid float value'),
+        ('{"raft-tick": "fast"}', r'swarmd\.json: key "raft-tick": must be seconds'),
         ('{"debug": [1]}', r"swarmd\.json: not a JSON object of options"),
         ("debug: true", r"swarmd\.json: not a JSON object of options"),
         ("\xff", r"swarmd\.json: not a JSON object of options"),

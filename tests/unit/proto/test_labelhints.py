@@ -7,7 +7,7 @@ from manager.control.advice import warnings_about
 from proto.objects import Mount
 from proto.services import labelhints
 from proto.services.choices import UPDATE_POLL
-from proto.text import parse_long_duration
+from proto.units.durations import read_seconds
 from proto.volumes.backuplabels import parse_policy
 from tests.unit.access.conftest import spec_of
 
@@ -59,7 +59,7 @@ def test_service_warns_of_the_labels_of_its_volumes():
 
 def test_long_durations_take_days_and_weeks():
     """A number alone is no duration."""
-    found = [parse_long_duration(text) for text in ("1w", "1d12h", "1.5d", "90s", "7", "d", "")]
+    found = [read_seconds(text) for text in ("1w", "1d12h", "1.5d", "90s", "7", "d", "")]
     assert found == [604_800, 129_600, 129_600, 90, None, None, None]
     assert parse_policy({"swarm.backup.keep": "within=7d"}).retention.within_seconds == 604_800
     assert UPDATE_POLL.of({UPDATE_POLL.label: "1d"}) == 86_400

@@ -7,13 +7,14 @@ from collections.abc import Iterable
 
 import msgspec
 
-from gotext.durations import format_duration, parse_duration
+from gotext.durations import format_duration
 from gotext.format import quote
 from proto.address import PORT_MAX
 from proto.errors import InvalidError
 from proto.json_text import JsonError
 from proto.objects import HEALTH_NS_MIN
 from proto.text import quoted
+from proto.units.durations import parse_duration
 from worker.build.dockerfile.instructions import Instruction
 from worker.images.config import RawConfig, RawHealth
 from worker.images.gojson import decode_like_go
