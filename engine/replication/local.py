@@ -6,6 +6,7 @@ import asyncio
 
 import structlog
 from aiohttp import web
+from msgspec.structs import replace
 
 from engine.gate.rights import rights_of
 from engine.replication.adoption import begin_adoption, fetch_copies
@@ -22,6 +23,7 @@ from proto.ids import NodeID
 from proto.names import is_volume_name
 from proto.objects import Node, VolumeOperation
 from proto.objects.replication import DONE, MIGRATE
+from proto.volumes.labellevels import limit_labels
 from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -39,11 +41,17 @@ async def _ask_nodes(request: web.Request) -> local.Inventories:
     async def ask(node: Node) -> None:
         try:
             async with free, asyncio.timeout(NODE_SECONDS_MAX):
-                volumes = (await send_order(links, node, ListVolumes(), Inventory)).volumes
+                order = ListVolumes(view.feature_level)
+                volumes = (await send_order(links, node, order, Inventory)).volumes
         except (SwarmError, OSError) as error:
             log.info("volumes_not_listed", node_id=node.id, reason=reason_of(error))
         else:
-            found[node.id] = [v for v in volumes if is_volume_name(v.name) and not v.is_replicated]
+            level = node.description.engine.feature_level
+            found[node.id] = [
+                replace(v, labels=limit_labels(v.labels, level))
+                for v in volumes
+                if is_volume_name(v.name) and not v.is_replicated
+            ]
 
     await asyncio.gather(*(ask(node) for node in view.nodes if is_up(view, node.id)))
     return found
