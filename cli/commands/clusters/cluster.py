@@ -237,7 +237,7 @@ ADDRESSES = (
 CERT_EXPIRY = Flag(
     "cert-expiry",
     "duration",
-    "Validity period for node certificates (ns|us|ms|s|m|h) (default 2160h0m0s)",
+    "Validity period for node certificates (ns|us|ms|s|m|h|d|w) (default 2160h0m0s)",
     "",
     parse_positive_duration,
 )
@@ -254,7 +254,7 @@ _SETTINGS = (
     Flag(
         "dispatcher-heartbeat",
         "duration",
-        "Dispatcher heartbeat period (ns|us|ms|s|m|h) (default 1s)",
+        "Dispatcher heartbeat period (ns|us|ms|s|m|h|d|w) (default 1s)",
         "",
         parse_positive_duration,
     ),

@@ -15,7 +15,7 @@ from proto.errors import InvalidError
 from proto.units.durations import parse_positive_duration
 from proto.units.sizes import parse_bytes
 
-_DURATION = "(ns|us|ms|s|m|h)"
+_DURATION = "(ns|us|ms|s|m|h|d|w)"
 
 
 def _policy(name: str, noun: str, plural: str) -> tuple[Flag, ...]:
@@ -67,7 +67,7 @@ def _swap(text: str) -> int:
 
 
 _ROUTE = "HOST[/PATH]:PORT[,OPTION...]"
-_HEALTH = "(ms|s|m|h)"
+_HEALTH = "(ms|s|m|h|d|w)"
 
 COMMON: tuple[Flag, ...] = (
     DETACH,

@@ -24,6 +24,7 @@ from gotext.words import command_words
 from proto.errors import InvalidError
 from proto.images.references import parse_reference
 from proto.units.durations import parse_duration, parse_positive_duration
+from proto.units.sizes import parse_bytes
 from stack.envfile import env_lines
 
 SECOND = 1_000_000_000
@@ -174,14 +175,14 @@ def test_since_takes_ages_instants_and_seconds() -> None:
 )
 def test_sizes_are_binary(text: str, expected: int) -> None:
     """Memory is read in powers of 1024."""
-    assert expected == units.parse_bytes(text)
+    assert expected == parse_bytes(text)
 
 
 @pytest.mark.parametrize("text", ["", "m", "-1", "1x", "1mbb", "1.2.3m", "1 2", "0x10"])
 def test_bad_sizes_are_refused(text: str) -> None:
     """What is no size is refused."""
     with pytest.raises(InvalidError, match=r"invalid (size|suffix)"):
-        units.parse_bytes(text)
+        parse_bytes(text)
 
 
 def test_cpus() -> None:

@@ -18,7 +18,7 @@ def test_a_period_is_written_as_docker_writes_durations(text, seconds):
     assert DRAIN_DELAY.of(labels) == seconds
 
 
-@pytest.mark.parametrize("text", ["", "10", "-1s", "soon", "25h", "1s1m", "9" * 400 + "h"])
+@pytest.mark.parametrize("text", ["", "10", "-1s", "soon", "25h", "1s1", "9" * 400 + "h"])
 def test_what_is_no_period_is_refused(text):
     """A service that was stored before there was such a label has the default."""
     labels = {DRAIN_DELAY.label: text}
