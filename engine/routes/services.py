@@ -6,7 +6,7 @@ import contextlib
 import random
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
 from aiohttp import web
@@ -85,7 +85,7 @@ class _WireServiceRevision(msgspec.Struct, frozen=True, rename="pascal"):
     created_at: str
     tasks: int
     is_present: bool
-    spec: dict[str, Any]
+    spec: Annotated[Json, ServiceSpec]
 
 
 async def _lookup(request: web.Request, reference: str) -> Resource:

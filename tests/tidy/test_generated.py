@@ -18,9 +18,13 @@ def test_generated_code_is_fresh(tmp_path):
     }
     committed = {
         path.relative_to(ROOT): path.read_text()
-        for path in [*(ROOT / "proto/v1").glob("*_pb2*"), ROOT / "cli/output/shapes.py"]
+        for path in [
+            *(ROOT / "proto/v1").glob("*_pb2*"),
+            ROOT / "cli/output/shapes.py",
+            ROOT / "ui/src/api/wire.ts",
+        ]
     }
-    assert made == committed
+    assert made == committed, "run `make gen`"
 
 
 def test_a_lone_manager_does_not_load_grpc():

@@ -2,6 +2,7 @@
 
 import { get } from "@/api/client";
 import { useResource } from "@/api/resource";
+import type { Collection } from "@/api/wire";
 import { denied } from "@/session/rights";
 import { account } from "@/session/session";
 import type { FieldSpec } from "./Field";
@@ -9,9 +10,7 @@ import { reportFailure } from "./Toasts";
 
 const COLLECTIONS = "/access/v1/collections";
 
-type Listed = { Path: string }[];
-
-function fieldOf(collections: Listed, action: string): FieldSpec {
+function fieldOf(collections: Collection[], action: string): FieldSpec {
   const usable = collections.filter(({ Path }) => !denied(action, { Collection: Path }));
   return {
     label: "Collection",
@@ -24,10 +23,10 @@ function fieldOf(collections: Listed, action: string): FieldSpec {
 
 /** For a form on a page. */
 export function useCollectionField(action: string): FieldSpec {
-  return fieldOf(useResource<Listed>(COLLECTIONS, { on: ["access"] }).data ?? [], action);
+  return fieldOf(useResource<Collection[]>(COLLECTIONS, { on: ["access"] }).data ?? [], action);
 }
 
 /** For a dialog, whose fields are fixed when it opens. Returns the handler of its button. */
 export function withCollectionField(action: string, open: (field: FieldSpec) => void): () => void {
-  return reportFailure(async () => open(fieldOf(await get<Listed>(COLLECTIONS), action)));
+  return reportFailure(async () => open(fieldOf(await get<Collection[]>(COLLECTIONS), action)));
 }

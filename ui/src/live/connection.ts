@@ -3,7 +3,15 @@
 import { batch } from "@preact/signals";
 import { ApiError, request } from "@/api/client";
 import { jsonLines, pause } from "@/api/lines";
-import type { ClusterNode, ServiceRow, TaskRow } from "@/api/types";
+import type {
+  ClusterNode,
+  ServiceRow,
+  TaskRow,
+  WatchChanged,
+  WatchRows,
+  WatchStatus,
+  WatchSynced,
+} from "@/api/wire";
 import { loadAccount } from "@/session/session";
 import { reportChange } from "./changes";
 import { Replica } from "./replica";
@@ -23,12 +31,7 @@ const replicas = {
   task: new Replica<TaskRow>(),
 };
 
-type Kind = keyof typeof replicas;
-type Message =
-  | { Kind: Kind; Put?: never[]; Remove?: string[] }
-  | { Kind: "synced"; Of: Kind }
-  | { Kind: "changed"; Of: string }
-  | { Kind: "status"; Quorum?: boolean; Node: string; Leader?: string };
+type Message = WatchRows | WatchSynced | WatchChanged | WatchStatus;
 
 let publishedAt = 0;
 let publishing: number | undefined;
@@ -63,7 +66,7 @@ function handle(message: Message): void {
     case "status":
       link.value = message.Quorum ? "live" : "no-quorum";
       managerId.value = message.Node;
-      leaderId.value = message.Leader ?? "";
+      leaderId.value = message.Leader;
       break;
     case "changed":
       reportChange(message.Of);
@@ -73,7 +76,7 @@ function handle(message: Message): void {
       break;
     default:
       // A manager of a later version may send kinds that this page does not know.
-      replicas[message.Kind]?.apply(message.Put, message.Remove);
+      replicas[message.Kind]?.apply(message.Put as never[], message.Remove);
   }
 }
 

@@ -1,6 +1,6 @@
 // What the state of a task, service or node means to a user. Pure.
 
-import type { ClusterNode, Port, ServiceRow, TaskRow } from "@/api/types";
+import type { ClusterNode, PortConfig, ServiceRow, TaskRow } from "@/api/wire";
 import type { Status } from "@/components/Badge";
 import { capitalize, plural } from "@/lib/format";
 import { groupBy, sortBy } from "@/lib/lists";
@@ -126,7 +126,7 @@ export function quorumOf(nodes: readonly ClusterNode[]) {
   return { total: managers.length, reachable, spare: reachable - majority };
 }
 
-export function portsText(ports: readonly Port[] = []): string {
-  const suffix = ({ Protocol = "tcp" }: Port) => (Protocol === "tcp" ? "" : `/${Protocol}`);
+export function portsText(ports: readonly PortConfig[] = []): string {
+  const suffix = ({ Protocol = "tcp" }: PortConfig) => (Protocol === "tcp" ? "" : `/${Protocol}`);
   return ports.map((p) => `${p.PublishedPort ?? "*"} → ${p.TargetPort}${suffix(p)}`).join(", ");
 }

@@ -1,7 +1,7 @@
 // The nodes, services and tasks that the user may see, as signals. `connection.ts` fills them.
 
 import { computed, signal } from "@preact/signals";
-import type { ClusterNode, ServiceRow, TaskRow } from "@/api/types";
+import type { ClusterNode, ServiceRow, TaskRow } from "@/api/wire";
 import { groupBy, sortBy } from "@/lib/lists";
 
 /** Each is undefined until its first snapshot is complete. */

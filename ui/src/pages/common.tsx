@@ -3,7 +3,7 @@
 import { SearchX, Trash2 } from "lucide-preact";
 import { get } from "@/api/client";
 import { useResource } from "@/api/resource";
-import type { Service, ServiceSpec } from "@/api/types";
+import type { Service, ServiceSpec } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Card } from "@/components/Card";
 import { Json } from "@/components/Code";

@@ -1,5 +1,6 @@
 import { useEffect, useState } from "preact/hooks";
 import { useResource } from "@/api/resource";
+import type { SignInOptions } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Command } from "@/components/Code";
 import { Field } from "@/components/Field";
@@ -9,11 +10,6 @@ import { navigate, pathname } from "@/router/location";
 import { Entrance, useAttempt } from "./Entrance";
 import { leaveForProvider, returnFromProvider } from "./oidc";
 import { signIn } from "./session";
-
-interface SignInOptions {
-  Providers: { Name: string; Type: string }[];
-  NeedsSetup?: boolean;
-}
 
 export function SignIn() {
   const options = useResource<SignInOptions>("/signin/v1");

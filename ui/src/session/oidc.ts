@@ -1,6 +1,7 @@
 // Signing in at an OIDC provider: the authorization code flow with PKCE.
 
 import { post } from "@/api/client";
+import type { AuthorizationPage } from "@/api/wire";
 import { signIn } from "./session";
 
 const FLOW_KEY = "swarm.oidc";
@@ -24,7 +25,7 @@ export async function leaveForProvider(provider: string): Promise<void> {
   const returnTo = location.pathname === "/ui/oidc" ? "/ui/" : location.pathname + location.search;
   const flow: Flow = { provider, state: randomText(), verifier: randomText(), returnTo };
   const digest = await crypto.subtle.digest("SHA-256", new TextEncoder().encode(flow.verifier));
-  const page = await post<{ URL: string }>("/signin/v1/authorization", {
+  const page = await post<AuthorizationPage>("/signin/v1/authorization", {
     Provider: provider,
     RedirectURI,
     State: flow.state,

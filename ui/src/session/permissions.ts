@@ -1,15 +1,9 @@
 // What a user may do. The server decides; this only hides or disables what it would deny. Pure.
 
-export interface Account {
-  ID: string;
-  Name: string;
-  IsAdmin?: boolean;
-  DefaultCollection?: string;
-  Permissions?: { Collection: string; IsInherited?: boolean; Actions: string[] }[];
-}
+import type { Caller } from "@/api/wire";
 
 /** Whether an account has an action on a collection, or on any if none is given. */
-export function isAllowed(account: Account, action: string, collection?: string): boolean {
+export function isAllowed(account: Caller, action: string, collection?: string): boolean {
   if (account.IsAdmin) return true;
   return (account.Permissions ?? []).some(
     ({ Collection: granted, IsInherited, Actions }) =>

@@ -2,12 +2,12 @@
 
 import { signal } from "@preact/signals";
 import { ApiError, csrfToken, del, get, post, rejections, setCsrfToken } from "@/api/client";
+import type { Caller, Session } from "@/api/wire";
 import { messageOf } from "@/lib/format";
-import type { Account } from "./permissions";
 
 const RETRY_MS = 2000;
 
-export const account = signal<Account | undefined>(undefined);
+export const account = signal<Caller | undefined>(undefined);
 /** Whether there is a session that the server has not rejected. */
 export const hasSession = signal(Boolean(csrfToken()));
 /** Why the account is not known yet. */
@@ -22,7 +22,7 @@ export async function loadAccount(): Promise<void> {
   isLoading = true;
   clearTimeout(retry);
   try {
-    const found = await get<Account>("/access/v1/self", { query: { permissions: true } });
+    const found = await get<Caller>("/access/v1/self", { query: { permissions: true } });
     // Another tab has signed in as somebody else.
     if (account.value && account.value.ID !== found.ID) location.reload();
     else account.value = found;
@@ -50,7 +50,8 @@ function endSession(url: string): void {
 
 export async function signIn(route: "session" | "setup", credentials: object): Promise<void> {
   const options = { query: { cookie: true } };
-  const session = await post<{ CSRFToken: string }>(`/signin/v1/${route}`, credentials, options);
+  const session = await post<Session>(`/signin/v1/${route}`, credentials, options);
+  if (!session.CSRFToken) throw new Error("The manager has not started a browser session.");
   setCsrfToken(session.CSRFToken);
   hasSession.value = true;
   await loadAccount();

@@ -22,13 +22,15 @@ export function Banner() {
 }
 
 function OtherManagers() {
-  const others = nodes.value.filter((node) => node.ManagerStatus && node.ID !== managerId.value);
+  const others = nodes.value.filter(
+    (node) => node.ManagerStatus?.Addr && node.ID !== managerId.value,
+  );
   if (!others.length) return null;
   return (
     <>
       {" Other managers:"}
       {others.map(({ ID, ManagerStatus }) => {
-        const host = ManagerStatus?.Addr.replace(/:\d+$/, "");
+        const host = ManagerStatus?.Addr?.replace(/:\d+$/, "");
         return (
           <span key={ID}>
             {" "}

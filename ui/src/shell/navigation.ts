@@ -11,22 +11,13 @@ import {
   KeyRound,
   Layers,
   LayoutDashboard,
-  type LucideIcon,
   Network,
   Server,
 } from "lucide-preact";
 import { entries as accessEntries } from "@/pages/access";
 import { entries as imageEntries } from "@/pages/images";
 import { denied } from "@/session/rights";
-
-export interface Entry {
-  label: string;
-  /** Without the prefix /ui. The entry is marked as current on this page and those below it. */
-  path: string;
-  icon: LucideIcon;
-  /** Returns a reason if the entry is to be hidden from this user. */
-  hidden?: () => string | undefined;
-}
+import type { Entry } from "./entry";
 
 const GROUPS: [title: string, entries: readonly Entry[]][] = [
   [

@@ -2,12 +2,12 @@
 
 import { get } from "@/api/client";
 import { type Resource, useResource } from "@/api/resource";
+import type { Account, Collection, Grant, Group, Role } from "@/api/wire";
 import { denied } from "@/session/rights";
-import type { Collection, Grant, Group, Role, User } from "./types";
 
 export const ACCESS = "/access/v1";
 
-export type AccountRow = User & { isService: boolean };
+export type AccountRow = Account & { isService: boolean };
 
 export function useAccess<T>(path: string | undefined): Resource<T> {
   return useResource<T>(path && ACCESS + path, { on: ["access"] });
@@ -31,7 +31,7 @@ function useBoth<T, R>(first: string, second: string, join: (a: T[], b: T[]) => 
 }
 
 export function useAccounts(): Resource<AccountRow[]> {
-  return useBoth("/users", "/service-accounts", (users: User[], services) => [
+  return useBoth("/users", "/service-accounts", (users: Account[], services) => [
     ...users.map((user) => ({ ...user, isService: false })),
     ...services.map((service) => ({ ...service, isService: true })),
   ]);

@@ -4,7 +4,7 @@ import { FolderTree, IdCard, ScrollText, TicketCheck, User, Users } from "lucide
 import { lazy } from "@/router/lazy";
 import type { Route } from "@/router/Routes";
 import { adminOnly } from "@/session/rights";
-import type { Entry } from "@/shell/navigation";
+import type { Entry } from "@/shell/entry";
 
 type Pages = typeof import("./pages");
 

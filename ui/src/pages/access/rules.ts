@@ -1,6 +1,6 @@
 // How subjects, collections and grants relate. Pure.
 
-import type { Collection, Grant, User } from "./types";
+import type { Account, Collection, Grant } from "@/api/wire";
 
 const PURPOSES = new Map([
   ["/", "The whole cluster"],
@@ -32,7 +32,7 @@ export function isWithin(path: string, subtree: string): boolean {
 }
 
 /** The grants of an account, with those of its teams and organizations. */
-export function grantsOf(account: User, grants: readonly Grant[]): Grant[] {
+export function grantsOf(account: Account, grants: readonly Grant[]): Grant[] {
   return grants.filter(({ Subject }) => [account.Name, ...account.Groups].includes(Subject));
 }
 

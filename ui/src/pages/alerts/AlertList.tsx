@@ -1,6 +1,7 @@
 import { BellOff, CircleCheck } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { useResource } from "@/api/resource";
+import type { Alert, Channel } from "@/api/wire";
 import { StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Empty } from "@/components/Empty";
@@ -15,7 +16,7 @@ import { href } from "@/router/match";
 import { adminOnly, denied } from "@/session/rights";
 import { LastLines } from "../logs/LastLines";
 import { silence } from "./actions";
-import { ALERTS, type Alert, CHANNELS, type Channel, POLL, toneOf } from "./types";
+import { ALERTS, CHANNELS, POLL, toneOf } from "./api";
 
 /** Links a node or a service to its history, if it still exists, a volume to its copies or backups, and a stack. */
 export function ObjectLink({ object, rule }: { object: string; rule?: string }) {

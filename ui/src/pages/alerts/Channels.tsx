@@ -1,5 +1,6 @@
 import { Megaphone, Plus, Send } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { Channel } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { withCollectionField } from "@/components/collections";
 import { Empty } from "@/components/Empty";
@@ -9,7 +10,7 @@ import { Time } from "@/components/Time";
 import { denied } from "@/session/rights";
 import { RemoveButton } from "../common";
 import { addChannel, removeChannel, testChannel } from "./actions";
-import { CHANNELS, type Channel, POLL } from "./types";
+import { CHANNELS, POLL } from "./api";
 
 export function Channels() {
   return (

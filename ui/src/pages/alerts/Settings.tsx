@@ -1,5 +1,6 @@
 import { Plus, Webhook } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { AlertSettings as Settings } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Card } from "@/components/Card";
 import { Empty } from "@/components/Empty";
@@ -7,7 +8,7 @@ import { Loaded, Notice } from "@/components/Notice";
 import { Table } from "@/components/Table";
 import { RemoveButton } from "../common";
 import { allowTarget, disallowTarget, setHeartbeat, stopHeartbeat } from "./actions";
-import { POLL, SETTINGS, type Settings } from "./types";
+import { POLL, SETTINGS } from "./api";
 
 export function AlertSettings() {
   return (

@@ -1,5 +1,6 @@
 import { Bell, BellOff } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { Silence } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Empty } from "@/components/Empty";
 import { Loaded } from "@/components/Notice";
@@ -9,7 +10,7 @@ import { nodeName, nodes, services } from "@/live/store";
 import { denied } from "@/session/rights";
 import { ObjectLink } from "./AlertList";
 import { endSilence, silence } from "./actions";
-import { POLL, SILENCES, type Silence } from "./types";
+import { POLL, SILENCES } from "./api";
 
 function add(): void {
   silence("", [

@@ -1,4 +1,5 @@
 import { del, post } from "@/api/client";
+import type { Channel, CreatedChannel } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Code } from "@/components/Code";
 import type { FieldSpec } from "@/components/Field";
@@ -6,7 +7,7 @@ import { Notice } from "@/components/Notice";
 import { cli, flag } from "@/lib/command";
 import { parseDuration } from "@/lib/units";
 import { path } from "@/router/match";
-import { CHANNELS, type Channel, SETTINGS, SILENCES } from "./types";
+import { CHANNELS, SETTINGS, SILENCES } from "./api";
 
 const SECRET_URL = { label: "URL", kind: "password", autocomplete: "new-password" } as const;
 
@@ -70,7 +71,7 @@ export function addChannel(collection: FieldSpec): void {
       `${cli("alert channel add", flag("collection", collection), logs ? ["--logs"] : [], name || "NAME", "--url-stdin")} < FILE`,
     run: async ({ name, url, collection, logs }) => {
       const spec = { Name: name, URL: url.trim(), Logs: logs ? true : undefined };
-      const { SigningKey } = await post<{ SigningKey?: string }>(CHANNELS, spec, {
+      const { SigningKey } = await post<CreatedChannel>(CHANNELS, spec, {
         query: { collection },
       });
       if (!SigningKey) return `Added ${name}.`;

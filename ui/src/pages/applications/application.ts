@@ -1,7 +1,7 @@
 // What a user has entered under "New application", and the compose file for an image. Pure.
 
+import type { Variable } from "@/api/wire";
 import { ROUTE_LABEL } from "../proxy/labels";
-import type { Variable } from "../stacks/types";
 
 export type Kind = "git" | "compose" | "image";
 

@@ -1,6 +1,7 @@
 // Checks a new application, and opens the dialog that creates it.
 
 import { post } from "@/api/client";
+import type { Problem, Variable } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Facts } from "@/components/Card";
 import { Code } from "@/components/Code";
@@ -16,7 +17,6 @@ import { checkRoute } from "../proxy/labels";
 import { convert } from "../stacks/check";
 import { newestRevision } from "../stacks/Deploy";
 import { blankDraft, deployCommand } from "../stacks/draft";
-import type { Problem, Variable } from "../stacks/types";
 import { formatSetCommands } from "../variables/commands";
 import {
   fetchVariables,

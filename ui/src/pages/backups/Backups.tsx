@@ -1,6 +1,7 @@
 import { Archive, ArchiveRestore, ShieldCheck } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useResource } from "@/api/resource";
+import type { BackupSet, BackupStatus, Target } from "@/api/wire";
 import { StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
@@ -13,17 +14,10 @@ import { capitalize } from "@/lib/format";
 import { href } from "@/router/match";
 import { adminOnly, denied } from "@/session/rights";
 import { backUp, backUpEverything, drill, verify } from "./actions";
+import { findLastGood, isPresent, TARGET } from "./api";
 import { cannotBackUp, useBackups } from "./data";
 import { Jobs } from "./Jobs";
 import { LastGood, LastRestored, MissingVolumes, Problems, statusOf, TargetNotices } from "./parts";
-import {
-  type BackupSet,
-  findLastGood,
-  isPresent,
-  TARGET,
-  type Target,
-  type TargetStatus,
-} from "./types";
 
 export function Backups() {
   const { jobs, sets, status, poll } = useBackups();
@@ -103,7 +97,7 @@ function TargetCard({ target }: { target: Target }) {
 
 export function SetTable(props: {
   rows: BackupSet[];
-  status: TargetStatus | undefined;
+  status: BackupStatus | undefined;
   empty?: ComponentChildren;
 }) {
   const { rows, status } = props;

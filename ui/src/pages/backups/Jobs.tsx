@@ -1,14 +1,21 @@
 import { X } from "lucide-preact";
+import type { BackupSet, Job } from "@/api/wire";
+import type { Tone } from "@/components/Badge";
 import { Meter, StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Table } from "@/components/Table";
 import { Time } from "@/components/Time";
 import { bytes, capitalize } from "@/lib/format";
 import { findCancel } from "./actions";
-import { type BackupSet, isOpen, type Job } from "./types";
+import { isOpen } from "./api";
 
-const TONES = { queued: "plain", running: "busy", done: "good", failed: "bad" } as const;
-const KINDS = {
+const TONES: Record<string, Tone> = {
+  queued: "plain",
+  running: "busy",
+  done: "good",
+  failed: "bad",
+};
+const KINDS: Record<string, string> = {
   backup: "Backup of",
   restore: "Restore of",
   verify: "Verification of",
@@ -17,7 +24,7 @@ const KINDS = {
   prune: "Expiry of backups of",
 };
 
-const titleOf = (job: Job) => `${KINDS[job.Kind]} ${job.Title}`;
+const titleOf = (job: Job) => `${KINDS[job.Kind] ?? capitalize(job.Kind)} ${job.Title}`;
 
 function Progress({ job: { Done, Total } }: { job: Job }) {
   if (!Total) return Done ? <p class="muted">{bytes(Done)}</p> : null;
@@ -51,7 +58,7 @@ export function Jobs({ jobs, sets }: { jobs: readonly Job[]; sets: readonly Back
           width: "112px",
           value: (job) => job.State,
           cell: ({ State }) => (
-            <StatusBadge status={{ tone: TONES[State], label: capitalize(State) }} />
+            <StatusBadge status={{ tone: TONES[State] ?? "plain", label: capitalize(State) }} />
           ),
         },
         { title: "Job", width: "28%", optional: true, wrap: true, value: titleOf },

@@ -1,4 +1,6 @@
 import { Archive } from "lucide-preact";
+import type { Backup, BackupSet, BackupStatus } from "@/api/wire";
+import type { Tone } from "@/components/Badge";
 import { type Status, StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card } from "@/components/Card";
@@ -12,10 +14,10 @@ import { queryParam } from "@/router/location";
 import type { PageProps } from "@/router/Routes";
 import { denied } from "@/session/rights";
 import { backUp, cancelRestore, restore, type VolumeChoice } from "./actions";
+import { isPresent } from "./api";
 import { cannotBackUp, cannotRestore, useBackups } from "./data";
 import { Jobs } from "./Jobs";
 import { LastRestored, Problems, statusOf, TargetNotices } from "./parts";
-import { type Backup, type BackupSet, isPresent, type TargetStatus } from "./types";
 
 /** The backups of the volumes that have or had a name; with `node` in the address, on that node. */
 export function VolumeBackups({ params: { name = "" } }: PageProps) {
@@ -60,7 +62,7 @@ function BackUpButton({
   status,
 }: {
   volume: VolumeChoice;
-  status: TargetStatus | undefined;
+  status: BackupStatus | undefined;
 }) {
   return (
     <Button icon={Archive} denied={cannotBackUp(status)} onClick={() => backUp(volume)}>
@@ -69,16 +71,16 @@ function BackUpButton({
   );
 }
 
-const CONDITION_TONES = {
+const CONDITION_TONES: Record<string, Tone> = {
   whole: "good",
   sampled: "good",
   unverified: "plain",
   damaged: "bad",
-} as const;
+};
 
 function conditionOf({ Condition, Flaw }: Backup): Status {
   if (Flaw && Condition !== "damaged") return { tone: "warn", label: "Inconsistent" };
-  return { tone: CONDITION_TONES[Condition], label: capitalize(Condition) };
+  return { tone: CONDITION_TONES[Condition] ?? "plain", label: capitalize(Condition) };
 }
 
 function BackupCondition({ backup }: { backup: Backup }) {
@@ -91,7 +93,7 @@ function BackupCondition({ backup }: { backup: Backup }) {
   );
 }
 
-function BackupTable({ set, status }: { set: BackupSet; status: TargetStatus | undefined }) {
+function BackupTable({ set, status }: { set: BackupSet; status: BackupStatus | undefined }) {
   const mayRestore = !denied("backup.restore", set);
   return (
     <>

@@ -1,4 +1,5 @@
 import { post } from "@/api/client";
+import type { Backup, BackupSet, Coverage, Job } from "@/api/wire";
 import { Affected, openAction } from "@/components/action";
 import { Notice } from "@/components/Notice";
 import { cli, flag } from "@/lib/command";
@@ -7,15 +8,7 @@ import { nodeName, nodesById } from "@/live/store";
 import { adminOnly, denied } from "@/session/rights";
 import { nodeReference } from "../common";
 import { nodeField } from "../local";
-import {
-  type Backup,
-  type BackupSet,
-  type Coverage,
-  isPresent,
-  type Job,
-  TARGET,
-  VOLUMES,
-} from "./types";
+import { isPresent, TARGET, VOLUMES } from "./api";
 
 /** A volume, which need not have backups yet. Without `NodeID`, its name has to be unique. */
 export type VolumeChoice = Pick<BackupSet, "Name" | "NodeID" | "Node">;

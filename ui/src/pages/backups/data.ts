@@ -1,15 +1,8 @@
 // What the pages for backups read. The stream of changes does not cover backups.
 
 import { useResource } from "@/api/resource";
-import {
-  type BackupSet,
-  isOpen,
-  JOBS,
-  type Job,
-  STATUS,
-  type TargetStatus,
-  VOLUMES,
-} from "./types";
+import type { BackupSet, BackupStatus, Job } from "@/api/wire";
+import { isOpen, JOBS, STATUS, VOLUMES } from "./api";
 
 const JOBS_POLL_MS = 1500;
 const SETS_POLL_MS = 10_000;
@@ -23,17 +16,17 @@ export function useBackups(name?: string) {
   return {
     jobs,
     sets: useResource<BackupSet[]>(VOLUMES, { ...poll, query: { name } }),
-    status: useResource<TargetStatus>(STATUS, poll),
+    status: useResource<BackupStatus>(STATUS, poll),
     poll,
   };
 }
 
 /** Why the cluster cannot make backups. */
-export function cannotBackUp(status: TargetStatus | undefined): string | undefined {
+export function cannotBackUp(status: BackupStatus | undefined): string | undefined {
   if (status?.IsRestored) return "A restored cluster makes no backups until it takes over.";
   return cannotRestore(status);
 }
 
-export function cannotRestore(status: TargetStatus | undefined): string | undefined {
+export function cannotRestore(status: BackupStatus | undefined): string | undefined {
   return status?.HasTarget === false ? "The cluster has no backup target." : undefined;
 }

@@ -1,7 +1,8 @@
 // Parts that the list of volumes and the page of one volume share.
 
 import { useResource } from "@/api/resource";
-import type { Status } from "@/components/Badge";
+import type { Alert, BackupSet, BackupStatus } from "@/api/wire";
+import type { Status, Tone } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card } from "@/components/Card";
 import { Command } from "@/components/Code";
@@ -9,25 +10,25 @@ import { Notice } from "@/components/Notice";
 import { Time } from "@/components/Time";
 import { capitalize } from "@/lib/format";
 import { adminOnly, denied } from "@/session/rights";
-import { ALERTS, type Alert, POLL } from "../alerts/types";
+import { ALERTS, POLL } from "../alerts/api";
 import { takeOver } from "./actions";
-import { type BackupSet, findLastGood, isPresent, type TargetStatus } from "./types";
+import { findLastGood, isPresent } from "./api";
 
 const SET_TARGET = "swarm backup-target set URL --recipient backup.key.pub";
 
 const MISSING_SHOWN_MAX = 10;
 
-const TONES = {
+const TONES: Record<string, Tone> = {
   scheduled: "good",
   manual: "plain",
   removed: "plain",
   "awaiting restore": "warn",
-} as const;
+};
 
 export function statusOf(set: BackupSet): Status {
   const hasProblem = set.Problems.length > 0;
   if (hasProblem && isPresent(set)) return { tone: "bad", label: "Needs attention" };
-  return { tone: hasProblem ? "bad" : TONES[set.State], label: capitalize(set.State) };
+  return { tone: hasProblem ? "bad" : (TONES[set.State] ?? "plain"), label: capitalize(set.State) };
 }
 
 export function LastGood({ set }: { set: BackupSet | null }) {
@@ -64,7 +65,7 @@ export function MissingVolumes({ services }: { services?: readonly string[] }) {
 }
 
 /** Tells why the cluster makes no backups. */
-export function TargetNotices({ status }: { status: TargetStatus | undefined }) {
+export function TargetNotices({ status }: { status: BackupStatus | undefined }) {
   return (
     <>
       {status?.IsRestored && (

@@ -1,6 +1,6 @@
 import { Play, RotateCw, Square } from "lucide-preact";
 import { useResource } from "@/api/resource";
-import type { Labels as LabelMap } from "@/api/types";
+import type { Container } from "@/api/wire";
 import { Labels, StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
@@ -17,20 +17,6 @@ import { ObjectPage } from "../ObjectPage";
 import { NoTerminal } from "../terminal/TaskTerminal";
 import { Terminal } from "../terminal/Terminal";
 import { containerCommand, containerStatus, control, isUp, remove, type Target } from "./actions";
-
-interface Container {
-  Id: string;
-  Name: string;
-  Created: string;
-  Path: string;
-  Args: string[] | null;
-  State: { Status: string; ExitCode: number; Error?: string; StartedAt: string };
-  Config: { Image: string; Labels: LabelMap | null };
-  HostConfig: { RestartPolicy?: { Name: string } };
-  Mounts: { Name?: string; Source: string; Destination: string }[] | null;
-  NetworkSettings: { Ports?: Record<string, { HostPort: string }[] | null> | null };
-  Collection?: string;
-}
 
 export function ContainerPage({ params: { node = "", id = "", tab } }: PageProps) {
   const targetOf = ({ Name, State }: Container): Target => ({

@@ -1,5 +1,6 @@
 import { Box, Plus } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { ListedContainer } from "@/api/wire";
 import { StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { withCollectionField } from "@/components/collections";
@@ -17,17 +18,7 @@ import { NodeLink, RemoveButton, UnreachableNodes } from "../common";
 import { cannotCreate, listedNodes, NodeFilter, POLL_MS } from "../local";
 import { containerStatus, remove, run } from "./actions";
 
-interface Listed {
-  Id: string;
-  Names: string[];
-  Image: string;
-  State: string;
-  Status: string;
-  NodeID?: string;
-  Collection?: string;
-}
-
-const rowOf = (listed: Listed) => ({
+const rowOf = (listed: ListedContainer) => ({
   ...listed,
   id: listed.Id,
   name: listed.Names[0]?.slice(1) ?? listed.Id,
@@ -36,7 +27,7 @@ const rowOf = (listed: Listed) => ({
 });
 
 export function Containers() {
-  const containers = useResource<Listed[]>("/containers/json", {
+  const containers = useResource<ListedContainer[]>("/containers/json", {
     query: { node: listedNodes(), all: true, filters: { "is-task": ["false"] } },
     everyMs: POLL_MS,
   });

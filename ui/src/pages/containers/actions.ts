@@ -1,5 +1,6 @@
 import { ApiError, del, post, request } from "@/api/client";
 import { jsonLines } from "@/api/lines";
+import type { CreatedId, ProgressLine } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { Status } from "@/components/Badge";
 import type { FieldSpec } from "@/components/Field";
@@ -33,7 +34,7 @@ export function containerCommand(verb: string, { node, name }: Target): string {
 async function pull(node: string, image: string): Promise<void> {
   const query = { node, fromImage: withTag(image) };
   const response = await request("POST", "/images/create", { query });
-  for await (const messages of jsonLines<{ error?: string }>(response)) {
+  for await (const messages of jsonLines<ProgressLine>(response)) {
     const failure = messages.find((message) => message.error);
     if (failure) throw new Error(failure.error);
   }
@@ -76,7 +77,7 @@ export function run(collection: FieldSpec): void {
       const { node, name, collection } = form;
       const spec = containerSpec(form);
       const create = () =>
-        post<{ Id: string }>("/containers/create", spec, { query: { node, name, collection } });
+        post<CreatedId>("/containers/create", spec, { query: { node, name, collection } });
       const { Id } = await create().catch(async (error) => {
         if (!(error instanceof ApiError && /no such image/i.test(error.message))) throw error;
         await pull(node, spec.Image);

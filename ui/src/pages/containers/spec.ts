@@ -1,5 +1,6 @@
 // The request that creates a container, from the values of a form. Pure.
 
+import type { PortBinding } from "@/api/wire";
 import { lines } from "@/lib/pairs";
 
 export type ContainerForm = Record<
@@ -15,7 +16,7 @@ export const words = (text: string) => text.split(/[\s,]+/).filter(Boolean);
 export const commandOf = (text: string) => (text.trim() ? ["sh", "-c", text] : undefined);
 
 export function containerSpec(form: ContainerForm) {
-  const bindings: Record<string, { HostPort: string }[]> = {};
+  const bindings: Record<string, PortBinding[]> = {};
   for (const port of words(form.ports)) {
     const [, published, target, protocol = "/tcp"] = PORT.exec(port) ?? [];
     if (!published)

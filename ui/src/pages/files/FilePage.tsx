@@ -1,5 +1,6 @@
 import { Pencil } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { StoredFile } from "@/api/wire";
 import { Labels } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
@@ -12,7 +13,7 @@ import type { PageProps } from "@/router/Routes";
 import { denied } from "@/session/rights";
 import { RemoveButton, UsedBy } from "../common";
 import { ObjectPage } from "../ObjectPage";
-import { type FileKind, remove, type StoredFile, update, usesFile } from "./file";
+import { type FileKind, remove, update, usesFile } from "./file";
 
 function Content({ data = "" }: { data?: string }) {
   const text = decodeText(data);

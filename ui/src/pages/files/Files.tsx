@@ -1,6 +1,7 @@
 import { FileCog, KeyRound, Plus } from "lucide-preact";
+import { STACK_LABEL } from "@/api/labels";
 import { useResource } from "@/api/resource";
-import { STACK_LABEL } from "@/api/types";
+import type { StoredFile } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { withCollectionField } from "@/components/collections";
 import { Empty } from "@/components/Empty";
@@ -13,7 +14,7 @@ import { sortBy } from "@/lib/lists";
 import { href } from "@/router/match";
 import { denied } from "@/session/rights";
 import { RemoveButton } from "../common";
-import { create, type FileKind, remove, type StoredFile } from "./file";
+import { create, type FileKind, remove } from "./file";
 
 const INTRODUCTIONS = {
   secret: "A secret gives a password or key to services as a file, and is stored encrypted.",

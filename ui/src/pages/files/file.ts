@@ -1,7 +1,7 @@
 // Secrets and configs, which differ only in that nobody can read a secret.
 
 import { del, get, post } from "@/api/client";
-import type { Labels, ServiceSpec, Versioned } from "@/api/types";
+import type { ServiceSpec, StoredFile } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { reportFailure } from "@/components/Toasts";
@@ -13,11 +13,6 @@ import { path } from "@/router/match";
 import { LABELS_FIELD, leaveTo, servicesUsing } from "../common";
 
 export type FileKind = "secret" | "config";
-
-export interface StoredFile extends Versioned {
-  Spec: { Name: string; Labels?: Labels; Data?: string };
-  ContentVersion?: number;
-}
 
 export const usesFile =
   ({ ID }: StoredFile) =>

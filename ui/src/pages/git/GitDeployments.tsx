@@ -1,5 +1,6 @@
 import { GitCommitHorizontal } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { GitDeployment, GitLog, Source } from "@/api/wire";
 import { StatusBadge } from "@/components/Badge";
 import { Card } from "@/components/Card";
 import { CopyButton } from "@/components/Code";
@@ -12,9 +13,9 @@ import { queryParam } from "@/router/location";
 import { href, path } from "@/router/match";
 import { stripEscapes } from "../logs/parse";
 import { POLL_MS } from "./data";
-import { type Deployment, deploymentStatus, listNotes, type Source, shortCommit } from "./types";
+import { deploymentStatus, listNotes, shortCommit } from "./status";
 
-const columnsOf = (stack: string): Column<Deployment>[] => [
+const columnsOf = (stack: string): Column<GitDeployment>[] => [
   {
     title: "Commit",
     width: "104px",
@@ -50,7 +51,7 @@ const columnsOf = (stack: string): Column<Deployment>[] => [
 /** The deployments of commits, and the log of the newest or of the one in the address. */
 export function GitDeployments({ source }: { source: Source }) {
   const { Stack: stack, LastDeployment: last } = source;
-  const deployments = useResource<Deployment[]>(path`/stacks/v1/${stack}/deployments`, {
+  const deployments = useResource<GitDeployment[]>(path`/stacks/v1/${stack}/deployments`, {
     version: JSON.stringify(last),
   });
   return (
@@ -75,12 +76,11 @@ export function GitDeployments({ source }: { source: Source }) {
   );
 }
 
-function Log({ stack, deployment }: { stack: string; deployment: Deployment }) {
+function Log({ stack, deployment }: { stack: string; deployment: GitDeployment }) {
   const { ID, Commit, FinishedAt, Error: failure } = deployment;
-  const { data, error } = useResource<{ Log: string; LogOffset: number }>(
-    path`/stacks/v1/${stack}/deployments/${ID}`,
-    { everyMs: FinishedAt ? undefined : POLL_MS.watched },
-  );
+  const { data, error } = useResource<GitLog>(path`/stacks/v1/${stack}/deployments/${ID}`, {
+    everyMs: FinishedAt ? undefined : POLL_MS.watched,
+  });
   const notes = listNotes(deployment);
   const text = (data?.Log ?? "").split("\n").map(stripEscapes).join("\n");
   return (

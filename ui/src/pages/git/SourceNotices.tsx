@@ -1,10 +1,10 @@
+import type { Source } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Code } from "@/components/Code";
 import { Notice } from "@/components/Notice";
 import { capitalize } from "@/lib/format";
 import { Changes } from "../stacks/Changes";
 import { follow, redeploy } from "./actions";
-import type { Source } from "./types";
 
 const IDLE: Partial<Record<Source["State"], string>> = {
   stopped:

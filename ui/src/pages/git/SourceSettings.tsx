@@ -1,4 +1,5 @@
 import { GitBranch, Settings, Unlink } from "lucide-preact";
+import type { Source } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
 import { Code, CopyButton } from "@/components/Code";
@@ -12,7 +13,7 @@ import { servicesByStack } from "@/live/store";
 import { href } from "@/router/match";
 import { AddressLinks } from "../proxy/Address";
 import { follow, unfollow } from "./actions";
-import { describeRef, type Source, shortCommit } from "./types";
+import { describeRef, shortCommit } from "./status";
 
 interface Props {
   stack: string;

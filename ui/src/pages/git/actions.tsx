@@ -1,4 +1,5 @@
 import { del, post } from "@/api/client";
+import type { Source } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { filledIn } from "@/components/initial";
 import { cli } from "@/lib/command";
@@ -7,7 +8,7 @@ import { navigate } from "@/router/location";
 import { href, path } from "@/router/match";
 import { followPath, saveSource } from "./data";
 import { buildRequest, FIELDS, formatFollowCommand, readValues } from "./settings";
-import { describeRef, type Source } from "./types";
+import { describeRef } from "./status";
 
 /** Starts to follow a repository, or changes how. */
 export function follow(stack: string, source?: Source): void {

@@ -2,8 +2,8 @@
 
 import { ApiError, del, get, isAbsence, post } from "@/api/client";
 import { useResource } from "@/api/resource";
+import type { Source } from "@/api/wire";
 import { path } from "@/router/match";
-import type { Source } from "./types";
 
 export const POLL_MS = { watched: 1000, other: 5000 };
 

@@ -1,11 +1,11 @@
 // What a stack follows, as the fields of a form, as flags and as a request. Pure.
 
+import type { Source } from "@/api/wire";
 import type { FieldSpec } from "@/components/Field";
 import { cli, flag } from "@/lib/command";
 import { ifGiven, setting } from "@/lib/edits";
 import { lines } from "@/lib/pairs";
 import { durationText, parseDuration } from "@/lib/units";
-import type { Source } from "./types";
 
 /** By the name of the CLI's flag. */
 export const FIELDS = {

@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import { useResource } from "@/api/resource";
+import type { Alert, Capacity, History as HistoryData, ServiceUsage } from "@/api/wire";
 import { Badge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card } from "@/components/Card";
@@ -11,10 +12,9 @@ import { parseDuration } from "@/lib/units";
 import { servicesById } from "@/live/store";
 import { queryParam } from "@/router/location";
 import { href, path } from "@/router/match";
-import { ALERTS, type Alert } from "../alerts/types";
+import { ALERTS } from "../alerts/api";
 import { type ChartSpec, formatMoment, HistoryChart } from "./HistoryChart";
 import { listMarks, type Mark } from "./layout";
-import type { Capacity, HistoryData, ServiceUsage } from "./types";
 
 const SPANS = ["1h", "6h", "24h", "7d", "30d"];
 const REFRESH_MS = 30_000;

@@ -1,7 +1,7 @@
+import type { History as HistoryData, Point } from "@/api/wire";
 import { sortBy } from "@/lib/lists";
 import { axisTop } from "../usage/samples";
 import { type Mark, placePoint, placeTime, splitAtGaps } from "./layout";
-import type { HistoryData, Point } from "./types";
 
 /** How near to a mark the pointer has to be, in percent of the width. */
 const REACH = 1.5;

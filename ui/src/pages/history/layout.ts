@@ -1,8 +1,8 @@
 // Where the points and marks of a history are on its charts. Pure.
 
+import type { Alert, History as HistoryData, Point } from "@/api/wire";
 import { sortBy } from "@/lib/lists";
-import { type Alert, toneOf } from "../alerts/types";
-import type { HistoryData, Point } from "./types";
+import { toneOf } from "../alerts/api";
 
 /** A deployment, or an alert that lasts until `end`. */
 export interface Mark {

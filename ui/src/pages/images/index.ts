@@ -3,7 +3,7 @@
 import { Bug, Hammer, Package, ShieldCheck } from "lucide-preact";
 import { lazy } from "@/router/lazy";
 import type { Route } from "@/router/Routes";
-import type { Entry } from "@/shell/navigation";
+import type { Entry } from "@/shell/entry";
 
 type Pages = typeof import("./pages");
 

@@ -1,23 +1,7 @@
 // The images of the cluster's store, whether they were built, published or pushed.
 
 import { useResource } from "@/api/resource";
-
-export interface StoredImage {
-  Digest: string;
-  Names: string[];
-  LastName: string;
-  CreatedAt: string;
-  Size: number;
-  Platform: string;
-  Copies: string[];
-  Managers: number;
-  Problems: Record<string, string>;
-  Services: string[];
-  Rollbacks: string[];
-  /** The collection of each name, unless that is `/`. */
-  Collections?: Record<string, string>;
-  InBucket?: boolean;
-}
+import type { StoredImage } from "@/api/wire";
 
 // Copies and the services that use an image change without an event.
 const POLL_MS = 10_000;

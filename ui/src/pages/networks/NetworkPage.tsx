@@ -1,4 +1,5 @@
 import { useResource } from "@/api/resource";
+import type { Network } from "@/api/wire";
 import { Labels } from "@/components/Badge";
 import { Card, Facts } from "@/components/Card";
 import { Time } from "@/components/Time";
@@ -7,7 +8,7 @@ import type { PageProps } from "@/router/Routes";
 import { RemoveButton, UsedBy } from "../common";
 import { ObjectPage } from "../ObjectPage";
 import { scopeOf } from "./Networks";
-import { cannotRemove, type Network, remove, subnetsOf, traitsOf, usesNetwork } from "./network";
+import { cannotRemove, remove, subnetsOf, traitsOf, usesNetwork } from "./network";
 
 export function NetworkPage({ params: { id = "", tab } }: PageProps) {
   return (

@@ -1,5 +1,6 @@
 import { Network as NetworkIcon, Plus } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { Network } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { withCollectionField } from "@/components/collections";
 import { Empty } from "@/components/Empty";
@@ -11,7 +12,7 @@ import { managerId, nodeName } from "@/live/store";
 import { href } from "@/router/match";
 import { denied } from "@/session/rights";
 import { RemoveButton } from "../common";
-import { cannotRemove, create, type Network, remove, subnetsOf, traitsOf } from "./network";
+import { cannotRemove, create, remove, subnetsOf, traitsOf } from "./network";
 
 export const scopeOf = (network: Network) =>
   network.Scope === "swarm" ? "Cluster" : `Only ${nodeName(managerId.value)}`;

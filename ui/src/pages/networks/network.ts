@@ -1,5 +1,5 @@
 import { del, post } from "@/api/client";
-import type { Labels, ServiceSpec } from "@/api/types";
+import type { Network, ServiceSpec } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { reportFailure } from "@/components/Toasts";
@@ -8,21 +8,6 @@ import { lines, parsePairs } from "@/lib/pairs";
 import { path } from "@/router/match";
 import { denied } from "@/session/rights";
 import { LABELS_FIELD, leaveTo, servicesUsing } from "../common";
-
-export interface Network {
-  Id: string;
-  Name: string;
-  Created: string;
-  Driver: string;
-  Scope: string;
-  Attachable?: boolean;
-  Internal?: boolean;
-  Ingress?: boolean;
-  IPAM?: { Config?: { Subnet?: string }[] | null };
-  Options?: Labels | null;
-  Labels?: Labels | null;
-  Collection?: string;
-}
 
 const BUILT_IN = ["bridge", "host", "none", "docker_gwbridge"];
 

@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import { useResource } from "@/api/resource";
+import type { Swarm } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Command } from "@/components/Code";
 import { closeDialog, Dialog } from "@/components/Dialog";
@@ -9,7 +10,7 @@ import { cli } from "@/lib/command";
 import { managerId, nodeName, nodes, nodesById } from "@/live/store";
 
 export function AddNode() {
-  const swarm = useResource<{ JoinTokens: Record<string, string> }>("/swarm", { isCached: false });
+  const swarm = useResource<Swarm>("/swarm", { isCached: false });
   const [role, setRole] = useState("Worker");
   const [known] = useState(nodesById.value);
   const joined = nodes.value.filter(({ ID }) => !known?.has(ID));
@@ -30,7 +31,11 @@ export function AddNode() {
         <div class="field">
           <span class="caption">Install Swarm on the machine, and run there as root</span>
           <Loaded of={swarm}>
-            {({ JoinTokens }) => <Command text={cli("join --token", JoinTokens[role], address)} />}
+            {({ JoinTokens }) => (
+              <Command
+                text={cli("join --token", JoinTokens[role as keyof typeof JoinTokens], address)}
+              />
+            )}
           </Loaded>
           <small>Whoever has this token can join the cluster. Keep it secret.</small>
         </div>

@@ -1,5 +1,5 @@
 import { ArrowDown, ArrowUp, LogOut, Pause, Play, Tags } from "lucide-preact";
-import type { ClusterNode } from "@/api/types";
+import type { ClusterNode } from "@/api/wire";
 import { Labels, StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";

@@ -1,6 +1,6 @@
 import { Plus, Server } from "lucide-preact";
 import { useResource } from "@/api/resource";
-import type { ClusterNode, Resources } from "@/api/types";
+import type { Capacity, ClusterNode, NodeStats, Resources } from "@/api/wire";
 import { Meter, StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { openDialog } from "@/components/Dialog";
@@ -16,7 +16,7 @@ import { leaderId, nodeName, nodes, nodesById, tasksByNode } from "@/live/store"
 import { queryParam } from "@/router/location";
 import { adminOnly } from "@/session/rights";
 import { NodeLink } from "../common";
-import { type Capacity, NODES, type NodeStats } from "../history/types";
+import { NODES } from "../history/api";
 import { AddNode } from "./AddNode";
 
 export function roleOf(node: ClusterNode): string {

@@ -1,6 +1,6 @@
 import { del, get, post } from "@/api/client";
 import { useResource } from "@/api/resource";
-import type { ClusterNode, NodeSpec } from "@/api/types";
+import type { ClusterNode, Forecast, NodeSpec, UpdateResult } from "@/api/wire";
 import { type Action, openAction } from "@/components/action";
 import { Notice } from "@/components/Notice";
 import { toast } from "@/components/Toasts";
@@ -16,7 +16,7 @@ import { adminOnly } from "@/session/rights";
 import { LABELS_FIELD, nodeReference } from "../common";
 
 /** The answer to a change, which is empty unless tasks have to leave a node. */
-type Evicted = { Warnings?: string[] } | undefined;
+type Evicted = UpdateResult | undefined;
 
 function showWarnings(answer: Evicted): void {
   for (const warning of answer?.Warnings ?? []) toast(warning, "warn");
@@ -50,9 +50,10 @@ function changeSpec(
 
 /** Warns of the tasks that no other node can take. Only administrators may simulate. */
 function Stranded({ id }: { id: string }) {
-  const { data, error } = useResource<{
-    Waiting: { Service: string; Tasks: number; Reason: string }[];
-  }>(adminOnly() ? undefined : "/doctor/v1/simulation", { query: { drain: id }, isCached: false });
+  const { data, error } = useResource<Forecast>(adminOnly() ? undefined : "/doctor/v1/simulation", {
+    query: { drain: id },
+    isCached: false,
+  });
   if (error) return <Notice tone="warn">Cannot check where the tasks would go: {error}</Notice>;
   const here = tasksByNode.value.get(id)?.filter(isActive).map(taskName) ?? [];
   const stranded = data?.Waiting.filter(({ Service }) =>

@@ -1,5 +1,6 @@
 import { RefreshCw, Stethoscope } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { Check } from "@/api/wire";
 import { Badge, type Tone } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card } from "@/components/Card";
@@ -16,13 +17,6 @@ const GRADES: [grade: string, tone: Tone][] = [
   ["warning", "warn"],
   ["advice", "plain"],
 ];
-
-interface Check {
-  Grade: string;
-  What: string;
-  Remedy?: string;
-  Nodes?: string[];
-}
 
 export function Doctor() {
   const version = nodes.value.map((node) => nodeStatus(node).label + node.Spec.Role).join();

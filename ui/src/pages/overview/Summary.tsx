@@ -1,5 +1,5 @@
 import { Activity, Boxes, type LucideIcon, Server, ShieldCheck } from "lucide-preact";
-import type { ClusterNode } from "@/api/types";
+import type { ClusterNode } from "@/api/wire";
 import type { Status } from "@/components/Badge";
 import { grouped, plural } from "@/lib/format";
 import { sum } from "@/lib/lists";

@@ -1,5 +1,5 @@
 import { Clock, Crown, Layers, Server } from "lucide-preact";
-import type { TaskRow } from "@/api/types";
+import type { TaskRow } from "@/api/wire";
 import { StatusBadge } from "@/components/Badge";
 import { Card } from "@/components/Card";
 import { Empty } from "@/components/Empty";

@@ -1,6 +1,6 @@
 // Which tasks the map shows, and in which colour. Pure.
 
-import type { TaskRow } from "@/api/types";
+import type { TaskRow } from "@/api/wire";
 import { hasFailed, isActive, isWanted, taskStatus } from "@/live/status";
 
 const FAILED_SHOWN_MS = 30_000;

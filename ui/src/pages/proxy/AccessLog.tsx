@@ -1,5 +1,6 @@
 import { ScrollText } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { Request as LoggedRequest } from "@/api/wire";
 import { Badge } from "@/components/Badge";
 import { Empty } from "@/components/Empty";
 import { Loaded } from "@/components/Notice";
@@ -8,21 +9,9 @@ import { type Column, Table } from "@/components/Table";
 import { bytes } from "@/lib/format";
 import { nodeName } from "@/live/store";
 import type { PageProps } from "@/router/Routes";
-import { PROXY } from "./types";
+import { PROXY } from "./api";
 
 const POLL_MS = 3000;
-
-interface LoggedRequest {
-  time: string;
-  client: string;
-  method: string;
-  host: string;
-  path: string;
-  /** Negative if there was no response. */
-  status: number;
-  bytes: number;
-  milliseconds: number;
-}
 
 const toneOf = (status: number) =>
   status < 0 || status >= 500 ? "bad" : status >= 400 ? "warn" : "good";

@@ -3,6 +3,8 @@
 import { Download, Power, ScrollText, Settings } from "lucide-preact";
 import { get } from "@/api/client";
 import { useResource } from "@/api/resource";
+import type { PrivateCA, Proxy as ProxyInfo } from "@/api/wire";
+import type { Tone } from "@/components/Badge";
 import { StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
@@ -15,11 +17,16 @@ import { services } from "@/live/store";
 import { href } from "@/router/match";
 import { adminOnly } from "@/session/rights";
 import { NodeLink } from "../common";
+import { PROXY } from "./api";
 import { configureProxy, disableProxy } from "./settings";
-import { PROXY, type ProxyInfo } from "./types";
 
 const POLL_MS = 4000;
-const TONES = { running: "good", pending: "busy", failed: "bad", down: "bad" } as const;
+const TONES: Record<string, Tone> = {
+  running: "good",
+  pending: "busy",
+  failed: "bad",
+  down: "bad",
+};
 
 export function useProxy() {
   return useResource<ProxyInfo>(adminOnly() ? undefined : PROXY, { everyMs: POLL_MS });
@@ -38,7 +45,7 @@ export function ProxyOffNotice({ proxy }: { proxy: ProxyInfo | undefined }) {
 }
 
 const downloadCa = reportFailure(async () => {
-  const { Certificate } = await get<{ Certificate: string }>(`${PROXY}/ca`);
+  const { Certificate } = await get<PrivateCA>(`${PROXY}/ca`);
   download("swarm-proxy-ca.crt", new Blob([Certificate], { type: "application/x-pem-file" }));
 });
 
@@ -93,7 +100,7 @@ export function ProxyStatus({ proxy }: { proxy: ProxyInfo }) {
             value: (node) => node.State,
             cell: ({ State, Error: error }) => (
               <>
-                <StatusBadge status={{ tone: TONES[State], label: capitalize(State) }} />
+                <StatusBadge status={{ tone: TONES[State] ?? "plain", label: capitalize(State) }} />
                 {error && <p>{capitalize(error)}</p>}
               </>
             ),

@@ -2,7 +2,7 @@
 
 import { Globe, Pencil, Plus, RefreshCw } from "lucide-preact";
 import { type Resource, useResource } from "@/api/resource";
-import type { ServiceRow } from "@/api/types";
+import type { Route, ServiceRow } from "@/api/wire";
 import { type Status, StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Empty } from "@/components/Empty";
@@ -15,7 +15,6 @@ import { adminOnly, denied } from "@/session/rights";
 import { RemoveButton } from "../common";
 import { Address } from "./Address";
 import { addRoute, editRoute, removeRoute, renew } from "./actions";
-import type { Route } from "./types";
 
 const TRAFFIC_MS = 2000;
 const PROBLEMS_SHOWN_MAX = 5;

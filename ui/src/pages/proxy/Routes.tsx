@@ -1,6 +1,7 @@
 import { Plus } from "lucide-preact";
 import { del, post } from "@/api/client";
 import { useResource } from "@/api/resource";
+import type { Domain } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Button } from "@/components/Button";
 import { withCollectionField } from "@/components/collections";
@@ -16,11 +17,6 @@ import { ProxyOffNotice, ProxyStatus, useProxy } from "./ProxyStatus";
 import { AddRouteButton, RouteTable } from "./RouteTable";
 
 const DOMAINS = "/proxy/v1/domains";
-
-interface Domain {
-  Domain: string;
-  Collection: string;
-}
 
 const assign = withCollectionField("service.create", ({ options = [] }) =>
   openAction({

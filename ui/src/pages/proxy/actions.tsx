@@ -1,15 +1,15 @@
 // The dialogs that change a service's routes.
 
 import { post } from "@/api/client";
-import type { ServiceRow } from "@/api/types";
+import type { Route, ServiceRow } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { filledIn } from "@/components/initial";
 import { cli, flag } from "@/lib/command";
 import { update } from "../services/actions";
 import { StackNotice } from "../services/forms";
+import { PROXY } from "./api";
 import { changeRoutes, checkRoute, formatRoute, ROUTE_LABEL, routeName } from "./labels";
-import { PROXY, type Route } from "./types";
 
 type Values = Record<"address" | "port" | "options", string>;
 

@@ -1,7 +1,7 @@
 // Routes in a service's labels, as `--route-add` and `--route-rm` change them. Pure.
 // The manager validates them; `proto/routing/routes.py` has the grammar.
 
-import type { Labels } from "@/api/types";
+import type { Labels } from "@/api/labels";
 
 export const ROUTE_LABEL = "swarm.route";
 

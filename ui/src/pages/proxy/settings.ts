@@ -1,12 +1,13 @@
 // The dialogs that enable, change and disable the proxy.
 
 import { del, post } from "@/api/client";
+import type { Proxy as ProxyInfo } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { filledIn } from "@/components/initial";
 import { cli } from "@/lib/command";
 import { changedValues, checked, ifGiven, setting, toggle } from "@/lib/edits";
-import { PROXY, type ProxyInfo } from "./types";
+import { PROXY } from "./api";
 
 type Values = Record<"issuer" | "email" | "http" | "https" | "label" | "log", string>;
 

@@ -1,5 +1,6 @@
 import { Archive, ArrowRightLeft, Camera, Database, Settings } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { Copy, Operation, ReplicatedVolume } from "@/api/wire";
 import { Labels, StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
@@ -15,18 +16,8 @@ import type { PageProps } from "@/router/Routes";
 import { denied } from "@/session/rights";
 import { Inspect, Missing, NodeLink, RemoveButton, UsedBy } from "../common";
 import * as actions from "./actions";
+import { describeFailover, formatAge, OPERATIONS, stateStatus, VOLUMES, volumeStatus } from "./api";
 import { COPIES_POLL_MS, Space } from "./ReplicatedTable";
-import {
-  type Copy,
-  describeFailover,
-  formatAge,
-  OPERATIONS,
-  type Operation,
-  type ReplicatedVolume,
-  stateStatus,
-  VOLUMES,
-  volumeStatus,
-} from "./types";
 
 const LIST: Link = ["Volumes", "/ui/volumes"];
 const OPERATIONS_SHOWN_MAX = 5;

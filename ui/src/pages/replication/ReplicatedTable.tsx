@@ -1,22 +1,16 @@
 import { useResource } from "@/api/resource";
+import type { ReplicatedVolume, VolumeList } from "@/api/wire";
 import { Meter, StatusBadge } from "@/components/Badge";
 import { type Column, Table } from "@/components/Table";
 import { href } from "@/router/match";
 import { POLL_MS } from "../local";
-import {
-  DRIVER,
-  describeSpace,
-  describeStandbys,
-  type ReplicatedVolume,
-  VOLUMES,
-  volumeStatus,
-} from "./types";
+import { DRIVER, describeSpace, describeStandbys, VOLUMES, volumeStatus } from "./api";
 
 export const COPIES_POLL_MS = 1500;
 
 /** Asks for the copies only if there are such volumes: the request loads their code on the leader. */
 export function useReplicatedVolumes() {
-  const listed = useResource<{ Volumes: { Scope: string }[] | null }>("/volumes", {
+  const listed = useResource<VolumeList>("/volumes", {
     query: { filters: { driver: [DRIVER] } },
     everyMs: POLL_MS,
   });

@@ -1,4 +1,5 @@
 import { del, post } from "@/api/client";
+import type { Operation, ReplicatedVolume, Snapshot } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { filledIn } from "@/components/initial";
@@ -10,7 +11,7 @@ import { navigate } from "@/router/location";
 import { href, path } from "@/router/match";
 import { leaveTo, nodeReference } from "../common";
 import { nodeField } from "../local";
-import { DRIVER, type Operation, type ReplicatedVolume, type Snapshot, VOLUMES } from "./types";
+import { DRIVER, VOLUMES } from "./api";
 
 /** By the name of the driver's option. */
 const OPTIONS = {

@@ -1,5 +1,5 @@
 import { useResource } from "@/api/resource";
-import type { ServiceRow } from "@/api/types";
+import type { Answer, ServiceRow } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Notice } from "@/components/Notice";
 import { capitalize } from "@/lib/format";
@@ -49,7 +49,7 @@ export function Problem({ service, isNamed }: { service: ServiceRow; isNamed?: b
   const task = findProblemTask(service, tasks);
   const problem = task?.Err;
   const isPending = tasks.some((task) => task.State === "pending" && task.Err && isWanted(task));
-  const { data = [] } = useResource<{ Name: string; Obstacle: string }[]>(
+  const { data = [] } = useResource<Answer[]>(
     isPending && !denied("service.explain", service) ? "/doctor/v1/placement" : undefined,
     { query: { service: service.ID }, version: problem },
   );

@@ -1,6 +1,6 @@
 import { Undo2 } from "lucide-preact";
 import { useResource } from "@/api/resource";
-import type { ServiceRow, ServiceSpec } from "@/api/types";
+import type { ServiceRevision, ServiceRow } from "@/api/wire";
 import { Badge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card } from "@/components/Card";
@@ -14,15 +14,8 @@ import { path } from "@/router/match";
 import { denied } from "@/session/rights";
 import { rollBack } from "./actions";
 
-interface Revision {
-  Version: number;
-  CreatedAt: string;
-  IsPresent: boolean;
-  Spec: ServiceSpec;
-}
-
 export function Revisions({ service }: { service: ServiceRow }) {
-  const history = useResource<Revision[]>(path`/services/${service.ID}/history`, {
+  const history = useResource<ServiceRevision[]>(path`/services/${service.ID}/history`, {
     version: service.Version,
   });
   const present = history.data?.find((revision) => revision.IsPresent)?.Spec.TaskTemplate ?? {};

@@ -1,6 +1,6 @@
 import { ChevronsUpDown, Pencil, Play, RotateCw, Square, Undo2 } from "lucide-preact";
 import { useResource } from "@/api/resource";
-import type { Service, ServiceRow } from "@/api/types";
+import type { Service, ServiceRow } from "@/api/wire";
 import { StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Json } from "@/components/Code";

@@ -1,6 +1,6 @@
 import { ChevronsUpDown, RotateCw, ScrollText } from "lucide-preact";
 import type { ComponentChildren } from "preact";
-import type { ServiceRow } from "@/api/types";
+import type { ServiceRow } from "@/api/wire";
 import { Meter, StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Table } from "@/components/Table";

@@ -1,6 +1,6 @@
 import { EthernetPort, Gauge, type LucideIcon } from "lucide-preact";
 import { useResource } from "@/api/resource";
-import type { Resources, Service, ServiceRow } from "@/api/types";
+import type { Network, Resources, Service, ServiceRow } from "@/api/wire";
 import { Labels } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
@@ -49,7 +49,7 @@ export function Settings({ row, service }: { row: ServiceRow; service: Service }
     </Button>
   );
   const container = task.ContainerSpec;
-  const { data: networks } = useResource<{ Id: string; Name: string }[]>("/networks");
+  const { data: networks } = useResource<Network[]>("/networks");
   const networkName = (id: string) => networks?.find(({ Id }) => Id === id)?.Name ?? id;
   const words = [...(container.Command ?? []), ...(container.Args ?? [])];
   const mounts = container.Mounts?.map(

@@ -1,5 +1,5 @@
 import { del, get, post, type Query } from "@/api/client";
-import type { Service, ServiceRow, ServiceSpec } from "@/api/types";
+import type { Service, ServiceRow, ServiceSpec, UpdateResult } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Diff } from "@/components/Diff";
 import { toast } from "@/components/Toasts";
@@ -21,11 +21,9 @@ export async function update(
   query?: Query,
 ) {
   const { Spec, Version } = await get<Service>(path`/services/${row.ID}`);
-  const { Warnings } = await post<{ Warnings?: string[] }>(
-    path`/services/${row.ID}/update`,
-    change(Spec),
-    { query: { version: Version.Index, ...query } },
-  );
+  const { Warnings } = await post<UpdateResult>(path`/services/${row.ID}/update`, change(Spec), {
+    query: { version: Version.Index, ...query },
+  });
   for (const warning of Warnings ?? []) toast(warning, "warn");
 }
 

@@ -1,6 +1,6 @@
 // The dialogs for a service's limits and published ports.
 
-import type { Port, ServiceRow, ServiceSpec } from "@/api/types";
+import type { PortConfig, ServiceRow, ServiceSpec } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Code } from "@/components/Code";
 import { filledIn } from "@/components/initial";
@@ -63,7 +63,7 @@ export function editLimits(service: ServiceRow, spec: ServiceSpec): void {
   });
 }
 
-const joinPort = (port: Port, equals: string, comma: string) =>
+const joinPort = (port: PortConfig, equals: string, comma: string) =>
   describePort(port)
     .map((pair) => pair.join(equals))
     .join(comma);
@@ -91,7 +91,7 @@ export function editPorts(service: ServiceRow, spec: ServiceSpec): void {
     },
     command: ({ ports }) => {
       const { added, removed } = comparePorts(before, ports);
-      const words = (list: Port[]) => list.map((port) => joinPort(port, "=", ","));
+      const words = (list: PortConfig[]) => list.map((port) => joinPort(port, "=", ","));
       return cli(
         "service update",
         flag("publish-rm", words(removed)),

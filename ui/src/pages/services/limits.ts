@@ -1,6 +1,6 @@
 // A service's limits and reservations as the values of a form. Pure.
 
-import type { ServiceSpec } from "@/api/types";
+import type { ServiceSpec } from "@/api/wire";
 import { parseNumber, parseSize, sizeText } from "@/lib/units";
 
 const NANO = 1e9;

@@ -1,6 +1,6 @@
 // A service's published ports as the lines of a form. Pure.
 
-import type { Port, ServiceSpec } from "@/api/types";
+import type { PortConfig, ServiceSpec } from "@/api/wire";
 import { lines } from "@/lib/pairs";
 
 const PORT_MAX = 65_535;
@@ -11,32 +11,32 @@ export function formatPort({
   TargetPort,
   Protocol = "tcp",
   PublishMode,
-}: Port): string {
+}: PortConfig): string {
   const protocol = Protocol === "tcp" ? "" : `/${Protocol}`;
   const mode = PublishMode === "host" ? " host" : "";
   return `${PublishedPort ? `${PublishedPort}:` : ""}${TargetPort}${protocol}${mode}`;
 }
 
-function parsePort(line: string): Port | undefined {
+function parsePort(line: string): PortConfig | undefined {
   const [, published, target, protocol = "tcp", mode = "ingress"] = LINE.exec(line) ?? [];
   const isPort = (text: string) => Number(text) >= 1 && Number(text) <= PORT_MAX;
   if (!target || !isPort(target) || (published && !isPort(published))) return undefined;
   return {
     PublishedPort: published ? Number(published) : undefined,
     TargetPort: Number(target),
-    Protocol: protocol.toLowerCase(),
-    PublishMode: mode.toLowerCase(),
+    Protocol: protocol.toLowerCase() as PortConfig["Protocol"],
+    PublishMode: mode.toLowerCase() as PortConfig["PublishMode"],
   };
 }
 
 export interface PortChange {
-  added: Port[];
-  removed: Port[];
+  added: PortConfig[];
+  removed: PortConfig[];
   /** The lines that are not ports. */
   invalid: string[];
 }
 
-export function comparePorts(before: readonly Port[], text: string): PortChange {
+export function comparePorts(before: readonly PortConfig[], text: string): PortChange {
   const after = new Map(
     lines(text)
       .flatMap((line) => parsePort(line) ?? [])
@@ -65,7 +65,7 @@ export function changePorts(
 }
 
 /** The long form, which both the CLI's flags and compose files have. */
-export function describePort(port: Port): [key: string, value: string | number][] {
+export function describePort(port: PortConfig): [key: string, value: string | number][] {
   const { PublishedPort: published, TargetPort: target, Protocol, PublishMode } = port;
   const members = {
     published,

@@ -1,6 +1,6 @@
 // The changes of a service's spec that the buttons make, as the CLI's commands make them. Pure.
 
-import type { ServiceSpec } from "@/api/types";
+import type { ServiceSpec } from "@/api/wire";
 
 const STOPPED_LABEL = "swarm.stopped";
 

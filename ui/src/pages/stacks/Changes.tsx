@@ -1,9 +1,9 @@
+import type { Change } from "@/api/wire";
 import { Badge, type Tone } from "@/components/Badge";
 import { Diff } from "@/components/Diff";
 import { Notice } from "@/components/Notice";
 import { planDiff } from "@/lib/diff";
 import { capitalize } from "@/lib/format";
-import type { Change } from "./types";
 
 const TONES: Record<Change["Action"], Tone> = {
   create: "good",

@@ -2,6 +2,7 @@ import { ListChecks } from "lucide-preact";
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { ApiError, get, post } from "@/api/client";
 import { useResource } from "@/api/resource";
+import type { Converted, Plan, Revision, RevisionDetails } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Button } from "@/components/Button";
 import { Loading, Notice } from "@/components/Notice";
@@ -19,7 +20,6 @@ import { convert, useFindings } from "./check";
 import { DeployOptions } from "./DeployOptions";
 import { blankDraft, type Draft, deployCommand, othersWork, problemsOf } from "./draft";
 import { Problems } from "./Problems";
-import type { Conversion, Plan, Revision, RevisionDetails } from "./types";
 
 const Editor = lazy(async () => (await import("./Editor")).Editor);
 
@@ -71,7 +71,7 @@ function DeployForm({ stack, base, stored }: FormProps) {
     });
 
   async function review() {
-    let found: Conversion | undefined;
+    let found: Converted | undefined;
     setPlanning(true);
     try {
       found = await convert(draft, true, leaving.signal);
@@ -152,7 +152,7 @@ export async function newestRevision(name: string): Promise<Revision | undefined
   }
 }
 
-async function showPlan(draft: Draft, base: number, found: Conversion, onDeployed: () => void) {
+async function showPlan(draft: Draft, base: number, found: Converted, onDeployed: () => void) {
   const { name, collection } = draft;
   const scope = { stack: name, collection };
   const send = (dryRun: boolean) =>

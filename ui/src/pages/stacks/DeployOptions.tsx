@@ -1,5 +1,6 @@
 import { KeyRound, Plus } from "lucide-preact";
 import { useEffect, useRef, useState } from "preact/hooks";
+import type { Variable } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Card } from "@/components/Card";
 import { useCollectionField } from "@/components/collections";
@@ -8,7 +9,6 @@ import { RemoveButton } from "../common";
 import { addSecret, VARIABLES_FIELD } from "../variables/actions";
 import { useVariables } from "../variables/variables";
 import type { Draft } from "./draft";
-import type { Variable } from "./types";
 
 interface Props {
   draft: Draft;

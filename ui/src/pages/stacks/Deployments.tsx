@@ -1,5 +1,5 @@
 import type { ComponentChildren } from "preact";
-import type { ServiceRow } from "@/api/types";
+import type { Revision, ServiceRow, Source } from "@/api/wire";
 import { type Status, StatusBadge } from "@/components/Badge";
 import { Card } from "@/components/Card";
 import { Notice } from "@/components/Notice";
@@ -9,7 +9,7 @@ import { isJob, needsAttention, serviceStatus, worstStatus } from "@/live/status
 import { tasksOf } from "@/live/store";
 import { href } from "@/router/match";
 import { GitDeployments } from "../git/GitDeployments";
-import { type Source, shortCommit } from "../git/types";
+import { shortCommit } from "../git/status";
 import { Address } from "../proxy/Address";
 import { ProxyOffNotice, useProxy } from "../proxy/ProxyStatus";
 import { AddRouteButton, RouteProblems, useRoutes } from "../proxy/RouteTable";
@@ -17,7 +17,6 @@ import { Problem, UpdateProgress } from "../services/Notices";
 import { Replicas } from "../services/ServiceTable";
 import { RevisionTable } from "./Revisions";
 import { addressStatus, buildStatus, WAITING } from "./steps";
-import type { Revision } from "./types";
 
 const SHOWN_MAX = 6;
 // Each of them may send a request.

@@ -15,9 +15,9 @@ import {
 } from "@codemirror/view";
 import { tags } from "@lezer/highlight";
 import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
+import type { Problem } from "@/api/wire";
 import type { Findings } from "./check";
 import { isInEditor } from "./draft";
-import type { Problem } from "./types";
 
 const EXAMPLE = `# Paste or drop a compose file, such as:
 services:
@@ -56,7 +56,7 @@ const indentBelowKey = indentService.of((context, position) => {
 });
 
 function diagnostics(text: Text, problems: Problem[], severity: "error" | "warning"): Diagnostic[] {
-  return problems.filter(isInEditor).map(({ Line = 1, Column, Message }) => {
+  return problems.filter(isInEditor).map(({ Line, Column, Message }) => {
     const line = text.line(Math.min(Line, text.lines));
     const offset = Column ? Column - 1 : Math.max(0, line.text.search(/\S/));
     return { from: Math.min(line.from + offset, line.to), to: line.to, severity, message: Message };

@@ -1,8 +1,8 @@
+import type { Problem } from "@/api/wire";
 import { Badge } from "@/components/Badge";
 import { plural } from "@/lib/format";
 import type { Findings } from "./check";
 import { type Draft, isInEditor, MAIN_FILE } from "./draft";
-import type { Problem } from "./types";
 
 interface Props {
   draft: Draft;
@@ -23,7 +23,7 @@ export function Problems(props: Props) {
   const row = (tone: string) => (problem: Problem, i: number) => (
     <li key={`${tone} ${i}`} class={`dotted ${tone}`}>
       {isInEditor(problem) ? (
-        <button type="button" class="toned" onClick={() => props.onPick(problem.Line ?? 1)}>
+        <button type="button" class="toned" onClick={() => props.onPick(problem.Line)}>
           Line {problem.Line}
         </button>
       ) : (

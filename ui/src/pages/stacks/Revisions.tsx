@@ -1,5 +1,6 @@
 import { History, Undo2 } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { Difference, Revision, RevisionDetails } from "@/api/wire";
 import { Badge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card } from "@/components/Card";
@@ -13,7 +14,6 @@ import { queryParam } from "@/router/location";
 import { href, path } from "@/router/match";
 import { rollBack } from "./actions";
 import { Changes } from "./Changes";
-import type { Change, Revision, RevisionDetails } from "./types";
 
 export function Revisions(props: { stack: string; rows: Revision[]; denied: string | undefined }) {
   const { stack, rows } = props;
@@ -73,7 +73,7 @@ export function RevisionTable({ stack, rows }: { stack: string; rows: Revision[]
 function Details(props: { stack: string; revision: number; denied: string | undefined }) {
   const { stack, revision } = props;
   const details = useResource<RevisionDetails>(path`/stacks/v1/${stack}/revisions/${revision}`);
-  const difference = useResource<{ Changes: Change[] }>(path`/stacks/v1/${stack}/diff`, {
+  const difference = useResource<Difference>(path`/stacks/v1/${stack}/diff`, {
     query: { revision },
     on: ["stack"],
   });

@@ -1,5 +1,6 @@
 import { Pencil, Rocket, Undo2 } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { Revision } from "@/api/wire";
 import { StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Loaded, Notice } from "@/components/Notice";
@@ -14,7 +15,7 @@ import { Missing, RemoveButton } from "../common";
 import { redeploy } from "../git/actions";
 import { POLL_MS, useSource } from "../git/data";
 import { SourceNotices } from "../git/SourceNotices";
-import { describeRef, shortCommit } from "../git/types";
+import { describeRef, shortCommit } from "../git/status";
 import { Logs } from "../logs/Logs";
 import { RouteTable } from "../proxy/RouteTable";
 import { ServiceTable } from "../services/ServiceTable";
@@ -24,7 +25,6 @@ import { VariableTable } from "../variables/VariableTable";
 import { remove, rollBack } from "./actions";
 import { Revisions } from "./Revisions";
 import { summaryOf } from "./Stacks";
-import type { Revision } from "./types";
 
 const Deployments = lazy(async () => (await import("./Deployments")).Deployments);
 const SourceSettings = lazy(async () => (await import("../git/SourceSettings")).SourceSettings);

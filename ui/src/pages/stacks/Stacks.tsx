@@ -1,5 +1,5 @@
 import { Layers } from "lucide-preact";
-import type { ServiceRow } from "@/api/types";
+import type { ServiceRow, Source } from "@/api/wire";
 import { StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Empty } from "@/components/Empty";
@@ -15,7 +15,7 @@ import { href } from "@/router/match";
 import { denied } from "@/session/rights";
 import { NewApplicationButton } from "../applications/NewApplicationButton";
 import { useSources } from "../git/data";
-import { type Source, sourceStatus } from "../git/types";
+import { sourceStatus } from "../git/status";
 import { AddressLinks } from "../proxy/Address";
 import { Replicas } from "../services/ServiceTable";
 

@@ -1,8 +1,9 @@
 // The volumes of a stack, and their backups.
 
 import { Archive, Database } from "lucide-preact";
+import { STACK_LABEL } from "@/api/labels";
 import { useResource } from "@/api/resource";
-import { type Service, STACK_LABEL } from "@/api/types";
+import type { Service } from "@/api/wire";
 import { Empty } from "@/components/Empty";
 import { Loaded } from "@/components/Notice";
 import { SetTable } from "../backups/Backups";

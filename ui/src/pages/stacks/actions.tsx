@@ -1,5 +1,6 @@
 import { ApiError, del, get, post } from "@/api/client";
-import { STACK_LABEL } from "@/api/types";
+import { STACK_LABEL } from "@/api/labels";
+import type { Network, Plan, Service, Source, StoredFile } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { reportFailure } from "@/components/Toasts";
 import { cli } from "@/lib/command";
@@ -8,9 +9,7 @@ import { navigate } from "@/router/location";
 import { path } from "@/router/match";
 import { listPreviews } from "../git/actions";
 import { unfollowIfAllowed } from "../git/data";
-import type { Source } from "../git/types";
 import { Changes } from "./Changes";
-import type { Plan } from "./types";
 
 /** Shows the plan of a rollback to a revision, by default the last one that has not failed. */
 export const rollBack = reportFailure(async (stack: string, revision?: number) => {
@@ -31,20 +30,13 @@ export const rollBack = reportFailure(async (stack: string, revision?: number) =
   });
 });
 
-interface Listed {
-  ID?: string;
-  Id?: string;
-  Name?: string;
-  Spec?: { Name: string };
-}
-
 /** The objects of a stack, in the order in which they can be removed. */
 async function objectsOf(stack: string) {
   const query = { filters: { label: [`${STACK_LABEL}=${stack}`] } };
   const lists = ["service", "secret", "config", "network"].map(async (kind) =>
-    (await get<Listed[]>(`/${kind}s`, { query })).map((found) => ({
-      title: `${capitalize(kind)} ${found.Name ?? found.Spec?.Name}`,
-      url: path`/${kind}s/${found.ID ?? found.Id ?? ""}`,
+    (await get<(Service | StoredFile | Network)[]>(`/${kind}s`, { query })).map((found) => ({
+      title: `${capitalize(kind)} ${"Spec" in found ? found.Spec.Name : found.Name}`,
+      url: path`/${kind}s/${"ID" in found ? found.ID : found.Id}`,
     })),
   );
   return (await Promise.all(lists)).flat();

@@ -1,10 +1,10 @@
 import { useEffect, useState } from "preact/hooks";
 import { ApiError, post } from "@/api/client";
 import { pause } from "@/api/lines";
+import type { Converted, Problem } from "@/api/wire";
 import { messageOf } from "@/lib/format";
 import { path } from "@/router/match";
 import { conversionRequest, type Draft } from "./draft";
-import type { Conversion, Problem } from "./types";
 
 const TYPING_PAUSE_MS = 500;
 const BUSY_ATTEMPTS_MAX = 10;
@@ -25,7 +25,7 @@ export async function convert(
   const body = { ...conversionRequest(draft), ResolveImages };
   for (let attempt = 1; ; attempt++) {
     try {
-      return await post<Conversion>(path`/stacks/v1/${draft.name || "stack"}/convert`, body, {
+      return await post<Converted>(path`/stacks/v1/${draft.name || "stack"}/convert`, body, {
         query: { collection: draft.collection },
         signal,
       });
@@ -50,7 +50,7 @@ export function useFindings(draft: Draft): [Findings, (findings: Findings) => vo
       if (!draft.compose.trim()) return show([]);
       convert(draft, false, stop.signal).then(
         (found) => show(found.Problems, found.Warnings),
-        (error) => show([{ Message: messageOf(error) }]),
+        (error) => show([{ File: "", Line: 0, Column: 0, Message: messageOf(error) }]),
       );
     }, TYPING_PAUSE_MS);
     return () => {

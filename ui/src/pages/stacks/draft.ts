@@ -1,8 +1,8 @@
 // What a user has entered in the compose editor, and the problems that the server finds. Pure.
 
+import type { Problem, Revision } from "@/api/wire";
 import { cli, flag } from "@/lib/command";
 import { lines } from "@/lib/pairs";
-import type { Problem, Revision } from "./types";
 
 export const MAIN_FILE = "compose.yaml";
 
@@ -70,7 +70,12 @@ export function othersWork(name: string, base: number, newest?: Revision): strin
 export function problemsOf(message: string, objectLines: Record<string, number>): Problem[] {
   return lines(message).map((text) => {
     const object = /\b(?:service|network|secret|config) [\w.-]+(?=:)/.exec(text)?.[0] ?? "";
-    return { File: MAIN_FILE, Line: objectLines[object], Message: text.replace(/^- /, "") };
+    return {
+      File: MAIN_FILE,
+      Line: objectLines[object] ?? 0,
+      Column: 0,
+      Message: text.replace(/^- /, ""),
+    };
   });
 }
 

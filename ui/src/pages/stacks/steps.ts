@@ -1,8 +1,8 @@
 // How far a stack's last deployment is: its build, its rollout and its address. Pure.
 
+import type { Route, Source } from "@/api/wire";
 import type { Status } from "@/components/Badge";
-import { deploymentStatus, type Source, sourceStatus } from "../git/types";
-import type { Route } from "../proxy/types";
+import { deploymentStatus, sourceStatus } from "../git/status";
 
 export function buildStatus(source: Source | null): Status {
   if (!source) return { tone: "plain", label: "Not needed" };

@@ -1,5 +1,5 @@
 import { ScrollText, SquareTerminal } from "lucide-preact";
-import type { TaskRow } from "@/api/types";
+import type { TaskRow } from "@/api/wire";
 import { StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Empty } from "@/components/Empty";

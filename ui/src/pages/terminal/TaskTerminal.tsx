@@ -1,6 +1,6 @@
 import { SquareTerminal } from "lucide-preact";
 import { useEffect } from "preact/hooks";
-import type { ServiceRow, TaskRow } from "@/api/types";
+import type { ServiceRow, TaskRow } from "@/api/wire";
 import { Card } from "@/components/Card";
 import { Empty } from "@/components/Empty";
 import { SelectFilter } from "@/components/Filters";

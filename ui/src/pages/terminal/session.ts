@@ -3,6 +3,7 @@
 import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
 import { csrfToken, get, post, withQuery } from "@/api/client";
+import type { CreatedId, Exec } from "@/api/wire";
 import { path } from "@/router/match";
 import { withConstructedStyles } from "./styles";
 
@@ -47,7 +48,7 @@ export async function runShell(
   if (!element || signal.aborted) return undefined;
   const terminal = openTerminal(element, signal);
   const options = { query: { node }, signal };
-  const { Id } = await post<{ Id: string }>(
+  const { Id } = await post<CreatedId>(
     path`/containers/${container}/exec`,
     {
       Cmd: [shell],
@@ -82,6 +83,6 @@ export async function runShell(
   await new Promise((resolve) => {
     socket.onclose = resolve;
   });
-  const result = await get<{ ExitCode: number | null }>(path`/exec/${Id}/json`, options);
+  const result = await get<Exec>(path`/exec/${Id}/json`, options);
   return result.ExitCode ?? undefined;
 }

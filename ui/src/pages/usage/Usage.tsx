@@ -1,10 +1,11 @@
 import { useMemo, useRef } from "preact/hooks";
 import { useResource } from "@/api/resource";
+import type { Sample, Usage as TaskUsage } from "@/api/wire";
 import { Notice } from "@/components/Notice";
 import { bytes } from "@/lib/format";
 import { UnreachableNodes } from "../common";
 import { Chart } from "./Chart";
-import { type Point, pointOf, type Sample } from "./samples";
+import { type Point, pointOf } from "./samples";
 
 const SAMPLE_MS = 2000;
 const KEPT_MS = 600_000;
@@ -18,10 +19,11 @@ interface Props {
 
 /** CPU and memory of tasks, every few seconds from when the charts open. `History` has the past. */
 export function Usage({ scope, task, denied }: Props) {
-  const { data, error } = useResource<{ Tasks: Sample[]; UnreachableNodes?: string[] }>(
-    denied ? undefined : "/usage/v1",
-    { query: scope, everyMs: SAMPLE_MS, isCached: false },
-  );
+  const { data, error } = useResource<TaskUsage>(denied ? undefined : "/usage/v1", {
+    query: scope,
+    everyMs: SAMPLE_MS,
+    isCached: false,
+  });
   const past = useRef({ samples: [] as Sample[], points: [] as Point[] });
   const points = useMemo(() => {
     if (!data) return past.current.points;

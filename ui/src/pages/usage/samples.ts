@@ -1,14 +1,7 @@
 // Turns samples of tasks' counters into the points of a chart. Pure.
 
+import type { Sample } from "@/api/wire";
 import { sum } from "@/lib/lists";
-
-export interface Sample {
-  ID: string;
-  Time: number;
-  CPUNanoseconds: number;
-  MemoryBytes: number;
-  MemoryLimitBytes?: number;
-}
 
 export interface Point {
   timeMs: number;

@@ -1,9 +1,9 @@
+import type { Variable } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { cli } from "@/lib/command";
 import { plural } from "@/lib/format";
 import { parsePairs } from "@/lib/pairs";
-import type { Variable } from "../stacks/types";
 import { formatSetCommands } from "./commands";
 import { generateSecret, parseVariables, type Scope, saveVariables } from "./variables";
 

@@ -1,7 +1,7 @@
 // The commands that store variables. Pure.
 
+import type { Variable } from "@/api/wire";
 import { cli, flag } from "@/lib/command";
-import type { Variable } from "../stacks/types";
 import type { Scope } from "./variables";
 
 export function formatSetCommands(scope: Scope, variables: readonly Variable[]): string[] {

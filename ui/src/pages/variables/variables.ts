@@ -2,10 +2,10 @@
 
 import { get, post } from "@/api/client";
 import { useResource } from "@/api/resource";
+import type { Variable, Variables } from "@/api/wire";
 import { path } from "@/router/match";
 import { convert } from "../stacks/check";
 import { blankDraft } from "../stacks/draft";
-import type { Variable } from "../stacks/types";
 
 /** Which variables are meant. The collection counts only while the stack does not exist. */
 export interface Scope {
@@ -17,17 +17,14 @@ export interface Scope {
 const pathOf = (stack: string) => path`/stacks/v1/${stack}/variables`;
 
 export function useVariables({ stack, collection, previews }: Scope) {
-  return useResource<{ Variables: Variable[]; LastUsed: string[] }>(
-    stack ? pathOf(stack) : undefined,
-    {
-      query: { collection, previews },
-      on: ["stack"],
-    },
-  );
+  return useResource<Variables>(stack ? pathOf(stack) : undefined, {
+    query: { collection, previews },
+    on: ["stack"],
+  });
 }
 
 export async function fetchVariables({ stack, collection }: Scope): Promise<Variable[]> {
-  return (await get<{ Variables: Variable[] }>(pathOf(stack), { query: { collection } })).Variables;
+  return (await get<Variables>(pathOf(stack), { query: { collection } })).Variables;
 }
 
 export async function saveVariables(

@@ -1,5 +1,6 @@
 import { Archive } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { Volume } from "@/api/wire";
 import { Labels } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
@@ -11,7 +12,7 @@ import { NodeLink, RemoveButton } from "../common";
 import { POLL_MS } from "../local";
 import { ObjectPage } from "../ObjectPage";
 import { VolumeUsers } from "./VolumeUsers";
-import { remove, useVolumes, type Volume } from "./volume";
+import { remove, useVolumes } from "./volume";
 
 export function VolumePage({ params: { node = "", name = "", tab } }: PageProps) {
   const own = useResource<Volume>(path`/volumes/${name}`, { query: { node }, everyMs: POLL_MS });

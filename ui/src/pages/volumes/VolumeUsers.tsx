@@ -1,5 +1,5 @@
+import type { VolumeUse } from "@/api/wire";
 import { Badge } from "@/components/Badge";
-import type { VolumeUse } from "./volume";
 
 /** The services that use a volume, or that have left it behind. */
 export function VolumeUsers({ use }: { use: VolumeUse | undefined }) {

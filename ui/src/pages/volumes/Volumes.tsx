@@ -1,6 +1,7 @@
 import { Archive, Database, Plus } from "lucide-preact";
 import type { ComponentChildren } from "preact";
-import { STACK_LABEL } from "@/api/types";
+import { STACK_LABEL } from "@/api/labels";
+import type { ListedVolume as Row, Volume } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { withCollectionField } from "@/components/collections";
 import { Empty } from "@/components/Empty";
@@ -17,10 +18,10 @@ import { denied } from "@/session/rights";
 import { NodeLink, RemoveButton } from "../common";
 import { cannotCreate, NodeFilter } from "../local";
 import { create as createReplicated } from "../replication/actions";
+import { DRIVER } from "../replication/api";
 import { ReplicatedTable, useReplicatedVolumes } from "../replication/ReplicatedTable";
-import { DRIVER } from "../replication/types";
 import { VolumeUsers } from "./VolumeUsers";
-import { create, type ListedVolume as Row, remove, useVolumes, type Volume } from "./volume";
+import { create, remove, useVolumes } from "./volume";
 
 const nodeOf = (volume: Row) => volume.NodeID;
 

@@ -1,6 +1,6 @@
 import { del, post } from "@/api/client";
 import { useResource } from "@/api/resource";
-import type { Labels } from "@/api/types";
+import type { ClusterVolumeList, Volume } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { cli, flag } from "@/lib/command";
@@ -10,30 +10,9 @@ import { path } from "@/router/match";
 import { LABELS_FIELD, leaveTo, nodeReference } from "../common";
 import { nodeField, POLL_MS } from "../local";
 
-export interface Volume {
-  Name: string;
-  Driver: string;
-  Mountpoint: string;
-  CreatedAt: string;
-  Labels: Labels | null;
-  Options: Labels | null;
-  Collection?: string;
-}
-
-/** What the cluster knows about a volume; only the list of all nodes has it. */
-export interface VolumeUse {
-  ID: string;
-  State: "in use" | "left behind" | "";
-  Services: string[];
-  UsedAt: string;
-  Origin: string;
-}
-
-export type ListedVolume = Volume & { NodeID: string; Use?: VolumeUse };
-
 /** The volumes of all nodes, also of those that do not respond. */
 export function useVolumes() {
-  return useResource<{ Volumes: ListedVolume[] | null }>("/volumes", {
+  return useResource<ClusterVolumeList>("/volumes", {
     query: { node: "*" },
     everyMs: POLL_MS,
   });

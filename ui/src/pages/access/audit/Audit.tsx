@@ -1,4 +1,5 @@
 import { Download, ScrollText, X } from "lucide-preact";
+import type { AuditRecord } from "@/api/wire";
 import { Badge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Facts } from "@/components/Card";
@@ -14,7 +15,7 @@ import { cli, flag } from "@/lib/command";
 import { capitalize, grouped } from "@/lib/format";
 import { queryParam, setQueryParam } from "@/router/location";
 import { useAuditLog } from "./follow";
-import { type AuditRecord, detailsOf, keyOf, objectOf, RECORDS_MAX, toneOf } from "./records";
+import { detailsOf, keyOf, objectOf, RECORDS_MAX, toneOf } from "./records";
 
 const HOURS: Record<string, number> = { hour: 1, week: 168, all: 0 };
 const HOURS_DEFAULT = 24;

@@ -3,8 +3,9 @@
 import { useEffect, useState } from "preact/hooks";
 import { ApiError, request } from "@/api/client";
 import { jsonLines, pause } from "@/api/lines";
+import type { AuditRecord } from "@/api/wire";
 import { messageOf } from "@/lib/format";
-import { type AuditRecord, type Line, RecordList } from "./records";
+import { type Line, RecordList } from "./records";
 
 const RETRY_MS = 3000;
 const PUBLISH_MS_MIN = 200;

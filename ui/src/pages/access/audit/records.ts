@@ -1,28 +1,11 @@
 // The records of the audit log, and how a stream of them becomes a list. Pure.
 
+import type { AuditNotice, AuditRecord } from "@/api/wire";
 import type { Tone } from "@/components/Badge";
 
 export const RECORDS_MAX = 10_000;
 
-export interface AuditRecord {
-  Time: string;
-  ID: string;
-  Result: string;
-  Action: string;
-  User?: string;
-  UserKind?: string;
-  Source?: string;
-  Node?: string;
-  Kind?: string;
-  Object?: string;
-  ObjectID?: string;
-  Details?: Record<string, string>;
-  Status?: number;
-  Reason?: string;
-  Seconds?: number;
-}
-
-export type Line = AuditRecord | { Warning?: string; Note?: string; IsCurrent?: boolean };
+export type Line = AuditRecord | AuditNotice;
 
 const TONES: Record<string, Tone> = { ok: "good", running: "busy", denied: "bad", failed: "bad" };
 

@@ -1,5 +1,6 @@
 import { Star } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { Collection } from "@/api/wire";
 import { Badge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
@@ -12,7 +13,6 @@ import { ACCESS, useCollections } from "../data";
 import { GrantsCard } from "../grants/GrantTable";
 import { CollectionLink, EditButton } from "../parts";
 import { descriptionOf, isWithin, parentOf } from "../rules";
-import type { Collection } from "../types";
 import { edit, editDenied, makeDefault, remove, removeDenied } from "./actions";
 import { isDefault, USAGE_CHANGES } from "./Collections";
 import { LIMITS } from "./quota";

@@ -1,5 +1,6 @@
 import { FolderTree } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { Collection } from "@/api/wire";
 import { Badge } from "@/components/Badge";
 import { Empty } from "@/components/Empty";
 import { Loaded } from "@/components/Notice";
@@ -11,7 +12,6 @@ import { RemoveButton } from "../../common";
 import { ACCESS } from "../data";
 import { CollectionLink, CreateButton } from "../parts";
 import { BUILT_IN_COLLECTIONS, descriptionOf, inTreeOrder } from "../rules";
-import type { Collection } from "../types";
 import { create, remove, removeDenied } from "./actions";
 import { LIMITS } from "./quota";
 import { Usage } from "./Usage";

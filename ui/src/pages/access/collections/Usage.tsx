@@ -1,5 +1,5 @@
+import type { Collection } from "@/api/wire";
 import { Meter } from "@/components/Badge";
-import type { Collection } from "../types";
 import type { Limit } from "./quota";
 
 /** How much of one limit a collection uses. */

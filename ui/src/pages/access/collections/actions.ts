@@ -1,4 +1,5 @@
 import { del, post } from "@/api/client";
+import type { Collection } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { filledIn } from "@/components/initial";
@@ -12,7 +13,6 @@ import { leaveTo } from "../../common";
 import { ACCESS, readGrants } from "../data";
 import { DESCRIPTION_FIELD } from "../parts";
 import { BUILT_IN_COLLECTIONS, describeGrant, parentOf } from "../rules";
-import type { Collection } from "../types";
 import { LIMITS, quotaChange, quotaFlags, quotaValues } from "./quota";
 
 const FIELDS: Record<string, FieldSpec> = {

@@ -1,8 +1,8 @@
 // The limits of a quota, as forms, flags and the API have them. Pure.
 
+import type { Quota } from "@/api/wire";
 import { bytes } from "@/lib/format";
 import { parseNumber, parseSize, sizeText } from "@/lib/units";
-import type { Quota } from "../types";
 
 const NO_LIMIT = -1;
 

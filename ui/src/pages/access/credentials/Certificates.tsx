@@ -1,19 +1,19 @@
 import { Download, FileKey } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { Client } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Empty } from "@/components/Empty";
 import { Loaded } from "@/components/Notice";
 import { Table } from "@/components/Table";
 import type { AccountRow } from "../data";
-import type { Certificate } from "../types";
 import { createBundle, isOwn, revokeCertificate } from "./actions";
 import { lifeColumns } from "./columns";
 
-const nameOf = ({ Name }: Certificate) => Name;
+const nameOf = ({ Name }: Client) => Name;
 
 export function Certificates({ owner }: { owner: AccountRow }) {
   return (
-    <Loaded of={useResource<Certificate[]>("/clients/v1", { on: ["access"] })}>
+    <Loaded of={useResource<Client[]>("/clients/v1", { on: ["access"] })}>
       {(certificates) => (
         <Table
           title="Client bundles and contexts"

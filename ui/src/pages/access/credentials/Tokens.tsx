@@ -1,12 +1,12 @@
 import { KeyRound, Plus } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { Token } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Empty } from "@/components/Empty";
 import { Loaded } from "@/components/Notice";
 import { Table } from "@/components/Table";
 import { plural, shortId } from "@/lib/format";
 import type { AccountRow } from "../data";
-import type { Token } from "../types";
 import { createDenied, createToken, revokeToken } from "./actions";
 import { lifeColumns } from "./columns";
 

@@ -1,4 +1,5 @@
 import { del, get, post, request } from "@/api/client";
+import type { Client, Collection, Role, Token } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Code, Command } from "@/components/Code";
 import { download } from "@/components/download";
@@ -10,7 +11,6 @@ import { parseDuration } from "@/lib/units";
 import { path } from "@/router/match";
 import { account } from "@/session/session";
 import { ACCESS, type AccountRow } from "../data";
-import type { Certificate, Collection, Role, Token } from "../types";
 
 export const isOwn = (owner: AccountRow) => owner.ID === account.value?.ID;
 
@@ -54,7 +54,7 @@ export const createToken = reportFailure(async (owner: AccountRow) => {
         name || "NAME",
       ),
     run: async ({ name, expiry, role, collection }) => {
-      const { Token } = await post<{ Token: string }>("/tokens/v1", {
+      const { Token } = await post<Required<Token>>("/tokens/v1", {
         Name: name,
         Account: other,
         ExpirySeconds: parseDuration(expiry),
@@ -120,7 +120,7 @@ export function createBundle(owner: AccountRow): void {
   });
 }
 
-export function revokeCertificate({ ID, Name }: Certificate): void {
+export function revokeCertificate({ ID, Name }: Client): void {
   openAction({
     title: `Revoke ${Name}`,
     verb: "Revoke",

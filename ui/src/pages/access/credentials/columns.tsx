@@ -1,16 +1,12 @@
 import { Trash2 } from "lucide-preact";
+import type { Client, Token } from "@/api/wire";
 import { Badge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import type { Column } from "@/components/Table";
 import { now, Time } from "@/components/Time";
 
-interface Credential {
-  CreatedAt: string;
-  ExpiresAt: string;
-}
-
 /** The last columns of the tables of tokens and of certificates. */
-export function lifeColumns<T extends Credential>(
+export function lifeColumns<T extends Token | Client>(
   nameOf: (row: T) => string,
   revoke: (row: T) => void,
 ): Column<T>[] {

@@ -1,4 +1,5 @@
 import { Plus, TicketCheck } from "lucide-preact";
+import type { Grant } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Empty } from "@/components/Empty";
 import { Loaded } from "@/components/Notice";
@@ -10,7 +11,6 @@ import { adminOnly, denied } from "@/session/rights";
 import { RemoveButton } from "../../common";
 import { useGrants } from "../data";
 import { CollectionLink } from "../parts";
-import type { Grant } from "../types";
 import { create, type Preset, remove } from "./actions";
 
 function SubjectLink({ grant: { Subject, SubjectKind } }: { grant: Grant }) {

@@ -1,5 +1,5 @@
+import type { Role } from "@/api/wire";
 import { Notice } from "@/components/Notice";
-import type { Role } from "../types";
 
 export function HostAccessWarning({ role }: { role: Role | undefined }) {
   if (!role?.Actions.includes("host.access")) return null;

@@ -2,6 +2,7 @@
 
 import { Pencil } from "lucide-preact";
 import { post } from "@/api/client";
+import type { AccessSettings } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
@@ -11,12 +12,7 @@ import { cli } from "@/lib/command";
 import { checked, toggle } from "@/lib/edits";
 import { ACCESS, useAccess } from "../data";
 
-interface Settings {
-  ScheduleOnShared: boolean;
-  ScheduleOnManagers: boolean;
-}
-
-function edit(settings: Settings): void {
+function edit(settings: AccessSettings): void {
   openAction({
     title: "Nodes that need no grant",
     verb: "Save",
@@ -27,8 +23,8 @@ function edit(settings: Settings): void {
         managers: { label: "The managers, even if there are workers", kind: "checkbox" },
       },
       {
-        shared: checked(settings.ScheduleOnShared),
-        managers: checked(settings.ScheduleOnManagers),
+        shared: checked(settings.ScheduleOnShared ?? false),
+        managers: checked(settings.ScheduleOnManagers ?? false),
       },
     ),
     command: ({ shared, managers }) =>
@@ -47,14 +43,14 @@ function edit(settings: Settings): void {
   });
 }
 
-function onManagers({ ScheduleOnShared, ScheduleOnManagers }: Settings): string {
+function onManagers({ ScheduleOnShared, ScheduleOnManagers }: AccessSettings): string {
   if (ScheduleOnManagers) return "Open to all users";
   return ScheduleOnShared ? "Open to all users while there is no worker" : "Only with a grant";
 }
 
 export function Scheduling() {
   return (
-    <Loaded of={useAccess<Settings>("/settings")}>
+    <Loaded of={useAccess<AccessSettings>("/settings")}>
       {(settings) => (
         <Card
           title="Nodes for users’ workloads"

@@ -1,4 +1,5 @@
 import { del, get, post } from "@/api/client";
+import type { Account, Decision, Grant, Group, Role } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Notice } from "@/components/Notice";
 import { reportFailure } from "@/components/Toasts";
@@ -8,7 +9,6 @@ import { adminOnly } from "@/session/rights";
 import { account } from "@/session/session";
 import { ACCESS, collectionsWith } from "../data";
 import { describeGrant } from "../rules";
-import type { Grant, Group, Role } from "../types";
 import { HostAccessWarning } from "./HostAccessWarning";
 
 export interface Preset {
@@ -18,7 +18,9 @@ export interface Preset {
 }
 
 async function namesIn(...lists: string[]): Promise<string[]> {
-  const rows = await Promise.all(lists.map((list) => get<{ Name: string }[]>(`${ACCESS}/${list}`)));
+  const rows = await Promise.all(
+    lists.map((list) => get<(Account | Group)[]>(`${ACCESS}/${list}`)),
+  );
   return rows.flat().map(({ Name }) => Name);
 }
 
@@ -86,14 +88,6 @@ export const remove = reportFailure(async (grant: Grant) => {
     },
   });
 });
-
-interface Decision {
-  IsAllowed: boolean;
-  User: string;
-  Action: string;
-  Collections: string[];
-  Reasons: string[];
-}
 
 export const check = reportFailure(async () => {
   const [users, actions] = await Promise.all([

@@ -1,4 +1,5 @@
 import { KeyRound, Smartphone } from "lucide-preact";
+import type { Account as User } from "@/api/wire";
 import { Badge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
@@ -11,7 +12,6 @@ import { Certificates } from "../credentials/Certificates";
 import { Tokens } from "../credentials/Tokens";
 import { type AccountRow, useAccess } from "../data";
 import { ActionList, CollectionLink, GroupLinks } from "../parts";
-import type { User } from "../types";
 import { kindOf, withoutPassword } from "../users/describe";
 import { changePassword, disableTotp, enableTotp } from "./actions";
 

@@ -1,4 +1,5 @@
 import { post } from "@/api/client";
+import type { TotpKey } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Code } from "@/components/Code";
 import type { FieldSpec } from "@/components/Field";
@@ -55,7 +56,7 @@ export function enableTotp(): void {
   });
 }
 
-function confirmTotp(key: { Secret: string; URI: string }): void {
+function confirmTotp(key: TotpKey): void {
   openAction({
     title: "Scan the code with your app",
     verb: "Enable",

@@ -1,7 +1,7 @@
 import type { Signal } from "@preact/signals";
+import type { Role } from "@/api/wire";
 import { Field } from "@/components/Field";
 import { verbsByKind } from "../rules";
-import type { Role } from "../types";
 
 interface Props {
   all: readonly string[];

@@ -1,3 +1,4 @@
+import type { Role } from "@/api/wire";
 import { Badge } from "@/components/Badge";
 import { Loaded } from "@/components/Notice";
 import { Page } from "@/components/Page";
@@ -7,7 +8,6 @@ import { adminOnly } from "@/session/rights";
 import { RemoveButton } from "../../common";
 import { useRoles } from "../data";
 import { CreateButton } from "../parts";
-import type { Role } from "../types";
 import { changeDenied, create, remove } from "./actions";
 
 const kindOf = (role: Role) => (role.IsBuiltIn ? "Built in" : "Custom");

@@ -1,5 +1,6 @@
 import { signal } from "@preact/signals";
 import { del, get, post } from "@/api/client";
+import type { Role } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { reportFailure } from "@/components/Toasts";
 import { cli, flag } from "@/lib/command";
@@ -10,7 +11,6 @@ import { leaveTo } from "../../common";
 import { ACCESS, readGrants } from "../data";
 import { DESCRIPTION_FIELD } from "../parts";
 import { describeGrant } from "../rules";
-import type { Role } from "../types";
 import { ActionPicker } from "./ActionPicker";
 
 export function changeDenied(role: Role): string | undefined {

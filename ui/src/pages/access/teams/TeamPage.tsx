@@ -1,4 +1,5 @@
 import { UserPlus, Users } from "lucide-preact";
+import type { Group } from "@/api/wire";
 import { Badge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
@@ -14,7 +15,6 @@ import { oneOf, useAccounts, useGroups } from "../data";
 import { GrantsCard } from "../grants/GrantTable";
 import { Chips, EditButton, GroupLinks } from "../parts";
 import { isTeam, organizationOf } from "../rules";
-import type { Group } from "../types";
 import { addMember, edit, remove, removeMember } from "./actions";
 import { kindOf } from "./Teams";
 

@@ -1,4 +1,5 @@
 import { Users } from "lucide-preact";
+import type { Group } from "@/api/wire";
 import { Empty } from "@/components/Empty";
 import { Loaded } from "@/components/Notice";
 import { Page } from "@/components/Page";
@@ -9,7 +10,6 @@ import { RemoveButton } from "../../common";
 import { useGroups } from "../data";
 import { CreateButton } from "../parts";
 import { inTreeOrder, isTeam } from "../rules";
-import type { Group } from "../types";
 import { create, remove } from "./actions";
 
 export const kindOf = ({ Name }: Group) => (isTeam(Name) ? "Team" : "Organization");

@@ -1,4 +1,5 @@
 import { del, post } from "@/api/client";
+import type { Group } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { filledIn } from "@/components/initial";
@@ -11,7 +12,6 @@ import { leaveTo } from "../../common";
 import { ACCESS, readGrants } from "../data";
 import { DESCRIPTION_FIELD } from "../parts";
 import { describeGrant, isTeam } from "../rules";
-import type { Group } from "../types";
 
 const EXTERNAL_FIELD: FieldSpec = {
   label: "Groups of identity providers",

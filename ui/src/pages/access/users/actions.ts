@@ -1,4 +1,5 @@
 import { del, get, post } from "@/api/client";
+import type { Channel } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { filledIn } from "@/components/initial";
@@ -7,7 +8,7 @@ import { cli, flag } from "@/lib/command";
 import { changedValues, checked, ifGiven, setting, toggle } from "@/lib/edits";
 import { path } from "@/router/match";
 import { account as me } from "@/session/session";
-import { CHANNELS, type Channel } from "../../alerts/types";
+import { CHANNELS } from "../../alerts/api";
 import { leaveTo } from "../../common";
 import { ACCESS, type AccountRow, readGrants } from "../data";
 import { DESCRIPTION_FIELD } from "../parts";

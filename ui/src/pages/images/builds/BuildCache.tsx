@@ -1,6 +1,7 @@
 import { Eraser, Layers } from "lucide-preact";
 import { post } from "@/api/client";
 import { useResource } from "@/api/resource";
+import type { BuildCacheEntry, PruneResult } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Button } from "@/components/Button";
 import { Empty } from "@/components/Empty";
@@ -12,19 +13,7 @@ import { bytes, plural } from "@/lib/format";
 import { sortBy, sum } from "@/lib/lists";
 import { denied } from "@/session/rights";
 
-interface Entry {
-  ID: string;
-  Type: string;
-  Description: string;
-  InUse: boolean;
-  /** Whether an image has its layer too. */
-  Shared: boolean;
-  Size: number;
-  LastUsedAt: string;
-  UsageCount: number;
-}
-
-const COLUMNS: Column<Entry>[] = [
+const COLUMNS: Column<BuildCacheEntry>[] = [
   {
     title: "Step",
     value: (entry) => entry.Description,
@@ -47,10 +36,10 @@ const COLUMNS: Column<Entry>[] = [
   },
 ];
 
-const amount = (entries: Entry[]) =>
+const amount = (entries: BuildCacheEntry[]) =>
   `${plural(entries.length, "entry", "entries")}, ${bytes(sum(entries, (entry) => entry.Size))}`;
 
-function prune(entries: Entry[]): void {
+function prune(entries: BuildCacheEntry[]): void {
   const idle = entries.filter((entry) => !entry.InUse);
   openAction({
     title: "Prune the build cache",
@@ -67,7 +56,7 @@ function prune(entries: Entry[]): void {
     affects: [`The cache that no image uses: ${amount(idle.filter((entry) => !entry.Shared))}`],
     command: ({ all }) => cli("builder prune", Boolean(all) && "--all"),
     run: async ({ all }) => {
-      const report = await post<{ SpaceReclaimed: number }>("/build/prune", undefined, {
+      const report = await post<PruneResult>("/build/prune", undefined, {
         query: { all: Boolean(all) },
       });
       return `Freed ${bytes(report.SpaceReclaimed)}.`;
@@ -77,7 +66,7 @@ function prune(entries: Entry[]): void {
 
 export function BuildCache() {
   return (
-    <Loaded of={useResource<Entry[]>("/build/v1/cache", { on: ["image"] })}>
+    <Loaded of={useResource<BuildCacheEntry[]>("/build/v1/cache", { on: ["image"] })}>
       {(entries) => (
         <Table
           noun="cache entries"

@@ -1,4 +1,5 @@
 import { Hammer, Upload } from "lucide-preact";
+import type { StoredImage } from "@/api/wire";
 import { Badge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Empty } from "@/components/Empty";
@@ -13,7 +14,7 @@ import { RemoveButton } from "../../common";
 import { isAttachment, repositoryOf } from "../names";
 import { ImageLink, ServiceLinks } from "../parts";
 import { useFindingsColumn } from "../scanning/column";
-import { copiesOf, type StoredImage, useStore } from "../store";
+import { copiesOf, useStore } from "../store";
 import { publish, unpublish } from "./actions";
 import { BuildCache } from "./BuildCache";
 import { build } from "./build";

@@ -1,4 +1,5 @@
 import { del, post } from "@/api/client";
+import type { StoredImage } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { reportFailure } from "@/components/Toasts";
 import { cli, flag } from "@/lib/command";
@@ -6,7 +7,7 @@ import { nodeName, nodes } from "@/live/store";
 import { path } from "@/router/match";
 import { nodeReference } from "../../common";
 import { collectionChoice } from "../parts";
-import { type StoredImage, usersOf } from "../store";
+import { usersOf } from "../store";
 
 export const publish = reportFailure(async () => {
   const collection = await collectionChoice("image.publish", "That of the image, or your default");

@@ -3,6 +3,7 @@
 import { type Signal, signal } from "@preact/signals";
 import { request } from "@/api/client";
 import { jsonLines } from "@/api/lines";
+import type { ProgressLine } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Notice } from "@/components/Notice";
 import { reportFailure } from "@/components/Toasts";
@@ -13,12 +14,6 @@ import { tarOf } from "./tar";
 const OUTPUT_CHARACTERS_MAX = 200_000;
 // biome-ignore lint/suspicious/noControlCharactersInRegex: it removes a terminal's colours
 const COLOURS = /\x1b\[[0-9;]*m/g;
-
-interface Message {
-  stream?: string;
-  error?: string;
-  aux?: { ID?: string };
-}
 
 function Output({ text }: { text: Signal<string> }) {
   if (!text.value) return null;
@@ -32,7 +27,7 @@ function Output({ text }: { text: Signal<string> }) {
 
 async function follow(response: Response, output: Signal<string>): Promise<void> {
   let isBuilt = false;
-  for await (const messages of jsonLines<Message>(response)) {
+  for await (const messages of jsonLines<ProgressLine>(response)) {
     const text = messages.map(({ stream }) => stream ?? "").join("");
     output.value = (output.value + text.replace(COLOURS, "")).slice(-OUTPUT_CHARACTERS_MAX);
     const failure = messages.find(({ error }) => error);

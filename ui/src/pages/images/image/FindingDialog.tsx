@@ -1,4 +1,5 @@
 import { EyeOff, Undo2 } from "lucide-preact";
+import type { Finding, PlatformScan } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Facts } from "@/components/Card";
 import { closeDialog, Dialog } from "@/components/Dialog";
@@ -12,7 +13,6 @@ import { Chips } from "../../access/parts";
 import { repositoryOf } from "../names";
 import { dismiss, undismiss } from "../scanning/dismissing";
 import { Severity } from "../scanning/Severity";
-import type { Finding, PlatformScan } from "../scanning/types";
 
 export interface Subject {
   image: string;

@@ -1,4 +1,5 @@
 import { ShieldCheck, X } from "lucide-preact";
+import type { Finding } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { openDialog } from "@/components/Dialog";
 import { Empty } from "@/components/Empty";
@@ -8,7 +9,6 @@ import { shortId } from "@/lib/format";
 import { queryParam, setQueryParam } from "@/router/location";
 import { findingColumns, SEVERITY_FILTER, STATE_FILTER } from "../scanning/columns";
 import { isAtLeast, packageKey } from "../scanning/findings";
-import type { Finding } from "../scanning/types";
 import { FindingDialog, type Subject } from "./FindingDialog";
 
 export function Findings(props: Subject) {

@@ -1,6 +1,7 @@
 import { Download } from "lucide-preact";
 import { request } from "@/api/client";
 import { useResource } from "@/api/resource";
+import type { Repository } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Button } from "@/components/Button";
 import { download } from "@/components/download";
@@ -10,8 +11,8 @@ import { pathname, queryParam } from "@/router/location";
 import { href } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
 import { repositoryOf, shortName } from "../names";
-import { REPOSITORIES, type Repository } from "../repositories/types";
-import { SCANS } from "../scanning/types";
+import { REPOSITORIES } from "../repositories/api";
+import { SCANS } from "../scanning/api";
 import { storedAs, useStore } from "../store";
 import { Signatures } from "../trust/Signatures";
 import { useScan } from "./request";

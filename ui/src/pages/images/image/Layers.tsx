@@ -1,9 +1,9 @@
+import type { PlatformScan } from "@/api/wire";
 import { Card } from "@/components/Card";
 import { shortId } from "@/lib/format";
 import { groupBy } from "@/lib/lists";
 import { queryParam, setQueryParam } from "@/router/location";
 import { SeverityCounts } from "../scanning/Severity";
-import type { PlatformScan } from "../scanning/types";
 
 /** The layers, from the base up. Choosing one shows only the findings that it brought. */
 export function Layers({ scan }: { scan: PlatformScan }) {

@@ -1,4 +1,5 @@
 import { ScanSearch } from "lucide-preact";
+import type { ImageScan, PlatformScan, StoredImage } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
 import { Empty } from "@/components/Empty";
@@ -11,8 +12,7 @@ import { denied } from "@/session/rights";
 import { ServiceLinks } from "../parts";
 import { DatabaseNotice, NotCovered } from "../scanning/notices";
 import { SeveritySummary } from "../scanning/Severity";
-import type { ImageScan, PlatformScan } from "../scanning/types";
-import { copiesOf, type StoredImage } from "../store";
+import { copiesOf } from "../store";
 import { Findings } from "./Findings";
 import { Layers } from "./Layers";
 import { allowFetching, mayScan } from "./request";

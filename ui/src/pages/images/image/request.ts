@@ -4,10 +4,11 @@ import { signal } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { ApiError, post } from "@/api/client";
 import { pause } from "@/api/lines";
+import type { ImageScan } from "@/api/wire";
 import { messageOf } from "@/lib/format";
 import { changeCount } from "@/live/changes";
 import { hasHost } from "../names";
-import { type ImageScan, SCANS } from "../scanning/types";
+import { SCANS } from "../scanning/api";
 
 const REPEAT_MS_MIN = 1000;
 const RETRY_MS = 5000;

@@ -3,6 +3,7 @@
 import { CloudDownload, Power, Settings } from "lucide-preact";
 import { del, post } from "@/api/client";
 import { useResource } from "@/api/resource";
+import type { CachedImage, Cache as State } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
@@ -22,24 +23,6 @@ import { ServiceLinks } from "../parts";
 const CACHE = "/registry/v1/cache";
 const POLL_MS = 10_000;
 const HOURS_PER_DAY = 24;
-
-interface CachedImage {
-  Repository: string;
-  Digest: string;
-  Tags: string[];
-  Size: number;
-  UsedAt: string;
-  Services: string[];
-}
-
-interface State {
-  Enabled: boolean;
-  Registries: string[];
-  ExpirySeconds: number;
-  MaxSize: number;
-  Size: number;
-  Images: CachedImage[];
-}
 
 const exactName = ({ Repository, Digest }: CachedImage) => `${Repository}@${Digest}`;
 const nameOf = ({ Repository, Tags, Digest }: CachedImage) =>

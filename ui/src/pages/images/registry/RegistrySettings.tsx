@@ -1,4 +1,5 @@
 import { useResource } from "@/api/resource";
+import type { Storage } from "@/api/wire";
 import { Card, Facts } from "@/components/Card";
 import { Command } from "@/components/Code";
 import { Loaded, Notice } from "@/components/Notice";
@@ -8,16 +9,6 @@ import { Cache } from "./Cache";
 import { Targets } from "./Targets";
 
 const POLL_MS = 5000;
-
-interface Storage {
-  Type: "local" | "s3";
-  State: string;
-  Images: number;
-  ImagesDone: number;
-  Size: number;
-  Problems: string[];
-  S3: { Endpoint: string; Bucket: string; Region: string; CacheSize: number } | null;
-}
 
 function StorageCard() {
   return (

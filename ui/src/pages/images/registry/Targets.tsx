@@ -3,6 +3,7 @@
 import { Plus, Webhook } from "lucide-preact";
 import { post } from "@/api/client";
 import { useResource } from "@/api/resource";
+import type { Targets as AllowedTargets } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Button } from "@/components/Button";
 import { Empty } from "@/components/Empty";
@@ -45,7 +46,7 @@ function disallow(url: string): void {
 
 export function Targets() {
   return (
-    <Loaded of={useResource<{ Targets: string[] }>(TARGETS, { everyMs: POLL_MS })}>
+    <Loaded of={useResource<AllowedTargets>(TARGETS, { everyMs: POLL_MS })}>
       {({ Targets }) => (
         <Table
           title="Targets of webhooks"

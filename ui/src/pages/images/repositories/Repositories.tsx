@@ -1,5 +1,6 @@
 import { Package } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { Repository } from "@/api/wire";
 import { Badge } from "@/components/Badge";
 import { Empty } from "@/components/Empty";
 import { Loaded } from "@/components/Notice";
@@ -13,7 +14,7 @@ import { CreateButton } from "../../access/parts";
 import { RemoveButton } from "../../common";
 import { RegistrySettings } from "../registry/RegistrySettings";
 import { create, remove, repositoryDenied } from "./actions";
-import { REPOSITORIES, type Repository } from "./types";
+import { REPOSITORIES } from "./api";
 
 export function Visibility({ repository }: { repository: Repository }) {
   return repository.Public ? <Badge tone="busy">Public</Badge> : <Badge>Private</Badge>;

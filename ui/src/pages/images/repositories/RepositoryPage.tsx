@@ -1,6 +1,7 @@
 import { Download, Settings as SettingsIcon } from "lucide-preact";
 import { get } from "@/api/client";
 import { useResource } from "@/api/resource";
+import type { Repository, SignInOptions } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
 import { Command } from "@/components/Code";
@@ -14,14 +15,14 @@ import { Chips, CollectionLink } from "../../access/parts";
 import { RemoveButton } from "../../common";
 import { ObjectPage } from "../../ObjectPage";
 import { edit, remove, repositoryDenied } from "./actions";
+import { addressOf } from "./api";
 import { sizeOf, Visibility } from "./Repositories";
 import { describeRule } from "./settings";
 import { Tags } from "./Tags";
-import { addressOf, type Repository } from "./types";
 import { Webhooks } from "./Webhooks";
 
 const downloadCa = reportFailure(async () => {
-  const { CA } = await get<{ CA: string }>("/signin/v1");
+  const { CA } = await get<SignInOptions>("/signin/v1");
   download("ca.crt", new Blob([CA], { type: "application/x-pem-file" }));
 });
 

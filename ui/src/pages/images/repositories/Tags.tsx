@@ -1,5 +1,6 @@
 import { Tag as TagIcon } from "lucide-preact";
 import { useResource } from "@/api/resource";
+import type { Repository, Tag } from "@/api/wire";
 import { Badge } from "@/components/Badge";
 import { Empty } from "@/components/Empty";
 import { Segments } from "@/components/Filters";
@@ -13,7 +14,7 @@ import { isAttachment, signatureTag } from "../names";
 import { ImageLink } from "../parts";
 import { useFindingsColumn } from "../scanning/column";
 import { referenceOf, removeTag, repositoryDenied } from "./actions";
-import { addressOf, type Repository, type Tag } from "./types";
+import { addressOf } from "./api";
 
 const SHOWN = [
   ["", "Images"],

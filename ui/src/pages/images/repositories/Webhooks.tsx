@@ -1,6 +1,7 @@
 import { Plus, Webhook as WebhookIcon } from "lucide-preact";
 import { del, post } from "@/api/client";
 import { useResource } from "@/api/resource";
+import type { Delivery, Webhook } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Badge } from "@/components/Badge";
 import { Button } from "@/components/Button";
@@ -12,29 +13,9 @@ import { cli } from "@/lib/command";
 import { shortId } from "@/lib/format";
 import { path } from "@/router/match";
 import { RemoveButton } from "../../common";
-import { addressOf } from "./types";
+import { addressOf } from "./api";
 
 const POLL = { everyMs: 5000, on: ["image"] };
-
-interface Webhook {
-  ID: string;
-  URL: string;
-  IsSigned: boolean;
-  Pending: number;
-  Failed: number;
-}
-
-interface Delivery {
-  WebhookID: string;
-  Service: string;
-  Action: string;
-  Tag: string;
-  Digest: string;
-  CreatedAt: string;
-  Attempts: number;
-  NextAttemptAt: string | null;
-  Error: string;
-}
 
 function add(name: string): void {
   openAction({

@@ -1,4 +1,5 @@
 import { del, get, post } from "@/api/client";
+import type { Repository, StoredImage, Tag } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { filledIn } from "@/components/initial";
@@ -13,9 +14,9 @@ import { account } from "@/session/session";
 import { leaveTo } from "../../common";
 import { isAttachment, shortName } from "../names";
 import { collectionChoice } from "../parts";
-import { type StoredImage, usersOf } from "../store";
+import { usersOf } from "../store";
+import { addressOf, REPOSITORIES } from "./api";
 import { bodyOf, flagsOf, type Values, valuesOf } from "./settings";
-import { addressOf, REPOSITORIES, type Repository, type Tag } from "./types";
 
 const BASIC_FIELDS = {
   description: { label: "Description" },

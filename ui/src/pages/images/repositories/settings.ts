@@ -1,10 +1,11 @@
 // A repository's settings as the values of a form, the CLI's flags and the API's members. Pure.
 
+import type { Rule } from "@/api/wire";
 import { flag } from "@/lib/command";
 import { checked, ifGiven, setting, toggle } from "@/lib/edits";
 import { lines } from "@/lib/pairs";
 import { durationText, parseDuration, parseNumber, parseSize, sizeText } from "@/lib/units";
-import type { Rule, Settings } from "./types";
+import type { Settings } from "./api";
 
 const FOREVER = -1;
 

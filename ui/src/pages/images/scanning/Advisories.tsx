@@ -1,4 +1,5 @@
 import { CalendarClock, CloudDownload, Upload } from "lucide-preact";
+import type { DatabaseStatus } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Card, Facts } from "@/components/Card";
 import { Loaded } from "@/components/Notice";
@@ -9,10 +10,9 @@ import { durationText } from "@/lib/units";
 import { adminOnly } from "@/session/rights";
 import { useDatabase } from "./data";
 import { DatabaseNotice } from "./notices";
-import type { Database } from "./types";
 import { downloadNow, schedule, upload } from "./updates";
 
-function Status({ database }: { database: Database }) {
+function Status({ database }: { database: DatabaseStatus }) {
   const { IntervalSeconds } = database;
   return (
     <Card

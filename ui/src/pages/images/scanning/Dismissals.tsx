@@ -1,4 +1,5 @@
 import { EyeOff } from "lucide-preact";
+import type { Dismissal } from "@/api/wire";
 import { Empty } from "@/components/Empty";
 import { Loaded } from "@/components/Notice";
 import { type Column, Table } from "@/components/Table";
@@ -8,7 +9,6 @@ import { denied } from "@/session/rights";
 import { RemoveButton } from "../../common";
 import { useDismissals } from "./data";
 import { scopeOf, undismiss } from "./dismissing";
-import type { Dismissal } from "./types";
 
 export const DISMISSAL_COLUMNS: Column<Dismissal>[] = [
   {

@@ -1,7 +1,7 @@
+import type { Finding } from "@/api/wire";
 import { Badge } from "@/components/Badge";
 import { capitalize, grouped } from "@/lib/format";
 import { countsOf } from "./findings";
-import type { Finding } from "./types";
 
 const CLASSES: Record<string, string> = {
   critical: "severity-critical",

@@ -1,5 +1,6 @@
 import { ScanSearch, ShieldCheck } from "lucide-preact";
 import { useMemo } from "preact/hooks";
+import type { Affected, VulnList } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Button } from "@/components/Button";
 import { Card } from "@/components/Card";
@@ -23,7 +24,6 @@ import { useDatabase, useReport } from "./data";
 import { isAtLeast, merged, packageKey } from "./findings";
 import { DatabaseNotice, NotCovered } from "./notices";
 import { SeveritySummary } from "./Severity";
-import type { Affected, Report } from "./types";
 
 const SCOPES = [
   ["", "Services and stored images"],
@@ -73,7 +73,7 @@ function scanImage(): void {
   });
 }
 
-function FindingList({ report }: { report: Report }) {
+function FindingList({ report }: { report: VulnList }) {
   const all = useMemo(() => merged(report.Findings), [report]);
   const isDismissed = Boolean(queryParam("state"));
   const isCovered = !report.NotCovered.length && report.Database.AgeSeconds !== null;

@@ -1,9 +1,9 @@
 // The columns that all tables of findings have.
 
+import type { Finding } from "@/api/wire";
 import type { Column } from "@/components/Table";
 import { rankOf } from "./findings";
 import { Severity } from "./Severity";
-import type { Finding } from "./types";
 
 export function findingColumns<T>(findingOf: (row: T) => Finding): Column<T>[] {
   return [

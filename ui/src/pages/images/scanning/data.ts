@@ -2,17 +2,18 @@
 
 import type { Query } from "@/api/client";
 import { useResource } from "@/api/resource";
-import { type Database, type Dismissal, type Report, SCANS } from "./types";
+import type { DatabaseStatus, Dismissal, VulnList } from "@/api/wire";
+import { SCANS } from "./api";
 
 // New advisories, and the images that services run, change without an event.
 const POLL_MS = { database: 10_000, report: 60_000 };
 
 export function useDatabase() {
-  return useResource<Database>(`${SCANS}/database`, { everyMs: POLL_MS.database });
+  return useResource<DatabaseStatus>(`${SCANS}/database`, { everyMs: POLL_MS.database });
 }
 
 export function useReport(query: Query) {
-  return useResource<Report>(`${SCANS}/findings`, {
+  return useResource<VulnList>(`${SCANS}/findings`, {
     query,
     on: ["image"],
     everyMs: POLL_MS.report,

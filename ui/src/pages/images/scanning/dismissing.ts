@@ -1,11 +1,12 @@
 import { del, post } from "@/api/client";
+import type { Dismissal } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { reportFailure } from "@/components/Toasts";
 import { cli, flag } from "@/lib/command";
 import { parseDuration } from "@/lib/units";
 import { path } from "@/router/match";
 import { collectionChoice } from "../parts";
-import { type Dismissal, SCANS } from "./types";
+import { SCANS } from "./api";
 
 interface Scope {
   image?: string;

@@ -1,8 +1,8 @@
 // Counting and merging of findings. Pure.
 
+import type { Affected, DatabaseStatus, Finding, Gap, VulnList } from "@/api/wire";
 import { plural } from "@/lib/format";
 import { groupBy } from "@/lib/lists";
-import type { Affected, Database, Finding, Gap, Report } from "./types";
 
 /** The worst first. */
 export const SEVERITIES = ["critical", "high", "medium", "low", "negligible", "unknown"];
@@ -44,7 +44,7 @@ export interface Summary {
   gaps: Gap[];
 }
 
-export function summariesByImage({ Findings, NotCovered }: Report): Map<string, Summary> {
+export function summariesByImage({ Findings, NotCovered }: VulnList): Map<string, Summary> {
   const summaries = new Map<string, Summary>();
   const of = (image: string) => {
     const summary = summaries.get(image) ?? { findings: [], gaps: [] };
@@ -57,7 +57,7 @@ export function summariesByImage({ Findings, NotCovered }: Report): Map<string, 
   return summaries;
 }
 
-export function databaseWarnings({ AgeSeconds, Error: failure }: Database): string[] {
+export function databaseWarnings({ AgeSeconds, Error: failure }: DatabaseStatus): string[] {
   const days = Math.floor((AgeSeconds ?? 0) / DAY_SECONDS);
   return [
     AgeSeconds === null && "There are no advisories yet, so no vulnerability can be found.",

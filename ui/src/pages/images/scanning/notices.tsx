@@ -1,5 +1,6 @@
 // What makes a list of findings incomplete.
 
+import type { DatabaseStatus, Gap } from "@/api/wire";
 import { Button } from "@/components/Button";
 import { Notice } from "@/components/Notice";
 import { type Column, Table } from "@/components/Table";
@@ -7,11 +8,10 @@ import { pathname } from "@/router/location";
 import { adminOnly } from "@/session/rights";
 import { ImageLinks } from "../parts";
 import { databaseWarnings } from "./findings";
-import type { Database, Gap } from "./types";
 
 const ADVISORIES = "/vulnerabilities/-/advisories";
 
-export function DatabaseNotice({ database }: { database: Database }) {
+export function DatabaseNotice({ database }: { database: DatabaseStatus }) {
   const warnings = databaseWarnings(database);
   const hasLink = !adminOnly() && pathname.value !== ADVISORIES;
   if (!warnings.length) return null;

@@ -2,6 +2,7 @@
 
 import { signal } from "@preact/signals";
 import { post } from "@/api/client";
+import type { DatabaseStatus } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { filledIn } from "@/components/initial";
 import { Notice } from "@/components/Notice";
@@ -10,11 +11,11 @@ import { changedValues, ifGiven, listChange } from "@/lib/edits";
 import { plural } from "@/lib/format";
 import { lines } from "@/lib/pairs";
 import { durationText, parseDuration } from "@/lib/units";
-import { type Database, SCANS } from "./types";
+import { SCANS } from "./api";
 
 const REPLACES = "An update replaces all advisories. If it fails, the present ones stay.";
 
-function outcome(before: Database, after: Database) {
+function outcome(before: DatabaseStatus, after: DatabaseStatus) {
   const text = `Imported ${plural(after.Advisories, "advisory", "advisories")}.`;
   const { removed } = listChange(Object.keys(before.Ecosystems), Object.keys(after.Ecosystems));
   if (!removed.length) return text;
@@ -25,17 +26,17 @@ function outcome(before: Database, after: Database) {
   );
 }
 
-export function downloadNow(database: Database): void {
+export function downloadNow(database: DatabaseStatus): void {
   openAction({
     title: "Download advisories",
     verb: "Download",
     description: `The manager downloads ${plural(database.URLs.length, "archive")}, which can take minutes. ${REPLACES}`,
     command: () => cli("vulndb update"),
-    run: async () => outcome(database, await post<Database>(`${SCANS}/database/download`)),
+    run: async () => outcome(database, await post<DatabaseStatus>(`${SCANS}/database/download`)),
   });
 }
 
-export function upload(database: Database): void {
+export function upload(database: DatabaseStatus): void {
   const files = signal<File[]>([]);
   openAction({
     title: "Upload advisories",
@@ -66,13 +67,13 @@ export function upload(database: Database): void {
       );
       return outcome(
         database,
-        await post<Database>(`${SCANS}/database/upload?${query}`, new Blob(files.value)),
+        await post<DatabaseStatus>(`${SCANS}/database/upload?${query}`, new Blob(files.value)),
       );
     },
   });
 }
 
-export function schedule({ IntervalSeconds, URLs }: Database): void {
+export function schedule({ IntervalSeconds, URLs }: DatabaseStatus): void {
   const before = {
     every: IntervalSeconds ? durationText(IntervalSeconds) : "",
     urls: URLs.join("\n"),

@@ -1,4 +1,5 @@
 import { Bug, Pencil, ShieldCheck, Signature } from "lucide-preact";
+import type { Policy } from "@/api/wire";
 import { Badge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { Empty } from "@/components/Empty";
@@ -9,7 +10,7 @@ import { Time } from "@/components/Time";
 import { denied } from "@/session/rights";
 import { RemoveButton } from "../../common";
 import { describePolicy, edit, limitSeverity, remove, requireSignature } from "./actions";
-import { type Policy, usePolicies } from "./types";
+import { usePolicies } from "./api";
 
 function Actions({ policy }: { policy: Policy }) {
   const name = `the ${policy.Kind} policy of ${policy.Collection}`;

@@ -1,6 +1,7 @@
 import { BadgeCheck } from "lucide-preact";
 import { useEffect, useState } from "preact/hooks";
 import { useResource } from "@/api/resource";
+import type { Key, Policy, SignedImage } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Badge, type Status } from "@/components/Badge";
 import { Button } from "@/components/Button";
@@ -10,7 +11,7 @@ import { Loaded, Notice } from "@/components/Notice";
 import { cli } from "@/lib/command";
 import { capitalize, messageOf, plural, shortId } from "@/lib/format";
 import { shortName } from "../names";
-import { type Key, type Policy, type SignedImage, usePolicies } from "./types";
+import { usePolicies } from "./api";
 import { signedFormats } from "./verify";
 
 function verify(name: string, image: SignedImage): void {

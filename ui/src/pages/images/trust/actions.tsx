@@ -1,4 +1,5 @@
 import { del, post } from "@/api/client";
+import type { Policy, PolicyChange } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
 import { Notice } from "@/components/Notice";
@@ -7,7 +8,7 @@ import { cli, flag } from "@/lib/command";
 import { checked } from "@/lib/edits";
 import { capitalize, shortId } from "@/lib/format";
 import { collectionChoice } from "../parts";
-import { POLICIES, type Policy } from "./types";
+import { POLICIES } from "./api";
 
 const SEVERITIES = ["high", "medium", "low", "negligible", "critical"];
 const SCOPE =
@@ -35,7 +36,7 @@ function warnField(policy?: Policy): FieldSpec {
 }
 
 async function save(collection: string, spec: object) {
-  const { Warnings } = await post<{ Warnings: string[] }>(POLICIES, spec, {
+  const { Warnings } = await post<PolicyChange>(POLICIES, spec, {
     query: { collection },
   });
   const text = `Set the policy of ${collection}.`;

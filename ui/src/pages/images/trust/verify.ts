@@ -1,7 +1,7 @@
 // Verifies cosign's signatures in the browser, as the CLI does for `swarm image verify`.
 // The rules are those of proto/signatures. This only informs the user: managers enforce policies.
 
-import type { Signature, SignedImage } from "./types";
+import type { Signature, SignedImage } from "@/api/wire";
 
 type Bytes = Uint8Array<ArrayBuffer>;
 type Verifier = (message: Bytes, signature: Bytes) => Promise<boolean>;

@@ -1,56 +1,12 @@
-// The JSON of /replication/v1, and what it means. Pure.
+// The paths of /replication/v1, and what its objects mean. Pure.
 
+import type { Copy, Operation, ReplicatedVolume } from "@/api/wire";
 import type { Status, Tone } from "@/components/Badge";
 import { bytes, capitalize } from "@/lib/format";
 
 export const DRIVER = "replicated";
 export const VOLUMES = "/replication/v1/volumes";
 export const OPERATIONS = "/replication/v1/operations";
-
-export interface Copy {
-  NodeID: string;
-  Node: string;
-  Role: "owner" | "standby";
-  State: string;
-  /** How far a standby may be behind the owner; null while that is not known. */
-  AgeSeconds: number | null;
-  UsedBytes: number;
-  Error: string;
-}
-
-export interface Snapshot {
-  Name: string;
-  Kind: string;
-  CreatedAt: string;
-  /** The names of the nodes that have it. */
-  Nodes: string[];
-}
-
-export interface ReplicatedVolume {
-  Name: string;
-  Collection: string;
-  Options: Record<string, string>;
-  State: string;
-  /** A node's name; empty until a task uses the volume. */
-  Owner: string;
-  SizeBytes: number;
-  UsedBytes: number | null;
-  Copies: Copy[];
-  Snapshots: Snapshot[];
-  Problems: string[];
-  /** Why a promotion is not advised. */
-  Obstacles?: string[];
-}
-
-export interface Operation {
-  ID: string;
-  Kind: string;
-  Volumes: string[];
-  State: "running" | "done" | "failed";
-  /** The present step, the result or the error. */
-  Message: string;
-  LossSeconds: number;
-}
 
 const TONES: Record<string, Tone> = {
   ready: "good",
@@ -65,7 +21,7 @@ const TONES: Record<string, Tone> = {
 };
 
 /** The state of a volume, a copy or an operation. Those without a tone are work in progress. */
-export function stateStatus({ State }: { State: string }): Status {
+export function stateStatus({ State }: ReplicatedVolume | Copy | Operation): Status {
   return { tone: TONES[State] ?? "busy", label: capitalize(State) };
 }
 

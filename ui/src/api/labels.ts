@@ -1,0 +1,3 @@
+export type Labels = Record<string, string>;
+
+export const STACK_LABEL = "com.docker.stack.namespace";

@@ -1,0 +1,3 @@
+// The paths of /scans/v1.
+
+export const SCANS = "/scans/v1";

@@ -1,0 +1,3 @@
+// The paths of /proxy/v1.
+
+export const PROXY = "/proxy/v1";
