@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import contextlib
-import random
-from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
 from aiohttp import web
+from manager.control.submission import Creation, Rollback, ServiceResult, Submission, Update
 
 from engine.consistency.attempts import Kind
-from engine.consistency.repeats import is_gone, settle_removal, settle_update
+from engine.consistency.repeats import is_gone, settle_removal
 from engine.convert import older
 from engine.convert.common import Json
 from engine.convert.names import new_name
@@ -26,7 +25,6 @@ from engine.convert.service import (
 )
 from engine.fairness.admission import run_in_thread
 from engine.gate.call import CALL
-from engine.gate.nodes import node_resource
 from engine.gate.policy import Resource
 from engine.gate.rights import act_for_caller
 from engine.gate.route import Body, Consistency, Doc, Place, Route
@@ -56,16 +54,17 @@ from engine.routes.volumerefresh import refresh_volumes
 from engine.trust.hooks import has_policies, with_review
 from gotext.timestamps import rfc3339
 from manager.access.places import collection_of_service
-from manager.allocator.kept_ports import REMEDY, KeptPorts
-from manager.control import AuthSource, UpdateOrder, warnings_about
-from manager.control.images.pinning import source_notes
-from manager.proxy.traefik import relies_on_traefik, traefik_warnings
-from proto.errors import InvalidError, NameConflictError, NotFoundError, SequenceConflictError
-from proto.ids import ServiceID
-from proto.images.imagestore import stored_digest
-from proto.images.references import with_tag
+from manager.control import AuthSource, UpdateOrder
+from proto.errors import InvalidError, NotFoundError
+from proto.ids import NodeID
 from proto.levels import STACK_LEVEL
-from proto.objects import RegistryAuth, ReplicatedMode, Service, ServiceSpec, with_ownership
+from proto.objects import (
+    Listener,
+    RegistryAuth,
+    ReplicatedMode,
+    Service,
+    ServiceSpec,
+)
 from proto.services.autoscaling import scaling_rule
 from proto.text import printable, whole_number
 
@@ -171,76 +170,15 @@ async def check(request: web.Request) -> web.StreamResponse:
 
 async def create(request: web.Request) -> web.StreamResponse:
     """Create a service."""
-    control = backend_of(request).control()
     spec = await _spec_of(request)
-    create_one: Callable[..., Awaitable[ServiceID]] = partial(
-        control.services.create,
-        service_id=attempt_of(request).object_id,
-        registry_auth=registry_auth(request),
-    )
-
-    def created_with(**checks: Review) -> Awaitable[ServiceID]:
-        create_named = partial(create_one, **checks)
-        if spec.name:
-            return create_named(spec)
-        return _created_with_a_name(create_named, spec, request.app[RNG])
-
-    await refresh_volumes(request, [spec])
-    service_id, warnings = await with_review(request, created_with)
-    if spec.task.container.mounts:
-        warnings += control.services.warn_of_creation(service_id)
-    warnings += _source_notes(control, service_id) + _warnings(request, spec, service_id)
-    return json_response({"ID": service_id, "Warnings": warnings or None}, 201)
-
-
-def _present_spec(control: Control, reference: str) -> ServiceSpec | None:
-    try:
-        return control.services.get(reference).spec
-    except (NotFoundError, InvalidError):
-        return None  # Whatever needs the service reports that.
-
-
-def _source_notes(control: Control, reference: str, former: ServiceSpec | None = None) -> list[str]:
-    """Say so if a service has just got an image from the cluster's store."""
-    spec = _present_spec(control, reference)
-    return [] if spec is None else source_notes(control.nodes.all, spec, former)
-
-
-def _warnings(request: web.Request, spec: ServiceSpec, reference: str) -> list[str]:
-    """Return the warnings about a service that has just been created or changed."""
-    found = warnings_about(spec)
-    if relies_on_traefik(spec):
-        found += traefik_warnings(backend_of(request).control().view(), spec)
-    if spec.endpoint is None or not spec.endpoint.ports:
-        return found
-    backend = backend_of(request)
-    control, facts = backend.control(), backend.facts()
-    try:
-        service = control.services.get(reference)
-    except NotFoundError:
-        return found  # Somebody has removed it already.
-    # This node's description may be a few seconds old.
-    fresh = {} if facts.listeners is None else {facts.node_id: facts.listeners()}
-    nodes = visibility_of(request).rows(control.nodes.all(), node_resource)
-    kept = KeptPorts(nodes, lambda _: service, fresh)
-    return [*found, *(f"{text}; {REMEDY}" for text in kept.warnings(service))]
-
-
-async def _created_with_a_name(
-    create_named: Callable[[ServiceSpec], Awaitable[ServiceID]],
-    spec: ServiceSpec,
-    rng: random.Random,
-) -> ServiceID:
-    """Create a service with a random name, and try another one while the name is taken."""
-    attempt = 1
-    while True:
-        name = new_name(rng, is_numbered=attempt > 1)
-        try:
-            return await create_named(msgspec.structs.replace(spec, name=name))
-        except NameConflictError:
-            if attempt == NAME_ATTEMPTS_MAX:
-                raise
-            attempt += 1
+    spare_names: tuple[str, ...] = ()
+    if not spec.name:
+        rng = request.app[RNG]
+        spec = msgspec.structs.replace(spec, name=new_name(rng, is_numbered=False))
+        spare_names = tuple(new_name(rng, is_numbered=True) for _ in range(NAME_ATTEMPTS_MAX - 1))
+    creation = Creation(spec, attempt_of(request).object_id, registry_auth(request), spare_names)
+    result = await _submit(request, creation)
+    return json_response({"ID": result.id, "Warnings": result.warnings or None}, 201)
 
 
 async def update(request: web.Request) -> web.StreamResponse:
@@ -249,77 +187,51 @@ async def update(request: web.Request) -> web.StreamResponse:
     With the number of a kept version, `rollback` brings that one back, and with `progress` a user
     pauses, resumes or cancels an update. Docker has neither.
     """
-    control = backend_of(request).control()
-    reference = request.match_info["id"]
-    version = version_of(request, "service")
-    rollback = request.query.get("rollback", "")
-    number = whole_number(rollback)
-    if number:
-        return_to = partial(control.services.return_to, reference, version, number)
-        return json_response({"Warnings": await _apply(request, return_to) or None})
-    if rollback not in {"", "previous"}:
-        raise InvalidError(
-            f"unrecognized rollback option {printable(rollback, 100)}: use previous, or a version "
-            "number"
-        )
-    change = partial(control.services.update, reference, version)
-    if rollback:
-        warnings = await _apply(request, partial(change, ServiceSpec(), rollback=True))
-        return json_response({"Warnings": warnings or None})
-    if "progress" in request.query:
-        await control.services.order(reference, version, _order_of(request.query["progress"]))
+    services = backend_of(request).control().services
+    reference, version = request.match_info["id"], version_of(request, "service")
+    change: Submission
+    if rollback := request.query.get("rollback"):
+        change = Rollback(reference, version, _parse_rollback(rollback))
+    elif "progress" in request.query:
+        await services.order(reference, version, _order_of(request.query["progress"]))
         return json_response({"Warnings": None})
-    spec, former = await _spec_of(request), _present_spec(control, reference)
-    auth, warnings = _new_registry_auth(request), []
-    try:
-        warnings = await _apply(request, partial(change, spec, registry_auth=auth), spec)
-    except SequenceConflictError as error:
-        if not attempt_of(request).is_repeat:
-            raise
-        found = control.services.get(reference)
-        owned = with_ownership(spec, found.spec.task.ownership)
-        if has_policies(request):
-            owned = _with_checked_digest(owned, found.spec)
-        settle_update(
-            error,
-            given=version,
-            committed=found.asked_version,
-            is_wanted=(found.spec == owned or _has_pinned(control, found, owned))
-            and (isinstance(auth, AuthSource) or found.registry_auth == auth),
-        )
-    warnings += _source_notes(control, reference, former) + _warnings(request, spec, reference)
-    return json_response({"Warnings": warnings or None})
+    else:
+        spec, auth = await _spec_of(request), _new_registry_auth(request)
+        change = Update(reference, version, spec, auth, attempt_of(request).is_repeat)
+    result = await _submit(request, change)
+    return json_response({"Warnings": result.warnings or None})
 
 
-async def _apply(
-    request: web.Request, change: Callable[..., Awaitable[list[str]]], *specs: ServiceSpec
-) -> list[str]:
-    """Make a change under the image policies; return its warnings and theirs."""
-    with contextlib.suppress(NotFoundError):  # The change reports that, by the newest state.
-        changed = backend_of(request).control().services.get(request.match_info["id"])
-        await refresh_volumes(request, specs, [changed])
-    if request[CALL].is_restricted:
+async def _submit(request: web.Request, change: Submission) -> ServiceResult:
+    """Make a change, with the I/O that a transaction cannot do: asking nodes and registries."""
+    backend = backend_of(request)
+    services, changed = backend.control().services, []
+    if not isinstance(change, Creation):
+        with contextlib.suppress(NotFoundError):  # The change reports that, by the newest state.
+            changed.append(services.get(change.ref))
+    await refresh_volumes(request, [] if isinstance(change, Rollback) else [change.spec], changed)
+    if request[CALL].is_restricted and not isinstance(change, Creation):
         from engine.reach.volumes import look_up_volumes  # noqa: PLC0415 -- only with users
 
-        service = backend_of(request).control().services.get(request.match_info["id"])
-        await look_up_volumes(request, [service])
-    own, reviewed = await with_review(request, change)
-    return [*reviewed, *(own or ())]
+        await look_up_volumes(request, [services.get(change.ref)])
+
+    def read_listeners() -> dict[NodeID, tuple[Listener, ...]]:
+        facts = backend.facts()
+        return {} if facts.listeners is None else {facts.node_id: facts.listeners()}
+
+    submit = partial(services.submit, change, read_listeners=read_listeners)
+    result, _ = await with_review(request, submit)  # The result has the review's warnings too.
+    return result
 
 
-def _with_checked_digest(spec: ServiceSpec, stored: ServiceSpec) -> ServiceSpec:
-    """Give a spec the digest that a policy has added to the stored one, if the tag is the same."""
-    container, image = spec.task.container, stored.task.container.image
-    if stored_digest(stored.task.container) or image.partition("@")[0] != with_tag(container.image):
-        return spec
-    replace = msgspec.structs.replace
-    return replace(spec, task=replace(spec.task, container=replace(container, image=image)))
-
-
-def _has_pinned(control: Control, service: Service, spec: ServiceSpec) -> bool:
-    """Tell whether a service has a spec, with the digest that the leader has added to it."""
-    is_stored = bool(stored_digest(service.spec.task.container))
-    return is_stored and service.spec == control.services.pinned(spec, service.previous_spec)
+def _parse_rollback(text: str) -> int | None:
+    number = whole_number(text)
+    if not number and text != "previous":
+        raise InvalidError(
+            f"unrecognized rollback option {printable(text, 100)}: use previous, or a version "
+            "number"
+        )
+    return number
 
 
 def _order_of(text: str) -> UpdateOrder:

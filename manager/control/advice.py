@@ -2,16 +2,49 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping, Sequence
+
+from manager.access.caller import rights_in
+from manager.allocator.kept_ports import REMEDY, KeptPorts
 from manager.proxy.overlap import has_gap
+from manager.proxy.traefik import traefik_warnings
+from manager.store import View
+from proto.access.collections import collection_of_node
 from proto.containers.selinux import LABEL_WARNING, selinux_label
-from proto.objects import NANOSECONDS, ServiceSpec
+from proto.ids import NodeID
+from proto.objects import NANOSECONDS, Listener, Service, ServiceSpec
 from proto.routing.routes import ROUTE_LABEL, route_labels
 from proto.services.labelhints import warn_of_labels
 from proto.text import quoted
 
 
+def warn_of_spec(view: View, spec: ServiceSpec) -> list[str]:
+    """Return the warnings about a spec that a user submits, by itself or in a stack."""
+    return warnings_about(spec) + traefik_warnings(view, spec)
+
+
+def warn_of_kept_ports(
+    view: View, services: Iterable[Service], fresh: Mapping[NodeID, Sequence[Listener]] = {}
+) -> dict[str, str]:
+    """Return, by service name, which published ports are in use on nodes that the caller may list.
+
+    `fresh` has listeners that are newer than those in the nodes' descriptions.
+    """
+    published = [service for service in services if service.endpoint.ports]
+    if not published:
+        return {}
+    rights = rights_in(view)
+    nodes = (
+        node
+        for node in view.nodes
+        if rights.is_admin or rights.allows("node.list", collection_of_node(node))
+    )
+    kept = KeptPorts(nodes, view.services.get, fresh)
+    return {row.spec.name: f"{text}; {REMEDY}" for row in published for text in kept.warnings(row)}
+
+
 def warnings_about(spec: ServiceSpec) -> list[str]:
-    """Return what is to be said to the user who creates or changes a service."""
+    """Return the warnings about a spec that do not depend on the cluster."""
     has_label = bool(selinux_label(spec.task.container.privileges))
     warnings = [*_restart_warnings(spec), *([LABEL_WARNING] if has_label else [])]
     if route_labels(spec.task.container.labels) and not route_labels(spec.labels):

@@ -8,8 +8,9 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 import msgspec
 
@@ -19,10 +20,18 @@ from manager.control.authoring import authored, collection_of_spec
 from manager.control.balance import PlannedMove, begun, obstacle_of, planned, refuse_bound
 from manager.control.disruption import check_disruption, warn_of_left_data
 from manager.control.history import KeptVersion, kept_versions, returned_to
-from manager.control.images.pinning import pinned
+from manager.control.images.pinning import pinned, source_notes
 from manager.control.oneoffs import skip_needless_run
 from manager.control.placement import explain_service
 from manager.control.references import find_service
+from manager.control.submission import (
+    Creation,
+    Rollback,
+    ServiceResult,
+    Submission,
+    Update,
+    is_already_applied,
+)
 from manager.control.support import refuse_unsupported
 from manager.control.task_counts import TaskCounts
 from manager.control.update_orders import UpdateOrder, ordered
@@ -35,9 +44,10 @@ from manager.store.retiring import end_conflicting
 from manager.store.revisions import forget_removed_stack
 from proto.access.collections import ROOT
 from proto.errors import InvalidError
-from proto.ids import ServiceID, new_id
+from proto.ids import NodeID, ServiceID, new_id
 from proto.levels import SERVING_LEVEL
 from proto.objects import (
+    Listener,
     Node,
     Ownership,
     RegistryAuth,
@@ -202,6 +212,64 @@ class ServiceControl:
         """Return a spec as an update from `former` would pin it to the cluster's image store."""
         return pinned(self._store.view(), spec, former)
 
+    async def submit(
+        self,
+        change: Submission,
+        *,
+        review: Review | None = None,
+        read_listeners: Callable[[], Mapping[NodeID, Sequence[Listener]]] = dict,
+    ) -> ServiceResult:
+        """Create, update or roll back a service; the warnings are of the same transaction.
+
+        An image that the cluster's store has is pinned to its digest. Tasks are replaced only if
+        their template or a published port changes.
+
+        Args:
+            change: what the user asks for.
+            review: what is known about the image, if a policy applies.
+            read_listeners: returns the ports of this node's programs, since its description may be
+                a few seconds old. It is called only for a service with published ports.
+
+        Raises:
+            InvalidError: the spec breaks a rule, or `ref` fits several services.
+            NameConflictError: another service has the name.
+            NotFoundError: there is no such service, or a network does not exist.
+            PreconditionError: another service has published one of the ports, or the spec to
+                return to is not kept or not possible any more.
+            NotImplementedYetError: the name or the mode would change, or the spec asks for
+                something that this version cannot do.
+            SequenceConflictError: a user changed the service since `version`.
+        """
+        from manager.control import advice  # noqa: PLC0415 -- an idle manager does not need it
+
+        write = self._prepare(change, review)
+
+        def run(tx: Transaction) -> ServiceResult:
+            service, former, effects = write(tx)
+            warnings, spec = [*(review.warnings if review else ()), *effects], service.spec
+            if not isinstance(change, Rollback):
+                warnings += source_notes(lambda: tx.nodes, spec, former)
+                spec = msgspec.structs.replace(change.spec, name=spec.name)
+            warnings += advice.warn_of_spec(tx, spec)
+            if service.endpoint.ports:
+                warnings += advice.warn_of_kept_ports(tx, [service], read_listeners()).values()
+            return ServiceResult(service.id, warnings)
+
+        return await self._store.update(run)
+
+    def _prepare(
+        self, change: Submission, review: Review | None
+    ) -> Callable[[Transaction], _Written]:
+        """Check what does not depend on the cluster's state, and return the transaction."""
+        if isinstance(change, Update):
+            return lambda tx: _update_service(tx, change, review)
+        if isinstance(change, Rollback):
+            return lambda tx: _roll_back_service(tx, change, review)
+        check_service_spec(change.spec)
+        refuse_unsupported(change.spec)
+        service_id = ServiceID(change.service_id or new_id(self._rng))
+        return lambda tx: _create_service(tx, service_id, change, review)
+
     async def create(
         self,
         spec: ServiceSpec,
@@ -210,58 +278,14 @@ class ServiceControl:
         registry_auth: RegistryAuth | None = None,
         review: Review | None = None,
     ) -> ServiceID:
-        """Create a service, with its published ports and the first version of its spec.
-
-        An image that the cluster's store has is pinned to its digest, here and in `update`.
-
-        Args:
-            spec: the service's spec.
-            service_id: the new service's ID. A caller that may have to try again, because it does
-                not know the outcome of the first attempt, draws it, so that the second attempt does
-                not create another service. If it is "", an ID is drawn here.
-            registry_auth: the credentials with which nodes pull the service's image.
-            review: what is known about the image, if a policy applies; also in the other changes.
-
-        Returns:
-            The service's ID.
-
-        Raises:
-            InvalidError: the spec breaks a rule.
-            NameConflictError: another service has the name.
-            PreconditionError: another service has published one of the ports.
-            NotFoundError: a network does not exist.
-            NotImplementedYetError: the spec asks for something that this version cannot do.
-        """
-        check_service_spec(spec)
-        refuse_unsupported(spec)
-        new = ServiceID(service_id or new_id(self._rng))
-
-        def change(tx: Transaction) -> None:
-            if service_id and new in tx.services:
-                return  # An earlier attempt has created the service.
-            owned = authored(tx, pinned(tx, spec), review=review, auth_for=lambda _: registry_auth)
-            refuse_disallowed(tx, owned)
-            service = changes.created(
-                tx, new, owned, version=tx.version, registry_auth=registry_auth
-            )
-            write_creation(tx, service)
-
-        await self._store.update(change)
-        return new
+        """Submit a `Creation`, and return only the service's ID."""
+        return (await self.submit(Creation(spec, service_id, registry_auth), review=review)).id
 
     def warn_of_creation(self, service_id: ServiceID) -> list[str]:
         """Say which existing data a new service gets, and which it starts without."""
         view = self._store.view()
         service = view.services.get(service_id)
-        if service is None:
-            return []
-        warnings = warn_of_left_data(view, service, None) + warn_of_no_failover(view, service)
-        if has_volumes(view, service.spec):
-            from manager.control import volumes  # noqa: PLC0415 -- only then
-
-            warnings += volumes.describe_volumes(view, service)
-            warnings += volumes.warn_of_splits(view, [service])
-        return warnings
+        return [] if service is None else _warn_of_data(view, service)
 
     async def update(
         self,
@@ -273,47 +297,13 @@ class ServiceControl:
         registry_auth: RegistryAuth | changes.AuthSource | None = changes.AuthSource.SPEC,
         review: Review | None = None,
     ) -> list[str]:
-        """Change a service's spec; with `rollback`, return to the previous one and ignore `spec`.
-
-        Tasks are replaced only if their template or a published port changes. `registry_auth` are
-        the new credentials for the registry, or which of the stored ones the service keeps.
-
-        Raises:
-            NotFoundError: there is no such service, or a network does not exist.
-            InvalidError: the spec breaks a rule, `ref` fits several services, or the value of
-                `rollback` is unknown.
-            PreconditionError: there is no previous spec, or another service has published one of
-                the ports.
-            NotImplementedYetError: the name or the mode would change, or the spec asks for
-                something that this version cannot do.
-            SequenceConflictError: a user changed the service since `version`.
-        """
+        """Make an `Update` or a `Rollback`, and return only the warnings of `write_update`."""
         if rollback not in {"", "previous", True, False}:
             raise InvalidError(
                 f"unrecognized rollback option {rollback!r}: only previous is supported"
             )
-
-        def change(tx: Transaction) -> list[str]:
-            service = find_service(tx, ref)
-            if not rollback:
-                _check_update(service, spec)
-            check_version("service", service, version)
-            if rollback:
-                updated = changes.rolled_back(tx, service, now=tx.now, version=tx.version)
-                updated = _authored_rollback(tx, updated, service, review)
-            else:
-                owned = authored(
-                    *(tx, pinned(tx, spec, service.spec), service.spec),
-                    review=review,
-                    auth_for=partial(changes.auth_after, service, registry_auth),
-                )
-                refuse_disallowed(tx, with_ownership(spec, owned.task.ownership), service.spec)
-                updated = changes.updated(
-                    tx, service, owned, version=tx.version, registry_auth=registry_auth
-                )
-            return write_update(tx, updated)
-
-        return await self._store.update(change)
+        change = Rollback(ref, version) if rollback else Update(ref, version, spec, registry_auth)
+        return (await self._store.update(self._prepare(change, review))).warnings
 
     def history(self, ref: str) -> list[KeptVersion]:
         """Return the versions of a service's spec that are kept; see `kept_versions`."""
@@ -323,21 +313,9 @@ class ServiceControl:
     async def return_to(
         self, ref: str, version: int, number: int, review: Review | None = None
     ) -> list[str]:
-        """Return a service to a kept version of its spec; see `returned_to`.
-
-        Raises:
-            NotFoundError: there is no such service, or a network of the version was removed.
-            PreconditionError: the version is not kept, or the service cannot have it any more.
-            SequenceConflictError: a user changed the service since `version`.
-        """
-
-        def change(tx: Transaction) -> list[str]:
-            service = find_service(tx, ref)
-            check_version("service", service, version)
-            returned = returned_to(tx, service, number, now=tx.now, version=tx.version)
-            return write_update(tx, _authored_rollback(tx, returned, service, review))
-
-        return await self._store.update(change)
+        """Make a `Rollback` to a kept version; the result is that of `update`."""
+        write = self._prepare(Rollback(ref, version, number), review)
+        return (await self._store.update(write)).warnings
 
     async def order(self, ref: str, version: int, order: UpdateOrder) -> None:
         """Pause, resume or cancel the update or the rollback of a service.
@@ -394,6 +372,68 @@ class ServiceControl:
             forget_removed_stack(tx, service.spec.labels)
 
         await self._store.update(change)
+
+
+class _Written(NamedTuple):
+    """A changed service, its spec until now, and the warnings about its tasks and data."""
+
+    service: Service
+    former: ServiceSpec | None
+    warnings: list[str]
+
+
+def _create_service(
+    tx: Transaction, service_id: ServiceID, change: Creation, review: Review | None
+) -> _Written:
+    if change.service_id and (earlier := tx.services.get(service_id)):
+        return _Written(earlier, None, _warn_of_data(tx, earlier))
+    spec, auth = change.spec, change.registry_auth
+    for name in change.spare_names:
+        if any(tx.services.find("name", spec.name)):
+            spec = msgspec.structs.replace(spec, name=name)
+    owned = authored(tx, pinned(tx, spec), review=review, auth_for=lambda _: auth)
+    refuse_disallowed(tx, owned)
+    service = changes.created(tx, service_id, owned, version=tx.version, registry_auth=auth)
+    return _Written(service, None, write_creation(tx, service) + warn_of_no_failover(tx, service))
+
+
+def _warn_of_data(view: View, service: Service) -> list[str]:
+    """Repeat the warnings about the data of a service that an earlier transaction has created."""
+    warnings = warn_of_left_data(view, service, None)
+    if has_volumes(view, service.spec):
+        from manager.control import volumes  # noqa: PLC0415 -- only then
+
+        warnings += volumes.describe_volumes(view, service)
+        warnings += volumes.warn_of_splits(view, [service])
+    return warnings + warn_of_no_failover(view, service)
+
+
+def _update_service(tx: Transaction, change: Update, review: Review | None) -> _Written:
+    service, spec, auth = find_service(tx, change.ref), change.spec, change.registry_auth
+    _check_update(service, spec)
+    if is_already_applied(tx, change, service):
+        # The store answers only when the earlier attempt is committed.
+        return _Written(service, service.spec, [])
+    check_version("service", service, change.version)
+    owned = authored(
+        *(tx, pinned(tx, spec, service.spec), service.spec),
+        review=review,
+        auth_for=partial(changes.auth_after, service, auth),
+    )
+    refuse_disallowed(tx, with_ownership(spec, owned.task.ownership), service.spec)
+    updated = changes.updated(tx, service, owned, version=tx.version, registry_auth=auth)
+    return _Written(updated, service.spec, write_update(tx, updated))
+
+
+def _roll_back_service(tx: Transaction, change: Rollback, review: Review | None) -> _Written:
+    service = find_service(tx, change.ref)
+    check_version("service", service, change.version)
+    if change.number is None:
+        returned = changes.rolled_back(tx, service, now=tx.now, version=tx.version)
+    else:
+        returned = returned_to(tx, service, change.number, now=tx.now, version=tx.version)
+    returned = _authored_rollback(tx, returned, service, review)
+    return _Written(returned, service.spec, write_update(tx, returned))
 
 
 def _authored_rollback(

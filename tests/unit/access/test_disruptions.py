@@ -1,6 +1,7 @@
 """Changes that would stop a service or leave its data are refused, or say so."""
 
 import pytest
+from manager.control.submission import Creation
 
 from manager.control.nodes import demote_others
 from manager.control.services import write_update
@@ -185,7 +186,8 @@ async def test_a_constraint_that_leaves_data_says_so(world):
     assert "exclude node w1, where the data of volume data stays" in warning
     await world.roll_back("alice")
     await services.remove("web")
-    assert services.warn_of_creation(await services.create(spec)) == [warning]
+    result = await services.submit(Creation(spec))
+    assert result.warnings == services.warn_of_creation(result.id) == [warning]
 
 
 async def test_a_move_names_the_volume_that_stays(world):

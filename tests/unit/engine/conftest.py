@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 import pytest
+from manager.control.submission import Creation, ServiceResult, Update
 
 from engine.interfaces.backend import InitRequest, JoinRequest, NodeInfo, SwarmFacts
 from engine.server import Listener, make_app, serve_unix
@@ -115,31 +116,17 @@ class FakeServices:
             raise NotFoundError("service", ref)
         return self.by_id[ref]
 
-    def warn_of_creation(self, _service_id):
-        """No data was left by an earlier service."""
-        return []
-
-    async def create(
-        self, spec: ServiceSpec, *, service_id: str = "", registry_auth: RegistryAuth | None = None
-    ) -> ServiceID:
-        """Keep."""
-        assert not service_id, "no ID is drawn without other managers"
-        service_id = ServiceID(f"id-{spec.name}")
-        self.by_id[service_id] = Service(id=service_id, spec=spec, registry_auth=registry_auth)
-        return service_id
-
-    async def update(
-        self,
-        ref: str,
-        version: int,
-        spec: ServiceSpec,
-        *,
-        rollback: bool = False,
-        registry_auth: RegistryAuth | AuthSource | None = AuthSource.SPEC,
-    ) -> None:
-        """Record."""
-        self.auths.append(registry_auth)
-        self.calls.append(("update_service", ref, version, spec, rollback))
+    async def submit(self, change, **_):
+        """Keep a new service, and record other changes."""
+        if isinstance(change, Creation):
+            assert not change.service_id, "no ID is drawn without other managers"
+            new = ServiceID(f"id-{change.spec.name}")
+            self.by_id[new] = Service(id=new, spec=change.spec, registry_auth=change.registry_auth)
+            return ServiceResult(new, [])
+        if isinstance(change, Update):
+            self.auths.append(change.registry_auth)
+        self.calls.append(("update_service", change))
+        return ServiceResult(change.ref, [])
 
     async def remove(self, ref: str) -> None:
         """Remove."""

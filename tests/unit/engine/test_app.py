@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 import pytest
+from manager.control.submission import Rollback, ServiceResult
 
 from engine import middleware
 from engine.server import make_app
@@ -17,7 +18,6 @@ from manager.control import AuthSource
 from proto.errors import (
     InvalidError,
     LockedError,
-    NameConflictError,
     ResourceExhaustedError,
     SequenceConflictError,
     UnavailableError,
@@ -263,23 +263,21 @@ async def test_a_service_without_a_name_gets_one(
     control = served.backend.fake_control
     tried: list[str] = []
 
-    async def create(spec: ServiceSpec, **_: Any) -> ServiceID:
-        tried.append(spec.name)
-        if len(tried) < 3:
-            raise NameConflictError("service", spec.name)
-        return ServiceID("s9")
+    async def submit(creation, **_):
+        tried.extend((creation.spec.name, *creation.spare_names))
+        return ServiceResult(ServiceID("s9"), [])
 
-    monkeypatch.setattr(control.services, "create", create)
+    monkeypatch.setattr(control.services, "submit", submit)
     answer = await served.ask("POST", "/services/create", {"TaskTemplate": {}})
     assert (answer.status, answer.json()) == (201, {"ID": "s9", "Warnings": None})
-    assert [name.count("_") for name in tried] == [1, 2, 2]
+    assert [name.count("_") for name in tried] == [1] + [2] * 9
 
 
 async def test_a_rollback_ignores_the_body(served: Served) -> None:
     """The client sends a spec all the same."""
     answer = await served.ask("POST", "/services/s1/update?version=7&rollback=previous", {})
     assert answer.status == 200
-    assert served.backend.fake_control.calls == [("update_service", "s1", 7, ServiceSpec(), True)]
+    assert served.backend.fake_control.calls == [("update_service", Rollback("s1", 7))]
 
 
 async def test_an_update_names_the_credentials_of_the_service(served: Served) -> None:
@@ -313,7 +311,7 @@ async def test_each_error_has_its_status(
     async def refuse(*_: Any, **__: Any) -> None:
         raise error
 
-    monkeypatch.setattr(served.backend.fake_control.services, "update", refuse)
+    monkeypatch.setattr(served.backend.fake_control.services, "submit", refuse)
     answer = await served.ask("POST", "/services/s1/update?version=1", {})
     assert (answer.status, answer.json()["message"]) == (status, str(error))
 
