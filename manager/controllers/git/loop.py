@@ -3,79 +3,88 @@
 from __future__ import annotations
 
 import asyncio
-import math
-from functools import partial
 
 from manager.controllers.context import Context
 from manager.controllers.git import work
-from manager.controllers.git.workers import Waker, Workers
 from manager.git.deployments import choose_turns
-from manager.store import View
+from manager.reconciler.loop import Reconciler, Retry, WorkQueue
+from manager.reconciler.schedule import DONE, IDLE, Result
 from manager.store.backups import awaits_takeover
+from manager.store.sources import get_source
 from proto.objects import BackupKeys, GitDeployment, StackSource
+from proto.system.waiting import until_first
 from worker.files import tree
 
 POLLS_MAX = 16
 DEPLOYMENTS_MAX = 4
 """How many deployments run at once; the others wait, previews last."""
 REMOVALS_MAX = 2
+_RETRY = Retry("work_not_recorded", 1.0, 15.0, "info")
 
 
 async def keep_following(context: Context) -> None:
     """Poll repositories, deploy their commits and remove previews, until cancelled."""
     await asyncio.to_thread(tree.remove, work.find_workspace(context))
-    store = context.manager.store
-    async with (
-        store.watch(StackSource, GitDeployment, BackupKeys) as watch,
-        asyncio.TaskGroup() as group,
-    ):
-        waker = Waker(group, watch)
-        follower = _Follower(context, waker)
-        while True:
-            await waker.wait(follower.start_due(store.view()))
+    await _Follower(context).run()
 
 
 class _Follower:
-    def __init__(self, context: Context, waker: Waker) -> None:
+    """The keys of its queues are the names of stacks."""
+
+    def __init__(self, context: Context) -> None:
         self._context = context
-        self._polls = Workers(waker, POLLS_MAX)
-        self._deployments = Workers(waker, DEPLOYMENTS_MAX)
-        self._removals = Workers(waker, REMOVALS_MAX)
-        # By stack, when its last poll began, and how often it had been woken then.
-        self._polled: dict[str, tuple[float, tuple[float, int]]] = {}
+        self._store = context.manager.store
+        self._loop = Reconciler(self._reconcile, _RETRY)
+        self._polls = WorkQueue(self._poll, _RETRY, runs_max=POLLS_MAX)
+        self._deployments = WorkQueue(
+            self._deploy, _RETRY, runs_max=DEPLOYMENTS_MAX, on_finish=self._loop.wake
+        )
+        self._removals = WorkQueue(
+            self._remove, _RETRY, runs_max=REMOVALS_MAX, on_finish=self._loop.wake
+        )
+        self._turns: dict[str, str] = {}
 
-    def start_due(self, view: View) -> float:
-        """Start what is due, and return the seconds until the next poll."""
-        if awaits_takeover(view):
-            return math.inf
-        self._start_deployments(view)
-        return self._start_polls(view)
+    async def run(self) -> None:
+        await until_first(
+            self._loop.run(self._store.watch(StackSource, GitDeployment, BackupKeys)),
+            self._polls.run(),
+            self._deployments.run(),
+            self._removals.run(),
+        )
 
-    def _start_deployments(self, view: View) -> None:
-        turns = choose_turns(view, DEPLOYMENTS_MAX)
+    async def _reconcile(self) -> Result:
+        view = self._store.view()
+        sources = [] if awaits_takeover(view) else list(view.table(StackSource))
+        self._turns = {}
+        for source, row in choose_turns(view, DEPLOYMENTS_MAX) if sources else ():
+            self._turns.setdefault(source.id, row.id)
         # A preview that loses its turn keeps its row, and starts again as after a change of leader.
-        self._deployments.cancel_unless(lambda row_id: any(row.id == row_id for _, row in turns))
-        for source, row in turns:
-            self._deployments.start(
-                source.id, partial(work.deploy, self._context, source, row), row.id
-            )
-        for source in view.table(StackSource):
-            if source.ending_since:
-                self._removals.start(source.id, partial(work.remove_preview, self._context, source))
+        self._deployments.set_keys(self._turns, cancel=True)
+        self._removals.set_keys({row.id: None for row in sources if row.ending_since})
+        self._polls.set_keys(
+            {
+                row.id: (row.created_at, row.wakes, row.spec.interval_seconds)
+                for row in sources
+                if not row.parent
+            }
+        )
+        return IDLE
 
-    def _start_polls(self, view: View) -> float:
-        now, seconds = self._context.clock.monotonic(), math.inf
-        sources = {row.id: row for row in view.table(StackSource).find("parent", "")}
-        self._polled = {stack: last for stack, last in self._polled.items() if stack in sources}
+    async def _poll(self, stack: str) -> Result:
+        if (source := get_source(self._store.view(), stack)) is None:
+            return DONE
+        due_at = self._context.clock.monotonic() + source.spec.interval_seconds
+        await work.poll(self._context, source)
+        return due_at - self._context.clock.monotonic()
 
-        def find_due_time(source: StackSource) -> float:
-            began, wakes = self._polled.get(source.id, (0.0, None))
-            is_woken = wakes != (source.created_at, source.wakes)
-            return -math.inf if is_woken else began + source.spec.interval_seconds
+    async def _deploy(self, stack: str) -> Result:
+        for source, row in choose_turns(self._store.view(), DEPLOYMENTS_MAX):
+            if row.id == self._turns.get(stack):
+                await work.deploy(self._context, source, row)
+        return DONE
 
-        for source in sorted(sources.values(), key=find_due_time):
-            if (left := find_due_time(source) - now) > 0:
-                return min(seconds, left)
-            if self._polls.start(source.id, partial(work.poll, self._context, source)):
-                self._polled[source.id] = now, (source.created_at, source.wakes)
-        return seconds  # The end of a poll begins another round.
+    async def _remove(self, stack: str) -> Result:
+        source = get_source(self._store.view(), stack)
+        if source is None or not source.ending_since:
+            return DONE
+        return await work.remove_preview(self._context, source)

@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-import math
-from functools import partial
 
 import structlog
 
 from manager.controllers.context import Context
-from manager.controllers.git.workers import Waker, Workers
 from manager.controllers.registry.updates import update_image
 from manager.git import tags
+from manager.reconciler.loop import Reconciler, Retry, WorkQueue
+from manager.reconciler.schedule import IDLE, Result
 from manager.store import Store, Transaction
 from proto.errors import SwarmError, reason_of
 from proto.images.references import parse_reference
 from proto.objects import BackupKeys, Cluster, PolledTag, Service, ownership_of
+from proto.system.waiting import until_first
 from worker.images import sources
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -29,23 +29,25 @@ ROUND_SECONDS_MIN = 0.5
 
 async def keep_polling(context: Context) -> None:
     """Poll tags and update their services, until cancelled."""
-    store, polled_at = context.manager.store, dict[str, float]()
-    async with store.watch(Service, BackupKeys, Cluster) as watch, asyncio.TaskGroup() as group:
-        waker = Waker(group, watch)
-        workers = Workers(waker, POLLS_MAX)
-        while True:
-            view, now, seconds = store.view(), context.clock.monotonic(), math.inf
-            intervals = tags.list_intervals(view)
-            polled_at = {key: polled_at.get(key, -math.inf) for key in intervals}
-            for key in sorted(intervals, key=polled_at.__getitem__):
-                if (left := polled_at[key] + intervals[key] - now) > 0:
-                    seconds = min(seconds, left)
-                elif workers.start(key, partial(_poll, context, key)):
-                    polled_at[key] = now
-            if tags.list_obsolete(view):
-                workers.start("", partial(_forget_obsolete, store))
-            await asyncio.sleep(ROUND_SECONDS_MIN)
-            await waker.wait(seconds - ROUND_SECONDS_MIN)
+    store, intervals = context.manager.store, dict[str, float]()
+
+    async def poll(service_id: str) -> Result:
+        due_at = context.clock.monotonic() + intervals.get(service_id, IDLE)
+        await _poll(context, service_id)
+        return due_at - context.clock.monotonic()
+
+    async def reconcile() -> Result:
+        nonlocal intervals
+        intervals = tags.list_intervals(store.view())
+        polls.set_keys(intervals)
+        if tags.list_obsolete(store.view()):
+            await _forget_obsolete(store)
+        return IDLE
+
+    retry = Retry("work_not_recorded", tags.POLL_SECONDS_MIN, POLL_SECONDS_MAX, "info")
+    polls = WorkQueue(poll, retry, runs_max=POLLS_MAX)
+    loop = Reconciler(reconcile, retry, pause_seconds=ROUND_SECONDS_MIN)
+    await until_first(loop.run(store.watch(Service, BackupKeys, Cluster)), polls.run())
 
 
 async def _forget_obsolete(store: Store) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import random
 from functools import partial
 from pathlib import Path
@@ -15,6 +14,8 @@ from manager.controllers.git import repository
 from manager.controllers.git.deployer import SOCKET, open_deployer, run_job
 from manager.git import deployments, jobs, polls, previews
 from manager.git.logs import Log
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import DONE, Result
 from manager.store import Store, Transaction
 from manager.store.sources import CREDENTIAL_KIND
 from proto.deployments.gitwire import FORCE, RUNNING, CommitJob, JobOutcome
@@ -110,17 +111,21 @@ async def _fetch_and_run(
 
 async def _keep_saving(store: Store, row_id: str, output: Log) -> None:
     saved = output.progress
-    while True:
-        await asyncio.sleep(LOG_SECONDS)
+
+    async def save() -> Result:
+        nonlocal saved
         if (progress := output.progress) is not saved:
-            with contextlib.suppress(SwarmError):  # The end of the deployment stores it again.
-                await store.update(
-                    partial(deployments.record_progress, row_id=row_id, progress=progress)
-                )
-                saved = progress
+            await store.update(
+                partial(deployments.record_progress, row_id=row_id, progress=progress)
+            )
+            saved = progress
+        return LOG_SECONDS
+
+    retry = Retry("git_log_not_stored", LOG_SECONDS, level="debug")
+    await Reconciler(save, retry).run(delay_seconds=LOG_SECONDS)
 
 
-async def remove_preview(context: Context, source: StackSource) -> None:
+async def remove_preview(context: Context, source: StackSource) -> Result:
     """Remove a preview's objects with its own account, which can reach no others."""
     directory = find_workspace(context) / source.id
     job = CommitJob(stack=source.id, collection=source.collection, socket=str(directory / SOCKET))
@@ -135,6 +140,6 @@ async def remove_preview(context: Context, source: StackSource) -> None:
     if reason:
         log.warning("preview_not_removed", stack=source.id, reason=reason)
         if context.clock.wall() < source.ending_since + REMOVAL_SECONDS_MAX:
-            await asyncio.sleep(REMOVAL_PAUSE_SECONDS)
-            return
+            return REMOVAL_PAUSE_SECONDS
     await context.manager.store.update(lambda tx: previews.forget_preview(tx, source.id))
+    return DONE
