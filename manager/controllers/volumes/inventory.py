@@ -28,7 +28,7 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 REFRESH_SECONDS_MAX = 5.0
 """How long a request waits for the nodes. For the others, their last reports count."""
-_NODES_AT_ONCE_MAX = 32
+NODES_AT_ONCE_MAX = 32
 _DECODER: msgspec.json.Decoder[VolumeList | Failed] = msgspec.json.Decoder(VolumeList | Failed)
 
 
@@ -45,7 +45,7 @@ async def update_volumes(
     seconds_max: float = REFRESH_SECONDS_MAX,
 ) -> set[NodeID]:
     """Update the rows of some names, or all; return the nodes that have responded in time."""
-    free, done = asyncio.Semaphore(_NODES_AT_ONCE_MAX), set[NodeID]()
+    free, done = asyncio.Semaphore(NODES_AT_ONCE_MAX), set[NodeID]()
 
     async def update(node: Node) -> None:
         try:

@@ -2,50 +2,42 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-
-import structlog
-
 from manager.controllers.context import Context
-from manager.controllers.volumes.inventory import can_report, update_volumes
+from manager.controllers.volumes.inventory import NODES_AT_ONCE_MAX, can_report, update_volumes
+from manager.reconciler.loop import Reconciler, Retry, WorkQueue
+from manager.reconciler.schedule import DONE, IDLE, RETRY, Result
 from manager.store import Store, View
 from manager.store.volumes.reports import forget_orphan
-from proto.errors import SwarmError
 from proto.ids import NodeID
 from proto.objects import LocalVolume, Node
-
-log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+from proto.system.waiting import until_first
 
 _PAUSE_SECONDS = 1.0
-_RETRY_SECONDS = 10.0
-_ROUND_SECONDS_MAX = 60.0
+_RECHECK_SECONDS = 10.0
+_NODE_SECONDS_MAX = 60.0
 _NOTHING = ("", 0)
 
 
 async def keep_inventory(context: Context) -> None:
     """Keep the table of local volumes current, until cancelled."""
     store, links = context.manager.store, context.services.volume_links()
-    asked: dict[NodeID, tuple[str, int]] = {}
-    async with store.watch(Node) as watch:
-        while True:
-            view = store.view()
-            asked = {key: known for key, known in asked.items() if key in view.nodes}
-            due = [
-                node
-                for node in filter(can_report, view.nodes)
-                if _summarize(view, node) != asked.get(node.id, _NOTHING)
-            ]
-            done = await update_volumes(links, due, None, _ROUND_SECONDS_MAX)
-            asked |= {node.id: _summarize(view, node) for node in due if node.id in done}
-            del view  # It would keep the former rows in memory.
-            await _forget_orphans(store)
-            await asyncio.sleep(_PAUSE_SECONDS)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_RETRY_SECONDS):
-                    if await anext(watch, None) is None:
-                        return
-            watch.drain()
+
+    async def ask_node(node_id: NodeID) -> Result:
+        if (node := store.view().nodes.get(node_id)) is None:
+            return DONE
+        return IDLE if await update_volumes(links, [node], None, _NODE_SECONDS_MAX) else RETRY
+
+    async def reconcile() -> Result:
+        view = store.view()
+        summaries = {node.id: _summarize(view, node) for node in filter(can_report, view.nodes)}
+        nodes.set_keys({key: found for key, found in summaries.items() if found != _NOTHING})
+        await _forget_orphans(store)
+        return _RECHECK_SECONDS
+
+    retry = Retry("volumes_not_updated", _PAUSE_SECONDS, _RECHECK_SECONDS, "info")
+    nodes = WorkQueue(ask_node, retry, runs_max=NODES_AT_ONCE_MAX)
+    loop = Reconciler(reconcile, retry, pause_seconds=_PAUSE_SECONDS)
+    await until_first(loop.run(store.watch(Node)), nodes.run())
 
 
 def _summarize(view: View, node: Node) -> tuple[str, int]:
@@ -58,7 +50,4 @@ async def _forget_orphans(store: Store) -> None:
     table = view.table(LocalVolume)
     removed = sorted(key for key in table.keys("node_id") if key not in view.nodes)
     if orphans := [row_id for key in removed for row_id in table.find_ids("node_id", key)]:
-        try:
-            await store.batch(orphans, forget_orphan)
-        except SwarmError as error:
-            log.info("volumes_not_forgotten", error=error.message)
+        await store.batch(orphans, forget_orphan)
