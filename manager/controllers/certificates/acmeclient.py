@@ -40,6 +40,7 @@ from manager.controllers.certificates.messages import (
     Warned,
 )
 from pki.chain import extension_of, key_to_pem, load_certificates, load_signing_key, new_key
+from proto.backoff import grow_pause
 from proto.clock import SystemClock
 from proto.errors import ProviderError
 from proto.objects.certificates import ManagedCertificate
@@ -279,7 +280,7 @@ class _Client:
             if _clock.monotonic() + seconds > start + POLLING_SECONDS_MAX:
                 return
             time.sleep(seconds)
-            pause = min(2 * pause, POLL_SECONDS_MAX)
+            pause = grow_pause(pause, 0.0, POLL_SECONDS_MAX)
 
     def _order(self, row: ManagedCertificate) -> Issued | Failed:
         if row.order is not None and row.order.account_url == self._job.account.url:

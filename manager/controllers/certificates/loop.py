@@ -7,8 +7,7 @@ challenge is answered, so a new leader goes on where the old one has stopped.
 from __future__ import annotations
 
 import asyncio
-import contextlib
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -18,17 +17,20 @@ from manager.certificates import hosts as certificates
 from manager.certificates import privateca, upkeep
 from manager.certificates.hosts import Source, managed, sources_of
 from manager.certificates.settings import acme_account, issuer_settings, private_ca
+from manager.controllers.certificates import messages
 from manager.controllers.certificates.child import run_job
-from manager.controllers.certificates.messages import Failed, Job, Ordered, Result
+from manager.controllers.certificates.messages import Failed, Job, Ordered
 from manager.controllers.certificates.outcomes import ERROR_CHARACTERS_MAX, record
 from manager.proxy import table
+from manager.reconciler.loop import Reconciler, Retry, WorkQueue
+from manager.reconciler.schedule import DONE, Result
 from manager.store import Store
-from manager.store.watch import Resync, Watch
+from manager.store.watch import Event, Resync
 from proto.aliases import module_getattr
 from proto.clock import Clock
-from proto.errors import SwarmError
 from proto.objects import WebSettings
 from proto.routing.issuer import ACME
+from proto.system.waiting import until_first
 from proto.text import printable
 
 if TYPE_CHECKING:
@@ -58,34 +60,43 @@ class CertificateKeeper:
     def __init__(self, store: Store, clock: Clock) -> None:
         self._store, self._clock = store, clock
         self._table: table.RouteTable | None = None
-        self._woken = asyncio.Event()
+        self._sources: Mapping[str, Source] = {}
+        self._loop = Reconciler(
+            self._reconcile,
+            Retry("certificate_pass_failed", RETRY_SECONDS, level="info"),
+            is_relevant=self._note_events,
+        )
         # By host without `*.`, since a host and its wildcard share their DNS record.
-        self._busy: set[str] = set()
+        self._jobs = WorkQueue(
+            self._run_job,
+            Retry("acme_result_not_stored", UNSTORED_SECONDS),
+            runs_max=JOBS_MAX,
+            on_finish=self._loop.wake,
+        )
 
     async def run(self) -> None:
         """Work until cancelled, which also ends the child processes."""
-        kinds = (*table.KINDS, *certificates.KINDS, WebSettings)
-        async with self._store.watch(*kinds) as watch, asyncio.TaskGroup() as group:
-            group.create_task(self._follow(watch))
-            while True:
-                self._woken.clear()
-                try:
-                    seconds = self._start_jobs(await self._update_rows(), group)
-                except SwarmError as error:
-                    log.info("certificate_pass_failed", error=error.message)
-                    seconds = RETRY_SECONDS
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(seconds):
-                        await self._woken.wait()
+        watch = self._store.watch(*table.KINDS, *certificates.KINDS, WebSettings)
+        await until_first(self._loop.run(watch), self._jobs.run())
 
-    async def _follow(self, watch: Watch) -> None:
-        async for events in watch:
-            for event in events:
-                if isinstance(event, Resync) or table.affects_table(event):
-                    self._table = None
-                    self._woken.set()
-                elif not isinstance(event.new or event.old, table.KINDS):
-                    self._woken.set()
+    def _note_events(self, events: Sequence[Event]) -> bool:
+        """Drop the route table if events outdate it; tell whether they call for a pass."""
+        is_relevant = False
+        for event in events:
+            if isinstance(event, Resync) or table.affects_table(event):
+                self._table = None
+                return True
+            is_relevant |= not isinstance(event.new or event.old, table.KINDS)
+        return is_relevant
+
+    async def _reconcile(self) -> Result:
+        self._sources = await self._update_rows()
+        jobs, seconds = self._list_jobs()
+        # A job whose result was not stored keeps its place, which spares the CA's rate limits.
+        # The others follow the agenda, which has renewals first.
+        names = sorted(jobs, key=lambda name: name not in self._jobs)
+        self._jobs.set_keys(dict.fromkeys(names[:JOBS_MAX]))
+        return seconds
 
     async def _update_rows(self) -> Mapping[str, Source]:
         """Do all that needs no ACME server."""
@@ -105,27 +116,28 @@ class CertificateKeeper:
             await store.batch(untidy, partial(upkeep.tidy, sources=sources))
         return sources
 
-    def _start_jobs(self, sources: Mapping[str, Source], group: asyncio.TaskGroup) -> float:
-        """Start the jobs that are due, and return the seconds until the next one is."""
-        view, now = self._store.view(), self._clock.wall()
+    def _list_jobs(self) -> tuple[dict[str, Job], float]:
+        """Return the jobs that are due, and the seconds until the next one is."""
+        view, now, jobs = self._store.view(), self._clock.wall(), dict[str, Job]()
         settings, account = issuer_settings(view), acme_account(view)
-        for due in upkeep.acme_agenda(view, sources, now):
+        for due in upkeep.acme_agenda(view, self._sources, now):
             assert account is not None
-            if due.at > now or len(self._busy) >= JOBS_MAX:
-                return min(due.at - now, IDLE_SECONDS) if due.at > now else IDLE_SECONDS
+            if due.at > now:
+                return jobs, min(due.at - now, IDLE_SECONDS)
             name, job = _REGISTRATION, Job(settings, account)
             if not due.is_order or (account.url and account.settings_version == settings.version):
                 name = due.host.removeprefix("*.")
                 job = Job(settings, account, managed(view, ACME, due.host), due.is_order)
-            if name not in self._busy:
-                self._busy.add(name)
-                group.create_task(self._do(name, job))
-        return IDLE_SECONDS
+            jobs.setdefault(name, job)
+        return jobs, IDLE_SECONDS
 
-    async def _do(self, name: str, job: Job) -> None:
+    async def _run_job(self, name: str) -> Result:
+        await self._store.newest()  # A deposed leader must not order.
+        if (job := self._list_jobs()[0].get(name)) is None:
+            return DONE
         host = job.certificate.host if job.certificate else ""
 
-        async def store(message: Result | Ordered) -> None:
+        async def store(message: messages.Result | Ordered) -> None:
             await self._store.update(lambda tx: record(tx, job, message))
             if isinstance(message, Failed):
                 log.warning(
@@ -136,14 +148,8 @@ class CertificateKeeper:
             else:
                 log.info("acme_step_finished", host=host, step=type(message).__name__)
 
-        try:
-            await self._store.newest()  # A deposed leader must not order.
-            await store(await run_job(job, store))
-        except SwarmError as error:
-            log.warning("acme_result_not_stored", host=host, error=error.message)
-            await asyncio.sleep(UNSTORED_SECONDS)
-        self._busy.remove(name)
-        self._woken.set()
+        await store(await run_job(job, store))
+        return DONE
 
 
 if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
