@@ -6,17 +6,19 @@ cache. All three give it up, or the compressed copy would only add to the disk's
 
 from __future__ import annotations
 
-import asyncio
+from functools import partial
 from pathlib import Path
 
 import structlog
 
 from manager.controllers.images.copies import Copies
+from manager.reconciler.loop import Reconciler, Retry, WorkQueue
+from manager.reconciler.schedule import DONE, Result
 from manager.store import Store, View
 from manager.store.bucket import images_with, storage_of
-from proto.errors import SwarmError
 from proto.levels import COMPRESSED_BLOBS_LEVEL
 from proto.objects import ImageBlob
+from proto.system.waiting import until_first
 from worker.build.cache.archives import replace_archives
 from worker.diskspace import spare_bytes
 from worker.images.blobs.encoding import is_compressible
@@ -47,30 +49,35 @@ class Compaction:
         self._directory = copies.directory
         self._content = content
         self._build_cache = build_cache
-        self._next_attempts: dict[str, float] = {}
+        self._plain: dict[str, ImageBlob] = {}
+        self._due: set[str] = set()
+        self._incompressible: set[str] = set()
 
     async def run(self, store: Store) -> None:
         """Work until cancelled."""
-        directory, now = self._directory, asyncio.get_running_loop().time
-        due: set[str] = set()
-        while True:
-            await asyncio.sleep(ROUND_SECONDS)
-            plain = [
-                ImageBlob(digest=digest, size=size)
-                for digest, size in directory.sizes.items()
-                if size >= LARGE_LAYER_BYTES_MIN and digest not in directory.compressed
-            ]
-            attempts = {blob.digest: self._next_attempts.get(blob.digest, 0.0) for blob in plain}
-            self._next_attempts = attempts
-            # A new image's tasks come first: a blob waits for a whole round after it is due.
-            waited, due = due, {blob.digest for blob in plain if is_due(store.view(), blob.digest)}
-            for blob in (blob for blob in plain if blob.digest in waited):
-                if attempts[blob.digest] <= now() and is_due(store.view(), blob.digest):
-                    try:
-                        await self.compact(blob)
-                    except SwarmError as error:
-                        log.warning("blob_not_compressed", digest=blob.digest, error=error.message)
-                        attempts[blob.digest] = now() + RETRY_SECONDS
+        retry = Retry("blob_not_compressed", RETRY_SECONDS)
+        blobs = WorkQueue[str](partial(self._compact_if_due, store), retry, runs_max=1)
+        loop = Reconciler(partial(self._queue_blobs, store, blobs), retry)
+        await until_first(loop.run(delay_seconds=ROUND_SECONDS), blobs.run())
+
+    async def _queue_blobs(self, store: Store, blobs: WorkQueue[str]) -> Result:
+        self._plain = {
+            digest: ImageBlob(digest=digest, size=size)
+            for digest, size in self._directory.sizes.items()
+            if size >= LARGE_LAYER_BYTES_MIN and digest not in self._directory.compressed
+        }
+        self._incompressible.intersection_update(self._plain)
+        due = {key for key in self._plain if is_due(store.view(), key)} - self._incompressible
+        # A new image's tasks come first: a blob waits for a whole round after it is due.
+        blobs.set_keys(dict.fromkeys(sorted(due & self._due)))
+        self._due = due
+        return ROUND_SECONDS
+
+    async def _compact_if_due(self, store: Store, digest: str) -> Result:
+        is_plain = digest in self._plain and digest not in self._directory.compressed
+        if is_plain and is_due(store.view(), digest):
+            await self.compact(self._plain[digest])
+        return DONE
 
     async def compact(self, blob: ImageBlob) -> None:
         """Compress a blob, unless it is in use, would not shrink, or the disk has no room."""
@@ -78,7 +85,7 @@ class Compaction:
         if blob.digest in directory.leased or not directory.has(blob):
             return
         if not await in_blob_thread(lambda _: is_compressible(path), directory.root):
-            self._next_attempts[blob.digest] = float("inf")
+            self._incompressible.add(blob.digest)
             return
         if spare_bytes(directory.root) < blob.size:
             return

@@ -7,18 +7,18 @@ Changes only wake the loops. Each round compares the disk with the replicated st
 from __future__ import annotations
 
 import asyncio
-import itertools
-from functools import partial
 from typing import TYPE_CHECKING
 
 import structlog
 
 from manager.controllers.images.copies import Copies
 from manager.controllers.images.peers import Peers
+from manager.reconciler.loop import Reconciler, Retry, WorkQueue
+from manager.reconciler.schedule import DONE, IDLE, RETRY, Result
 from manager.store.bucket import active_storage, images_with
 from manager.store.imagecopies import ReplicaPlan, cached_blobs, evicted, plan_replica
 from proto.clock import Clock
-from proto.errors import SwarmError, UnavailableError, reason_of
+from proto.errors import SwarmError, UnavailableError
 from proto.objects import ClusterImage, StorageSettings
 from proto.system.pacing import rest_after
 from proto.system.waiting import until_first
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 ROUND_SECONDS = 3.0
-"""How often a manager lists its blobs, repeats failed fetches, and the leader collects images."""
+"""How often a manager lists its blobs, and the leader collects images."""
 
 RETENTION_ROUNDS = 3
 """The leader applies the retention rules of the store's names in every so many rounds."""
@@ -42,7 +42,7 @@ VERIFY_SECONDS = 24 * 3600.0
 """How often a manager reads each blob. It also does after its start, and when a file changes."""
 
 _VERIFY_REST_FACTOR = 4
-_RETRY_SECONDS_MAX = 12.0
+_RETRY_SECONDS_MIN, _RETRY_SECONDS_MAX = 1.0, 12.0
 _BARRIER_SECONDS_MAX = 2.0
 
 
@@ -56,45 +56,48 @@ class Replica:
         self._directory = copies.directory
         self._peers = peers
         self._clock = clock
-        self._fetches: dict[str, asyncio.Task[None]] = {}
+        self._loop = Reconciler(
+            self._reconcile, Retry("image_copies_not_reconciled", _RETRY_SECONDS_MIN, level="info")
+        )
+        self._fetches = WorkQueue(
+            self._fetch,
+            Retry("image_not_copied", _RETRY_SECONDS_MIN, _RETRY_SECONDS_MAX),
+            runs_max=FETCHES_MAX,
+            urgent_runs=FETCHES_MAX,
+            on_finish=self._loop.wake,
+        )
         self._problems: dict[str, str] = {}
-        # For each image whose fetch has failed: its lease and holders then, the time of the next
-        # attempt, and the pause before that.
-        self._retries: dict[str, tuple[object, float, float]] = {}
+        # For each image whose fetch has failed, its lease and holders then.
+        self._failed: dict[str, object] = {}
         self._used_at: dict[str, float] = {}
+        self._unverified: list[str] = []
+        self._rounds = 0
 
     async def run(self) -> None:
         """Work until cancelled."""
         await self._directory.scan()
+        retry = Retry("image_round_failed", ROUND_SECONDS)
+        await until_first(
+            self._loop.run(self._manager.store.watch(ClusterImage, StorageSettings)),
+            self._loop.wake_on(self._copies.changed),
+            self._fetches.run(),
+            Reconciler(self._collect, retry).run(delay_seconds=ROUND_SECONDS),
+            Reconciler(self._scrub, retry).run(delay_seconds=ROUND_SECONDS),
+        )
+
+    async def _collect(self) -> Result:
+        self._rounds += 1
         try:
-            await until_first(self._follow(), self._reconcile(), self._tick(), self._scrub())
+            await self._directory.scan()
+            if self._manager.store.term:
+                for digest in await self._manager.control.images.collect(self._clock.wall()):
+                    log.info("unused_image_deleted", digest=digest)
+            if self._manager.store.term and self._rounds % RETENTION_ROUNDS == 0:
+                for name in await self._manager.control.images.apply_retention(self._clock.wall()):
+                    log.info("image_name_expired", image=name)
         finally:
-            fetches = list(self._fetches.values())
-            for fetch in fetches:
-                fetch.cancel()
-            await asyncio.gather(*fetches, return_exceptions=True)
-
-    async def _follow(self) -> None:
-        async with self._manager.store.watch(ClusterImage, StorageSettings) as watch:
             self._copies.changed.set()
-            async for _ in watch:
-                self._copies.changed.set()
-
-    async def _tick(self) -> None:
-        for rounds in itertools.count(1):
-            await asyncio.sleep(ROUND_SECONDS + len(self._directory.sizes) / 10_000)
-            try:
-                await self._directory.scan()
-                if self._manager.store.term:
-                    for digest in await self._manager.control.images.collect(self._clock.wall()):
-                        log.info("unused_image_deleted", digest=digest)
-                if self._manager.store.term and rounds % RETENTION_ROUNDS == 0:
-                    images = self._manager.control.images
-                    for name in await images.apply_retention(self._clock.wall()):
-                        log.info("image_name_expired", image=name)
-            except SwarmError as error:
-                log.warning("image_round_failed", error=error.message)
-            self._copies.changed.set()
+        return ROUND_SECONDS + len(self._directory.sizes) / 10_000
 
     def _plan(self) -> ReplicaPlan:
         view, directory = self._manager.store.view(), self._directory
@@ -105,29 +108,23 @@ class Replica:
             view.images, me, directory.sizes, kept, self._problems, has_bucket=has_bucket
         )
 
-    async def _reconcile(self) -> None:
-        while True:
-            await self._copies.changed.wait()
-            self._copies.changed.clear()
-            self._forget_old_problems()
-            plan = self._plan()
-            self._start_fetches(plan.fetch)
-            try:
-                if plan.report is not None:
-                    await self._peers.tell_leader(self._manager, plan.report)
-                if plan.delete:
-                    await self._delete_unused()
-                if self._evictions():
-                    await self._evict()
-            except (SwarmError, TimeoutError) as error:
-                log.info("image_copies_not_reconciled", error=reason_of(error))
-                await asyncio.sleep(1.0)
-            await rest_after(len(self._manager.store.view().images))
+    async def _reconcile(self) -> Result:
+        self._forget_old_problems()
+        plan = self._plan()
+        self._queue_fetches(plan.fetch)
+        if plan.report is not None:
+            await self._peers.tell_leader(self._manager, plan.report)
+        if plan.delete:
+            await self._delete_unused()
+        if self._evictions():
+            await self._evict()
+        await rest_after(len(self._manager.store.view().images))
+        return IDLE
 
     def _forget_old_problems(self) -> None:
         """Do not hold an earlier failure against a new upload: the disk may have room by now."""
         images = self._manager.store.view().images
-        for digest, (state, _, _) in self._retries.items():
+        for digest, state in self._failed.items():
             image = images.get(digest)
             if image is not None and state != _state_of(image):
                 self._problems.pop(digest, None)
@@ -183,61 +180,50 @@ class Replica:
                     await self._directory.remove(digest)
                 self._copies.verified.pop(digest, None)
 
-    def _start_fetches(self, images: list[ClusterImage]) -> None:
-        wanted, now = {image.id for image in images}, self._clock.monotonic()
+    def _queue_fetches(self, images: list[ClusterImage]) -> None:
+        wanted: dict[str, object] = {image.id: _state_of(image) for image in images}
         self._problems = {key: text for key, text in self._problems.items() if key in wanted}
-        self._retries = {key: retry for key, retry in self._retries.items() if key in wanted}
-        for digest, fetch in self._fetches.items():
-            if digest not in self._manager.store.view().images:
-                fetch.cancel()
-        # A build waits for the images that have a lease.
-        for image in sorted(images, key=lambda image: not image.leased_until):
-            state, due, _ = self._retries.get(image.id, (None, now, 0.0))
-            is_due = due <= now or state != _state_of(image)
-            has_room = len(self._fetches) < FETCHES_MAX * (2 if image.leased_until else 1)
-            if is_due and has_room and image.id not in self._fetches:
-                fetch = self._fetches[image.id] = asyncio.create_task(self._fetch(image))
-                fetch.add_done_callback(partial(self._ended, image.id))
+        self._failed = {key: state for key, state in self._failed.items() if key in wanted}
+        self._fetches.set_keys(
+            wanted,
+            urgent={image.id for image in images if image.leased_until},  # A build waits for them.
+            cancel=lambda digest: digest not in self._manager.store.view().images,
+        )
 
-    def _ended(self, digest: str, fetch: asyncio.Task[None]) -> None:
-        del self._fetches[digest]
-        if not fetch.cancelled() and (bug := fetch.exception()) is not None:
-            log.error("image_fetch_crashed", digest=digest, exc_info=bug)
-        else:
-            self._copies.changed.set()
-
-    async def _fetch(self, image: ClusterImage) -> None:
+    async def _fetch(self, digest: str) -> Result:
+        image = self._manager.store.view().images.get(digest)
+        if image is None or self._copies.has_all(image):
+            return DONE
         try:
             await self._copies.ensure_all(self._manager, image)
         except SwarmError as error:
-            earlier = self._retries.get(image.id)
-            pause = 1.0 if earlier is None else min(2 * earlier[2], _RETRY_SECONDS_MAX)
-            self._retries[image.id] = (_state_of(image), self._clock.monotonic() + pause, pause)
+            if digest not in self._failed:
+                log.warning("image_not_copied", digest=digest, error=error.message)
+            self._failed[digest] = _state_of(image)
             # Others need to know only what will not pass by asking another node.
-            self._problems[image.id] = "" if isinstance(error, UnavailableError) else error.message
-            if earlier is None:
-                log.warning("image_not_copied", digest=image.id, error=error.message)
-        else:
-            log.info("image_copied", digest=image.id, size_bytes=image.size_bytes)
+            self._problems[digest] = "" if isinstance(error, UnavailableError) else error.message
+            return RETRY
+        except Exception:  # A restart of the loop would interrupt the other fetches each time.
+            log.exception("image_fetch_crashed", digest=digest)
+            return RETRY
+        log.info("image_copied", digest=digest, size_bytes=image.size_bytes)
+        return DONE
 
-    async def _scrub(self) -> None:
-        """Verify the blobs that are due, with a fifth of one processor at most."""
+    async def _scrub(self) -> Result:
+        """Verify the next blob that is due, with a fifth of one processor at most."""
         loop = asyncio.get_running_loop()
-        unverified: list[str] = []
-        while True:
-            verified, now = self._copies.verified, loop.time()
-            if not unverified:
-                await asyncio.sleep(ROUND_SECONDS)
-                unverified = [
-                    digest
-                    for digest, modified in self._directory.modified.items()
-                    if (last := verified.get(digest)) is None
-                    or last[0] != modified
-                    or now - last[1] > VERIFY_SECONDS
-                ]
-                continue
-            await self._copies.verify(unverified.pop())
-            await asyncio.sleep(min(ROUND_SECONDS, _VERIFY_REST_FACTOR * (loop.time() - now)))
+        now = loop.time()
+        self._unverified = self._unverified or [
+            digest
+            for digest, modified in self._directory.modified.items()
+            if (last := self._copies.verified.get(digest)) is None
+            or last[0] != modified
+            or now - last[1] > VERIFY_SECONDS
+        ]
+        if self._unverified:
+            await self._copies.verify(self._unverified.pop())
+        rest_seconds = min(ROUND_SECONDS, _VERIFY_REST_FACTOR * (loop.time() - now))
+        return rest_seconds if self._unverified else ROUND_SECONDS
 
 
 def _state_of(image: ClusterImage) -> object:

@@ -18,11 +18,14 @@ from manager.controllers.images.copies import Copies, Downloads
 from manager.controllers.images.peers import NO_QUORUM, Peers
 from manager.controllers.images.sending import find_pieces
 from manager.controllers.supervisor import Supervisor
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import Result
 from manager.store import View
 from manager.store.bucket import generation_of, images_with
 from manager.store.repositories import blob_in
 from proto.access.collections import ROOT
 from proto.access.imageaccess import FULL_ACCESS, ImageAccess
+from proto.backoff import Backoff
 from proto.clock import Clock
 from proto.errors import (
     InvalidError,
@@ -133,18 +136,20 @@ class ClusterImages:
 
     async def _clean_up(self) -> None:
         was_manager_at = self._clock.monotonic()
-        while True:
-            await asyncio.sleep(COLLECT_SECONDS)
+
+        async def collect() -> Result:
+            nonlocal was_manager_at
             now, identity = self._clock.monotonic(), self._parts.life.identity
             if self._parts.life.error or (identity is not None and identity.role == "manager"):
                 was_manager_at = now
-            try:
-                await self._fetched.collect(now)
-                directory = self.copies.directory
-                if now - was_manager_at > FORMER_BLOBS_SECONDS and directory.root.exists():
-                    await directory.destroy()
-            except SwarmError as error:
-                log.warning("unused_images_not_removed", error=error.message)
+            await self._fetched.collect(now)
+            directory = self.copies.directory
+            if now - was_manager_at > FORMER_BLOBS_SECONDS and directory.root.exists():
+                await directory.destroy()
+            return COLLECT_SECONDS
+
+        retry = Retry("unused_images_not_removed", COLLECT_SECONDS)
+        await Reconciler(collect, retry).run(delay_seconds=COLLECT_SECONDS)
 
     # --- publishing ---
 
@@ -317,7 +322,7 @@ class ClusterImages:
         self, name: Reference, blob: ImageBlob, target: Path | None, consume: Consume
     ) -> None:
         """Get a blob, and wait a little for managers that restart or repair their copies."""
-        deadline, pause = None, _RETRY_SECONDS_MIN
+        deadline, backoff = None, Backoff(_RETRY_SECONDS_MIN, _RETRY_SECONDS_MAX)
         while True:
             try:
                 await self._obtain_once(name.digest, blob, target, consume)
@@ -327,8 +332,7 @@ class ClusterImages:
                     raise
             else:
                 return
-            await asyncio.sleep(pause)
-            pause = min(2 * pause, _RETRY_SECONDS_MAX)
+            await asyncio.sleep(backoff.next_seconds())
 
     async def _obtain_once(
         self, digest: str, blob: ImageBlob, target: Path | None, consume: Consume

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
+import itertools
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -12,6 +11,8 @@ import structlog
 from manager.control.registry import deliveries, retention
 from manager.controllers.registry.updates import update_service
 from manager.controllers.registry.webhooks import call_webhook
+from manager.reconciler.loop import Reconciler, Retry, WorkQueue
+from manager.reconciler.schedule import DONE, IDLE, Result
 from manager.store import Store, Transaction
 from proto.aliases import module_getattr
 from proto.clock import Clock
@@ -33,25 +34,24 @@ REMOVALS_MAX = 500
 """How many tags one transaction removes."""
 CALLS_MAX = 16
 """How many deliveries are in progress at once."""
+_RETRY_SECONDS_MAX = 30.0
 
 
 async def keep_registry(context: Context) -> None:
     """Apply retention and make deliveries, until cancelled."""
-    manager, services, clock = context
-    await until_first(_clean_up(manager.store, clock), _Deliverer(services, manager, clock).run())
+    store, clock, rounds = context.manager.store, context.clock, itertools.count(1)
 
+    async def clean_up() -> Result:
+        await _expire(store, clock.wall())
+        if next(rounds) % RETENTION_ROUNDS == 0:
+            await _apply_retention(store, clock.wall())
+        return ROUND_SECONDS
 
-async def _clean_up(store: Store, clock: Clock) -> None:
-    rounds = 0
-    while True:
-        await asyncio.sleep(ROUND_SECONDS)
-        rounds += 1
-        try:
-            await _expire(store, clock.wall())
-            if rounds % RETENTION_ROUNDS == 0:
-                await _apply_retention(store, clock.wall())
-        except SwarmError as error:
-            log.warning("registry_round_failed", error=error.message)
+    cleaner = Reconciler(clean_up, Retry("registry_round_failed", ROUND_SECONDS))
+    await until_first(
+        cleaner.run(delay_seconds=ROUND_SECONDS),
+        _Deliverer(context.services, context.manager, clock).run(),
+    )
 
 
 async def _expire(store: Store, now: float) -> None:
@@ -89,25 +89,26 @@ class _Deliverer:
         self._parts = parts
         self._manager = manager
         self._clock = clock
-        self._running: dict[str, asyncio.Task[None]] = {}
+        self._due: dict[str, Delivery] = {}  # By the ID of the webhook or service.
+        retry = Retry("delivery_not_recorded", ROUND_SECONDS / 4, _RETRY_SECONDS_MAX, "info")
+        self._loop = Reconciler(self._reconcile, retry)
+        self._calls = WorkQueue(self._attempt, retry, runs_max=CALLS_MAX, on_finish=self._loop.wake)
 
     async def run(self) -> None:
-        store = self._manager.store
-        async with store.watch(Delivery) as watch, asyncio.TaskGroup() as group:
-            while True:
-                view = store.view()
-                for row in deliveries.due_deliveries(view, self._clock.wall()):
-                    target = row.webhook_id or row.service_id
-                    if target not in self._running and len(self._running) < CALLS_MAX:
-                        self._running[target] = group.create_task(self._attempt(target, row))
-                await rest_after(len(view.deliveries))
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(ROUND_SECONDS / 4 if len(view.deliveries) else None):
-                        if await anext(watch, None) is None:
-                            return
+        await until_first(self._loop.run(self._manager.store.watch(Delivery)), self._calls.run())
 
-    async def _attempt(self, target: str, row: Delivery) -> None:
-        store, error = self._manager.store, ""
+    async def _reconcile(self) -> Result:
+        view = self._manager.store.view()
+        due = deliveries.due_deliveries(view, self._clock.wall())
+        self._due = {row.webhook_id or row.service_id: row for row in due}
+        self._calls.set_keys(dict.fromkeys(self._due))
+        await rest_after(len(view.deliveries))
+        return ROUND_SECONDS / 4 if any(row.due_at for row in view.deliveries) else IDLE
+
+    async def _attempt(self, target: str) -> Result:
+        store, row, error = self._manager.store, self._due.get(target), ""
+        if row is None or row != store.view().deliveries.get(row.id):
+            return DONE
         try:
             if row.webhook_id:
                 await call_webhook(store.view(), row)
@@ -116,12 +117,8 @@ class _Deliverer:
         except SwarmError as failure:
             error = failure.message
             log.info("delivery_failed", repository=row.repository, target=target, error=error)
-        try:
-            await store.update(lambda tx: deliveries.record_attempt(tx, row, error))
-        except SwarmError as failure:
-            log.info("delivery_not_recorded", target=target, error=failure.message)
-        finally:
-            del self._running[target]
+        await store.update(lambda tx: deliveries.record_attempt(tx, row, error))
+        return DONE
 
 
 if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.

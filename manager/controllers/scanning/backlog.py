@@ -10,6 +10,7 @@ from manager.controllers.scanning.inventories import Inventories
 from manager.scanning.running import Running
 from manager.scanning.sources import StoredImage
 from manager.store import View
+from proto.backoff import grow_pause
 from proto.clock import Clock
 from proto.errors import InvalidError, SwarmError
 from proto.ids import NodeID
@@ -62,7 +63,7 @@ class Backlog:
             )
             for key in set(keys):
                 old = self._failures.pop(key, None)
-                backoff = min(RETRY_SECONDS_MAX, max(least, 2 * old.backoff_seconds if old else 0))
+                backoff = grow_pause(old.backoff_seconds if old else 0, least, RETRY_SECONDS_MAX)
                 self._failures[key] = _Failure(
                     error.message, backoff, self._clock.monotonic() + backoff
                 )

@@ -5,25 +5,20 @@ Each pass looks only at the current state, so a new leader goes on where the old
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-import structlog
-
 from manager.access.places import collection_exists
 from manager.controllers.context import Context, Services
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import Result
 from manager.scanning.running import pushed_images, running_tasks
 from manager.scanning.state import database_of, is_update_due, tidy_reports
 from manager.store import Store, Transaction
 from proto.aliases import module_getattr
 from proto.clock import Clock
-from proto.errors import SwarmError
-from proto.objects import Dismissal, ScanReport
+from proto.objects import Dismissal, ScanReport, VulnDatabase
 from proto.system.waiting import until_first
-
-log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 PAUSE_SECONDS = 1.0
 IDLE_SECONDS = 10.0
@@ -33,42 +28,35 @@ IDLE_SECONDS = 10.0
 async def keep_scans(context: Context) -> None:
     """Do the scanner's work, until cancelled."""
     store, services, clock = context.manager.store, context.services, context.clock
+    retry = Retry("scanner_pass_failed", IDLE_SECONDS, level="info")
+    scans = Reconciler(partial(_scan, services, store), retry, pause_seconds=PAUSE_SECONDS)
+    downloads = Reconciler(
+        partial(_download, services, store, clock), retry, pause_seconds=PAUSE_SECONDS
+    )
     await until_first(
-        _repeat(store, partial(_scan, services, store), PAUSE_SECONDS),
-        _repeat(store, partial(_download, services, store, clock), PAUSE_SECONDS),
-        _repeat(store, partial(_clean_up, store, clock), IDLE_SECONDS),
+        scans.run(store.watch()),
+        downloads.run(store.watch(VulnDatabase)),
+        Reconciler(partial(_clean_up, store, clock), retry).run(),
     )
 
 
-async def _repeat(store: Store, step: Callable[[], Awaitable[None]], pause_seconds: float) -> None:
-    now = asyncio.get_running_loop().time
-    while True:
-        version, started = store.view().version, now()
-        try:
-            await step()
-        except SwarmError as error:
-            log.info("scanner_pass_failed", error=error.message)
-            await asyncio.sleep(IDLE_SECONDS)
-        await asyncio.sleep(pause_seconds)
-        while store.view().version == version and now() < started + IDLE_SECONDS:  # noqa: ASYNC110 -- any change counts
-            await asyncio.sleep(PAUSE_SECONDS)
-
-
-async def _scan(parts: Services, store: Store) -> None:
+async def _scan(parts: Services, store: Store) -> Result:
     """Scan on push, and once there are advisories, whatever runs."""
     view = store.view()
     tasks = list(running_tasks(view)) if database_of(view).images else []
     pushed = list(pushed_images(view))
     if tasks or pushed:
         await parts.scanner().backlog.catch_up(view, tasks, pushed)
+    return IDLE_SECONDS
 
 
-async def _download(parts: Services, store: Store, clock: Clock) -> None:
+async def _download(parts: Services, store: Store, clock: Clock) -> Result:
     if is_update_due(database_of(store.view()), clock.wall()):
         await parts.scanner().updates.download()
+    return IDLE_SECONDS
 
 
-async def _clean_up(store: Store, clock: Clock) -> None:
+async def _clean_up(store: Store, clock: Clock) -> Result:
     view, now = store.view(), clock.wall()
     reports = view.table(ScanReport)
     running = (
@@ -97,6 +85,7 @@ async def _clean_up(store: Store, clock: Clock) -> None:
         if row.expires_at <= now or not collection_exists(view, row.collection)
     ]:
         await store.batch(stale, remove)
+    return IDLE_SECONDS
 
 
 if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.

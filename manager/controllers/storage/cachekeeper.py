@@ -6,7 +6,6 @@ the platforms of all nodes, before a registry fails.
 
 from __future__ import annotations
 
-import asyncio
 from typing import TYPE_CHECKING
 
 import structlog
@@ -14,9 +13,10 @@ import structlog
 from manager.control.storage import cache as rules
 from manager.controllers.images.copies import Copies
 from manager.controllers.storage.cache import ImageCache
+from manager.reconciler.loop import Reconciler, Retry, WorkQueue
+from manager.reconciler.schedule import DONE, RETRY, Result
 from manager.store import View
 from proto.clock import Clock
-from proto.errors import SwarmError
 from proto.images.imagecache import CacheRequest, task_access
 from proto.images.platform import architecture_of
 from proto.images.references import Reference, has_host, parse_reference
@@ -43,66 +43,66 @@ class CacheKeeper:
         self._cache = cache
         self._copies = copies
         self._clock = clock
-        # For each request, its row in the store; the time of the next attempt and its pause.
+        # For each request, its row in the store.
         self._fetched: dict[CacheRequest, str] = {}
-        self._retries: dict[CacheRequest, tuple[float, float]] = {}
+        retry = Retry("image_not_prefetched", RETRY_SECONDS_MIN, RETRY_SECONDS_MAX)
+        self._fetches = WorkQueue(self._fetch, retry, runs_max=1)
 
     async def run(self) -> None:
         """Work until cancelled."""
+        retry = Retry("cache_round_failed", ROUND_SECONDS)
         try:
             await self._copies.directory.open()
-            await until_first(self._expire(), self._prefetch())
+            await until_first(
+                Reconciler(self._expire, retry).run(delay_seconds=ROUND_SECONDS),
+                Reconciler(self._queue_fetches, retry).run(delay_seconds=ROUND_SECONDS),
+                self._fetches.run(),
+            )
         finally:
             await self._cache.close()
 
-    async def _expire(self) -> None:
-        while True:
-            await asyncio.sleep(ROUND_SECONDS)
-            view, now = self._store.view(), self._clock.wall()
-            entries = view.table(CachedImage)
-            if not len(entries):
-                continue
-            used = rules.users_of(view)
-            gone = rules.expired(view, used, now, self._copies.has_all)
-            due = [row.id for row in entries if row.id in used and rules.is_use_due(view, row, now)]
-            try:
-                if gone:
-                    await self._store.batch(gone, rules.remove_entry)
-                    log.info("cached_images_expired", count=len(gone))
-                if due:
-                    await self._store.batch(due, rules.note_use)
-            except SwarmError as error:
-                log.warning("cache_round_failed", error=error.message)
-            await rest_after(10 * (len(view.services) + len(entries)))
+    async def _expire(self) -> Result:
+        view, now = self._store.view(), self._clock.wall()
+        entries = view.table(CachedImage)
+        if not len(entries):
+            return ROUND_SECONDS
+        used = rules.users_of(view)
+        gone = rules.expired(view, used, now, self._copies.has_all)
+        due = [row.id for row in entries if row.id in used and rules.is_use_due(view, row, now)]
+        if gone:
+            await self._store.batch(gone, rules.remove_entry)
+            log.info("cached_images_expired", count=len(gone))
+        if due:
+            await self._store.batch(due, rules.note_use)
+        await rest_after(10 * (len(view.services) + len(entries)))
+        return ROUND_SECONDS
 
-    async def _prefetch(self) -> None:
-        while True:
-            await asyncio.sleep(ROUND_SECONDS)
-            view = self._store.view()
-            if rules.cache_of(view) is None:
-                continue
-            platforms = {
-                (found.os, architecture_of(found.architecture).name)
-                for found in (node.description.platform for node in view.nodes)
-                if found.os
-            }
-            wanted = {r: None for row in view.services for r in _requests(view, row, platforms)}
-            self._fetched = {r: row for r, row in self._fetched.items() if r in wanted}
-            self._retries = {r: retry for r, retry in self._retries.items() if r in wanted}
-            for request in wanted:
-                await self._fetch(request)
-            await rest_after(10 * len(view.services))
+    async def _queue_fetches(self) -> Result:
+        view = self._store.view()
+        if rules.cache_of(view) is None:
+            self._fetches.set_keys({})
+            return ROUND_SECONDS
+        platforms = {
+            (found.os, architecture_of(found.architecture).name)
+            for found in (node.description.platform for node in view.nodes)
+            if found.os
+        }
+        wanted = {r: None for row in view.services for r in _requests(view, row, platforms)}
+        self._fetched = {r: row for r, row in self._fetched.items() if r in wanted}
+        self._fetches.set_keys(
+            {r: None for r in wanted if r in self._fetches or not self._is_done(r)}
+        )
+        await rest_after(10 * len(view.services))
+        return ROUND_SECONDS
 
-    async def _fetch(self, request: CacheRequest) -> None:
-        due, pause = self._retries.get(request, (0.0, RETRY_SECONDS_MIN / 2))
-        if self._is_done(request) or (due and self._clock.monotonic() < due):
-            return
+    async def _fetch(self, request: CacheRequest) -> Result:
+        if self._is_done(request):
+            return DONE
         answer = await self._cache.serve(request)
         if answer.files is None:
-            pause = min(2 * pause, RETRY_SECONDS_MAX)
-        else:
-            self._fetched[request], pause = answer.files.id, RETRY_SECONDS_MIN
-        self._retries[request] = (self._clock.monotonic() + pause, pause)
+            return RETRY
+        self._fetched[request] = answer.files.id
+        return RETRY_SECONDS_MIN  # An image that leaves the cache at once is not fetched sooner.
 
     def _is_done(self, request: CacheRequest) -> bool:
         """Tell whether the cache has an image; a pull for another platform may move its tag."""

@@ -16,6 +16,8 @@ from manager.control.storage import bucket as changes
 from manager.controllers.images.copies import Copies
 from manager.controllers.storage import s3calls as calls
 from manager.controllers.storage.bucket import owner_key
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import IDLE, Result
 from manager.store.bucket import (
     StoredObject,
     active_storage,
@@ -90,18 +92,19 @@ class BucketKeeper:
     async def run(self) -> None:
         """Work until cancelled."""
         await self._copies.directory.open()
-        await until_first(self._repeat(self._move), self._repeat(self._check))
+        retry = Retry("bucket_round_failed", _RETRY_SECONDS)
+        loops = (
+            Reconciler(partial(self._reconcile, work), retry, pause_seconds=_ROUND_SECONDS)
+            for work in (self._move, self._check)
+        )
+        await until_first(*(loop.run(self._store.watch(StorageSettings)) for loop in loops))
 
-    async def _repeat(self, work: Callable[[StorageSettings], Awaitable[None]]) -> None:
-        while True:
-            try:
-                if (settings := storage_of(self._store.view())) is not None:
-                    await work(settings)
-            except SwarmError as error:
-                log.warning("bucket_round_failed", error=error.message)
-                await asyncio.sleep(_RETRY_SECONDS)
-            await asyncio.sleep(_ROUND_SECONDS)
-            await rest_after(len(self._store.view().images))
+    async def _reconcile(self, work: Callable[[StorageSettings], Awaitable[None]]) -> Result:
+        if (settings := storage_of(self._store.view())) is None:
+            return IDLE
+        await work(settings)
+        await rest_after(len(self._store.view().images))
+        return _ROUND_SECONDS
 
     # --- moving ---
 
