@@ -6,20 +6,18 @@ import asyncio
 from collections.abc import Callable, Mapping
 
 import msgspec
-import structlog
 
 from manager.access.rights import ADMINISTRATOR
 from manager.controllers.context import Context
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import Result
 from manager.scanning.running import Running, running_tasks
 from manager.scanning.services import service_subjects
 from manager.scanning.state import database_of
 from manager.scanning.subjects import Selection, Subject
 from manager.store import View
-from proto.errors import SwarmError
 from proto.images.scanning import VulnList
 from proto.objects import ScanReport
-
-log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 PAUSE_SECONDS = 5.0
 RECHECK_SECONDS = 600.0
@@ -41,23 +39,21 @@ async def watch_advisories(context: Context, publish: Callable[[Advisories], Non
     version, looked_at = 0, 0.0
     asked: object = None
     known: Advisories = {}
-    while True:
-        view = store.view()
-        if view.version != version or clock.monotonic() > looked_at + RECHECK_SECONDS:
-            version, looked_at = view.version, clock.monotonic()
+
+    async def reconcile() -> Result:
+        nonlocal version, looked_at, asked, known
+        view, now = store.view(), clock.monotonic()
+        if view.version != version or now > looked_at + RECHECK_SECONDS:
             tasks, subjects = await asyncio.to_thread(_list_subjects, view, clock.wall())
             question = (database_of(view).images, subjects, view.table(ScanReport))
-            try:
-                if question != asked:
-                    found = await _find_advisories(context, tasks, subjects)
-                    known = _keep_restarting(view, found, known, {s.service for s in subjects})
-                    asked = question
-                    publish(known)
-            except SwarmError as error:
-                log.warning("advisories_not_checked", error=error.message)
-                version = 0
-                await asyncio.sleep(RECHECK_SECONDS / 10)
-        await asyncio.sleep(PAUSE_SECONDS)
+            if question != asked:
+                found = await _find_advisories(context, tasks, subjects)
+                known = _keep_restarting(view, found, known, {s.service for s in subjects})
+                publish(known)
+            version, looked_at, asked = view.version, now, question
+        return PAUSE_SECONDS
+
+    await Reconciler(reconcile, Retry("advisories_not_checked", RECHECK_SECONDS / 10)).run()
 
 
 def _keep_restarting(

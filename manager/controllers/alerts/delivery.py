@@ -11,6 +11,8 @@ import structlog
 from manager.alerts.channels import may_get_logs
 from manager.alerts.notices import Notice, find_notices
 from manager.controllers.alerts.sending import group_notices, send_notices
+from manager.reconciler.loop import Retry, WorkQueue
+from manager.reconciler.schedule import DONE, RETRY, Result
 from manager.store import View
 from manager.store.backups import awaits_takeover
 from proto.clock import Clock
@@ -29,9 +31,10 @@ Record = Callable[[str, Sequence[Notice], str], Awaitable[None]]
 _ReadCause = Callable[[View, Alert], Awaitable[tuple[str, ...]]]
 
 
-class _Retry(NamedTuple):
-    at: float
-    pause_seconds: float
+class _Due(NamedTuple):
+    view: View
+    channel: AlertChannel
+    notices: list[Notice]
 
 
 class Deliverer:
@@ -49,37 +52,32 @@ class Deliverer:
         self._record = record
         self._group = group
         self._clock = clock
-        self._busy: set[str] = set()
-        self._retries: dict[str, _Retry] = {}
+        self._due: dict[str, _Due] = {}
+        retry = Retry("alert_delivery_not_recorded", RETRY_SECONDS_FIRST, RETRY_SECONDS_MAX, "info")
+        self._channels = WorkQueue(self._deliver, retry)
         # What was sent and could not be recorded must not be sent with each retry.
         self._unrecorded: dict[str, Sequence[Notice]] = {}
 
     def start_due(self, view: View, alerts: Collection[Alert]) -> None:
         """Start the deliveries that are due."""
-        if awaits_takeover(view):
-            return
-        channels, silences = view.table(AlertChannel), list(view.table(AlertSilence))
-        self._retries = {key: retry for key, retry in self._retries.items() if key in channels}
-        for channel in channels:
-            retry = self._retries.get(channel.id)
-            if channel.id in self._busy or (retry and self._clock.monotonic() < retry.at):
-                continue
-            if notices := find_notices(channel, alerts, silences, self._clock.wall()):
-                self._busy.add(channel.id)
-                self._group.create_task(self._deliver(view, channel, notices))
+        channels = () if awaits_takeover(view) else view.table(AlertChannel)
+        silences = list(view.table(AlertSilence))
+        self._due = {
+            channel.id: _Due(view, channel, notices)
+            for channel in channels
+            if (notices := find_notices(channel, alerts, silences, self._clock.wall()))
+        }
+        self._channels.set_keys(dict.fromkeys(self._due))
+        self._channels.start_in(self._group)
 
-    async def _deliver(self, view: View, channel: AlertChannel, notices: list[Notice]) -> None:
+    async def _deliver(self, channel_id: str) -> Result:
+        if (due := self._due.get(channel_id)) is None:
+            return RETRY
         try:
-            is_done = await self._send_all(view, channel, notices)
-        except SwarmError as error:
-            log.info("alert_delivery_not_recorded", channel=channel.name, error=error.message)
-            is_done = False
+            return DONE if await self._send_all(*due) else RETRY
         finally:
-            self._busy.discard(channel.id)
-        last = self._retries.pop(channel.id, None)
-        if not is_done:
-            pause = min(2 * last.pause_seconds, RETRY_SECONDS_MAX) if last else RETRY_SECONDS_FIRST
-            self._retries[channel.id] = _Retry(self._clock.monotonic() + pause, pause)
+            # Notices that were listed during this run may have been sent by it.
+            self._due.pop(channel_id, None)
 
     async def _send_all(self, view: View, channel: AlertChannel, notices: list[Notice]) -> bool:
         if channel.id in self._unrecorded:

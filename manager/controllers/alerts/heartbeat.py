@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from functools import partial
 
 import msgspec
@@ -10,6 +9,8 @@ import structlog
 
 from manager.alerts.channels import get_settings
 from manager.controllers.webhook import call_url
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import RETRY, Result
 from manager.store import Store, Transaction
 from manager.store.backups import awaits_takeover
 from proto.errors import SwarmError
@@ -28,13 +29,11 @@ def _record_error(tx: Transaction, url: str, error: str) -> None:
 
 async def send_heartbeats(store: Store) -> None:
     """Get the heartbeat's URL regularly, until cancelled."""
-    while True:
-        try:
-            is_sent = await _send_heartbeat(store)
-        except SwarmError as error:
-            log.info("heartbeat_withheld", error=error.message)
-            is_sent = False
-        await asyncio.sleep(HEARTBEAT_SECONDS if is_sent else RETRY_SECONDS)
+
+    async def reconcile() -> Result:
+        return HEARTBEAT_SECONDS if await _send_heartbeat(store) else RETRY
+
+    await Reconciler(reconcile, Retry("heartbeat_withheld", RETRY_SECONDS, level="info")).run()
 
 
 async def _send_heartbeat(store: Store) -> bool:

@@ -25,6 +25,8 @@ from manager.alerts.tracker import Moment, Tracker, find_forgotten
 from manager.controllers.alerts.checkups import Checkups
 from manager.controllers.alerts.observer import Observer
 from manager.controllers.context import Context
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import Result
 from manager.store import Store, Transaction, View
 from proto.errors import SwarmError
 from proto.levels import ALERTS_LEVEL
@@ -57,7 +59,8 @@ REST_FACTOR = 50
 async def keep_alerts(context: Context) -> None:
     """Raise, resolve and deliver alerts, until cancelled."""
     async with asyncio.TaskGroup() as group:
-        await _Alerter(context, group).run()
+        retry = Retry("alerts_not_stored", IDLE_SECONDS, level="info")
+        await Reconciler(_Alerter(context, group).reconcile, retry).run(delay_seconds=TICK_SECONDS)
 
 
 class _Alerter:
@@ -78,22 +81,24 @@ class _Alerter:
         self._deliverer: Deliverer | None = None
         self._has_heartbeat = self._has_scanner = False
 
-    async def run(self) -> None:
-        while True:
-            await asyncio.sleep(TICK_SECONDS)
+    async def reconcile(self) -> Result:
+        view = self._store.view()
+        if view.feature_level < ALERTS_LEVEL:
+            return TICK_SECONDS
+        await self._judge(view)
+        self._start_parts(view)  # Afterwards, so that no heartbeat hides rules that crash.
+        try:
+            await self._store_alerts()
+        except SwarmError:
+            self._deliver_stored()
+            raise
+        self._deliver_stored()
+        return TICK_SECONDS
+
+    def _deliver_stored(self) -> None:
+        if self._deliverer is not None:
             view = self._store.view()
-            if view.feature_level < ALERTS_LEVEL:
-                continue
-            await self._judge(view)
-            self._start_parts(view)  # Afterwards, so that no heartbeat hides rules that crash.
-            try:
-                await self._store_alerts()
-            except SwarmError as error:
-                log.info("alerts_not_stored", error=error.message)
-                await asyncio.sleep(IDLE_SECONDS)
-            if self._deliverer is not None:
-                view = self._store.view()
-                self._deliverer.start_due(view, list(view.table(Alert)))
+            self._deliverer.start_due(view, list(view.table(Alert)))
 
     def _start_parts(self, view: View) -> None:
         if self._deliverer is None and len(view.table(AlertChannel)):

@@ -21,6 +21,8 @@ from manager.alerts.rules.local import Progress, Standing, find_local_problems
 from manager.alerts.tracker import Moment, Tracker, find_forgotten
 from manager.controllers.alerts.observer import Observer
 from manager.controllers.context import Context
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import Result
 from proto.errors import reason_of
 from proto.objects import Alert, AlertChannel, AlertSilence
 
@@ -79,12 +81,15 @@ class _LocalAlerter:
     async def run(self) -> None:
         saved = await asyncio.to_thread(_read_alerts, self._path, self._node_id)
         self._alerts.update({alert.id: alert for alert in saved if alert.id not in self._alerts})
-        while True:
-            await asyncio.sleep(TICK_SECONDS)
-            await self._judge()
-            view = self._manager.store.view()
-            if self._alerts and len(view.table(AlertChannel)):
-                self._get_deliverer().start_due(view, list(self._alerts.values()))
+        retry = Retry("local_alerts_not_judged", TICK_SECONDS)
+        await Reconciler(self._reconcile, retry).run(delay_seconds=TICK_SECONDS)
+
+    async def _reconcile(self) -> Result:
+        await self._judge()
+        view = self._manager.store.view()
+        if self._deliverer or (self._alerts and len(view.table(AlertChannel))):
+            self._get_deliverer().start_due(view, list(self._alerts.values()))
+        return TICK_SECONDS
 
     def _observe_standing(self) -> Standing:
         now, raft = self._clock.monotonic(), self._manager.raft

@@ -7,6 +7,8 @@ import math
 from typing import TYPE_CHECKING
 
 from manager.alerts.situation import Facts
+from manager.reconciler.loop import Retry, WorkQueue
+from manager.reconciler.schedule import DONE, Result
 from proto.clock import Clock
 from proto.ids import NodeID
 
@@ -29,7 +31,7 @@ class Observer:
         self._group = group
         self._clock = clock
         self._heard_at: dict[NodeID, float] = {}
-        self._probing: set[NodeID] = set()
+        self._probes = WorkQueue(self._probe, Retry("manager_not_probed", PROBE_SECONDS))
         self._locked: set[NodeID] = set()
 
     def observe(self) -> Facts:
@@ -46,9 +48,8 @@ class Observer:
         self._locked &= unreachable
         cluster = self._manager.store.view().cluster
         if cluster is not None and cluster.unlock_key:
-            for node_id in unreachable - self._probing:
-                self._probing.add(node_id)
-                self._group.create_task(self._probe(node_id))
+            self._probes.set_keys(dict.fromkeys(sorted(unreachable)))
+            self._probes.start_in(self._group)
         return Facts(
             frozenset(self._heard_at),
             frozenset(unreachable),
@@ -58,10 +59,11 @@ class Observer:
             ),
         )
 
-    async def _probe(self, node_id: NodeID) -> None:
+    async def _probe(self, node_id: NodeID) -> Result:
         if await self._manager.is_locked(node_id):
             self._locked.add(node_id)
         else:
             self._locked.discard(node_id)
+        # Only `observe` asks for the next probe, so an observer that is dropped makes no more.
         await asyncio.sleep(PROBE_SECONDS)
-        self._probing.discard(node_id)
+        return DONE
