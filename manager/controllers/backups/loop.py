@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import math
 import random
 from functools import partial
 
@@ -17,11 +15,13 @@ from manager.backups.requests import cancel_job
 from manager.backups.sets import mark_gone
 from manager.backups.tasks import follow_tasks, list_awaiting
 from manager.controllers.backups.drill import Drill
-from manager.controllers.backups.inventory import update_all_sets
+from manager.controllers.backups.inventory import NODES_AT_ONCE_MAX, update_all_sets
 from manager.controllers.backups.repository import Repository
 from manager.controllers.backups.together import JointBackup
 from manager.controllers.backups.work import Work
 from manager.controllers.context import Context
+from manager.reconciler.loop import Reconciler, Retry, WorkQueue
+from manager.reconciler.schedule import DONE, Result
 from manager.store import Transaction, View
 from manager.store.backups import get_target
 from manager.store.replicated import list_kept_names
@@ -52,9 +52,7 @@ _RNG = random.SystemRandom()
 
 async def keep_backups(context: Context) -> None:
     """Make, restore and verify backups, until cancelled."""
-    async with asyncio.TaskGroup() as group:
-        group.create_task(_keep_inventory(context))
-        await _Dispatcher(context, group).run()
+    await until_first(_keep_inventory(context), _Dispatcher(context).run())
 
 
 def _list_volume_tasks(view: View) -> dict[NodeID, set[str]]:
@@ -69,53 +67,61 @@ def _list_volume_tasks(view: View) -> dict[NodeID, set[str]]:
 
 async def _keep_inventory(context: Context) -> None:
     """Ask a node when another task with a volume has run there, and from time to time."""
-    store, asked = context.manager.store, dict[str, tuple[set[str], float]]()
-    while True:
-        await asyncio.sleep(TICK_SECONDS)
-        view, now = store.view(), context.clock.monotonic()
+    store, known = context.manager.store, dict[NodeID, set[str]]()
+
+    async def ask_node(node_id: NodeID) -> Result:
+        if (node := store.view().nodes.get(node_id)) is None:
+            return DONE
+        problems = await update_all_sets(store, context.services.backup_links(), [node])
+        return INVENTORY_RETRY_SECONDS if problems else INVENTORY_SECONDS
+
+    async def reconcile() -> Result:
+        nonlocal known
+        view = store.view()
         if get_target(view) is None:
-            asked.clear()
-            continue
+            nodes.set_keys({})
+            return TICK_SECONDS
+        ready = [node.id for node in view.nodes if node.status.state is NodeState.READY]
+        nodes.set_keys(dict.fromkeys(ready))
         tasks = _list_volume_tasks(view)
-        asked = {key: known for key, known in asked.items() if key in view.nodes}
-        nodes = [
-            node
-            for node in view.nodes
-            for known, due_at in [asked.get(node.id, (set(), -math.inf))]
-            if node.status.state is NodeState.READY
-            and (now >= due_at or not tasks.get(node.id, set()) <= known)
-        ]
-        problems = await update_all_sets(store, context.services.backup_links(), nodes)
-        for node in nodes:
-            pause = INVENTORY_RETRY_SECONDS if node.id in problems else INVENTORY_SECONDS
-            asked[node.id] = tasks.get(node.id, set()), now + pause
+        for node_id in ready:
+            if tasks.get(node_id, set()).difference(known.get(node_id, ())):
+                nodes.wake(node_id)
+        known = tasks
+        return TICK_SECONDS
+
+    retry = Retry("backup_sets_not_updated", TICK_SECONDS, INVENTORY_RETRY_SECONDS)
+    nodes = WorkQueue(ask_node, retry, runs_max=NODES_AT_ONCE_MAX)
+    await until_first(Reconciler(reconcile, retry).run(delay_seconds=TICK_SECONDS), nodes.run())
 
 
 class _Dispatcher:
-    def __init__(self, context: Context, group: asyncio.TaskGroup) -> None:
+    """`jobs.choose_runnable` bounds the jobs, by what they claim."""
+
+    def __init__(self, context: Context) -> None:
         self._context = context
         self._store = context.manager.store
-        self._group = group
         self._running: dict[str, BackupJob] = {}
+        self._chosen: dict[str, Work] = {}
+        self._jobs = WorkQueue(self._run_job, Retry("backup_job_interrupted", PROGRESS_SECONDS))
 
     async def run(self) -> None:
-        async with self._store.watch(BackupJob, BackupTarget, BackupKeys) as watch:
-            while True:
-                awaiting = list_awaiting(self._store.view())
-                try:
-                    if awaiting:
-                        await self._store.batch(awaiting, follow_tasks)
-                    await self._queue_due()
-                except SwarmError as error:
-                    log.info("backups_not_queued", error=error.message)
-                self._start_jobs()
-                is_awaited = self._store.view().table(BackupSet).count("is_awaited", True)
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(
-                        AWAITED_TICK_SECONDS if is_awaited or awaiting else TICK_SECONDS
-                    ):
-                        if await anext(watch, None) is None:
-                            return
+        retry = Retry("backups_not_queued", AWAITED_TICK_SECONDS, TICK_SECONDS, "info")
+        watch = self._store.watch(BackupJob, BackupTarget, BackupKeys)
+        await until_first(Reconciler(self._reconcile, retry).run(watch), self._jobs.run())
+
+    async def _reconcile(self) -> Result:
+        awaiting = list_awaiting(self._store.view())
+        try:
+            if awaiting:
+                await self._store.batch(awaiting, follow_tasks)
+            await self._queue_due()
+        except SwarmError:
+            self._start_jobs()  # A job that cannot be queued must not hold up a restore.
+            raise
+        self._start_jobs()
+        is_awaited = self._store.view().table(BackupSet).count("is_awaited", True)
+        return AWAITED_TICK_SECONDS if is_awaited or awaiting else TICK_SECONDS
 
     async def _queue_due(self) -> None:
         view = self._store.view()
@@ -140,9 +146,11 @@ class _Dispatcher:
             self._running.update((member.id, member) for member in gathered)
             single = Drill if job.kind == DRILL else Work
             work = JointBackup(context, gathered) if len(gathered) > 1 else single(context, job)
-            self._group.create_task(self._run_job(work))
+            self._chosen[job.id] = work
+            self._jobs.wake(job.id)
 
-    async def _run_job(self, work: Work) -> None:
+    async def _run_job(self, job_id: str) -> Result:
+        work = self._chosen.pop(job_id)
         job, gathered = work.job, work.jobs
         try:
             error = await self._attempt(work)
@@ -160,13 +168,15 @@ class _Dispatcher:
                 await self._store.batch(work.jobs, lambda tx, j: jobs.record_error(tx, j.id, error))
             else:
                 log.info("backup_job_ended", kind=job.kind, set=job.title)
-        except SwarmError as failure:
-            # The job stays open, so this leader or the next runs it again.
-            log.info("backup_job_interrupted", set=job.title, error=failure.message)
+        except (SwarmError, OSError) as failure:
+            # The job stays open, so this leader or the next runs it again. It keeps its claims
+            # during the pause, and is then chosen afresh.
+            log.info("backup_job_interrupted", set=job.title, error=reason_of(failure))
             await asyncio.sleep(PROGRESS_SECONDS)
         for member in gathered:
             del self._running[member.id]
         self._start_jobs()
+        return DONE
 
     async def _attempt(self, work: Work) -> str:
         """Return why a job has failed; "" if it has not."""
