@@ -5,17 +5,15 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 
-import structlog
-
 from manager.controllers.context import Context
 from manager.controllers.replication.migrations import RECONNECT_SECONDS_MAX, run_step
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import DONE, Result
 from manager.replication.checks import end_check, list_checks
 from manager.replication.groups import name_node
 from manager.replication.observations import Observations
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
 from proto.objects import VolumeOperation
-
-log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _CHECK_SECONDS_MAX = 900.0
 _RETRY_SECONDS = 0.5
@@ -33,16 +31,12 @@ async def check_destination(
         error = (
             f"node {name_node(store.view(), operation.destination)} did not get the images in time"
         )
-    while True:
-        try:
-            await store.update(
-                partial(end_check, operation_id=operation.id, error=error, seen=seen)
-            )
-        except SwarmError as failure:
-            log.debug("move_check_not_stored", volume=operation.names[0], reason=failure.message)
-            await asyncio.sleep(_RETRY_SECONDS)
-        else:
-            return
+
+    async def record() -> Result:
+        await store.update(partial(end_check, operation_id=operation.id, error=error, seen=seen))
+        return DONE
+
+    await Reconciler(record, Retry("move_check_not_stored", _RETRY_SECONDS, level="debug")).run()
 
 
 async def _find_error(context: Context, operation: VolumeOperation) -> str:

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import Callable, Coroutine, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable
 from functools import partial
-
-import structlog
 
 from manager.controllers.context import Context
 from manager.controllers.replication.checks import check_destination
 from manager.controllers.replication.migrations import run_migration
 from manager.controllers.replication.nodes import NodeSession
+from manager.reconciler.loop import Reconciler, Retry, WorkQueue
+from manager.reconciler.schedule import IDLE, Result
 from manager.replication.groups import Group, find_group, list_groups
 from manager.replication.observations import Observations
 from manager.replication.operations import list_expired
@@ -22,17 +22,15 @@ from manager.store import Transaction
 from manager.store.interruptions.lifecycle import (
     is_awaited,
 )
-from proto.errors import SwarmError
 from proto.ids import NodeID
 from proto.objects import Node, ReplicatedVolume, Service, VolumeOperation
 from proto.objects.replication import RUNNING
-from proto.system.waiting import until_first
-
-log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+from proto.system.waiting import run_together
 
 TICK_SECONDS, BUSY_TICK_SECONDS = 1.0, 0.1
 PAUSE_SECONDS = 0.005
 """Between two passes, so that a burst of reports causes one."""
+_RETRY = Retry("volumes_not_reconciled", TICK_SECONDS, level="info")
 Work = Callable[[], Coroutine[object, object, None]]
 
 
@@ -41,33 +39,32 @@ async def keep_volumes(context: Context) -> None:
     links = context.services.replication_links()
     seen = links.observations = Observations(context.clock.monotonic(), secrets.token_hex(6))
     try:
-        async with asyncio.TaskGroup() as group:
-            loop = _Loop(context, seen, group)
-            group.create_task(loop.decide())
-            await loop.watch()
-            await asyncio.Event().wait()  # The store is closed, and the manager cancels this.
+        await _Loop(context, seen).run()
     finally:
         links.observations = None
 
 
 class _Loop:
-    def __init__(self, context: Context, seen: Observations, group: asyncio.TaskGroup) -> None:
+    def __init__(self, context: Context, seen: Observations) -> None:
         self._context = context
         self._store = context.manager.store
         self._seen = seen
-        self._group = group
-        self._is_due = asyncio.Event()
         self._sessions: dict[NodeID, NodeSession] = {}
         self._linked: list[tuple[str, ...]] = []
-        self._tasks: dict[str, asyncio.Task[None]] = {}
+        self._works: dict[str, Work] = {}
+        self._queue = WorkQueue(self._run_work, _RETRY)
+        self._decisions = Reconciler(self._reconcile, _RETRY, pause_seconds=PAUSE_SECONDS)
 
-    async def watch(self) -> None:
-        async with self._store.watch(ReplicatedVolume, VolumeOperation, Node, Service) as watch:
-            while True:
-                self._follow_rows()
-                self._is_due.set()
-                if await anext(watch, None) is None:
-                    return
+    async def run(self) -> None:
+        watch = self._store.watch(ReplicatedVolume, VolumeOperation, Node, Service)
+        # Nodes get committed rows at once, also while a decision waits for the store.
+        rows = Reconciler(self._direct_nodes, _RETRY)
+        await run_together(rows.run(watch), self._decisions.run(), self._queue.run())
+
+    async def _direct_nodes(self) -> Result:
+        self._follow_rows()
+        self._decisions.wake()
+        return IDLE
 
     def _follow_rows(self) -> None:
         """Keep a session with each node that has copies, and a task for each migration."""
@@ -78,14 +75,14 @@ class _Loop:
                     rows.setdefault(node_id, []).append(row)
         self._linked = _list_linked(list_groups(view))
         # A node whose last copy is gone still has to hear of that.
-        for node_id in rows.keys() | self._sessions.keys():
+        for node_id in sorted(rows.keys() | self._sessions.keys()):
             session = self._sessions.get(node_id)
             if node_id not in view.nodes or (session and session.is_idle and node_id not in rows):
                 del self._sessions[node_id]
                 self._seen.heard.pop(node_id, None)
                 continue
             if session is None:
-                session = NodeSession(self._context, node_id, self._seen, self._is_due.set)
+                session = NodeSession(self._context, node_id, self._seen, self._decisions.wake)
                 self._sessions[node_id] = session
             session.direct(view, rows.get(node_id, []), self._linked)
         migrations = {
@@ -100,30 +97,14 @@ class _Loop:
             for operation in view.table(VolumeOperation).find("state", RUNNING)
             if operation.unchecked
         }
-        self._run_only(
-            {**migrations, **checks, **{key: s.run for key, s in self._sessions.items()}}
-        )
+        self._works = {**migrations, **checks, **{key: s.run for key, s in self._sessions.items()}}
+        self._queue.set_keys(dict.fromkeys(self._works), cancel=True)
 
-    def _run_only(self, works: Mapping[str, Work]) -> None:
-        for key in self._tasks.keys() - works.keys():
-            self._tasks.pop(key).cancel()
-        for key in works.keys() - self._tasks.keys():
-            self._tasks[key] = self._group.create_task(works[key]())
+    async def _run_work(self, key: str) -> Result:
+        await self._works[key]()
+        return IDLE
 
-    async def decide(self) -> None:
-        while True:
-            self._is_due.clear()
-            try:
-                await self._reconcile()
-            except SwarmError as error:
-                log.info("volumes_not_reconciled", error=error.message)
-                await asyncio.sleep(TICK_SECONDS)
-            is_busy = self._store.view().table(VolumeOperation).count("state", RUNNING)
-            tick = asyncio.sleep(BUSY_TICK_SECONDS if is_busy else TICK_SECONDS)
-            await until_first(self._is_due.wait(), tick)
-            await asyncio.sleep(PAUSE_SECONDS)
-
-    async def _reconcile(self) -> None:
+    async def _reconcile(self) -> Result:
         due, groups = [], list(list_groups(self._store.head()))
         if _list_linked(groups) != self._linked:
             self._follow_rows()  # A job has finished; tasks are not watched.
@@ -143,6 +124,8 @@ class _Loop:
             await self._store.batch(expired, _delete_operation)
         kinds = (view.table(ReplicatedVolume), view.table(VolumeOperation))
         self._seen.forget_others({row.id for table in kinds for row in table})
+        is_busy = self._store.view().table(VolumeOperation).count("state", RUNNING)
+        return BUSY_TICK_SECONDS if is_busy else TICK_SECONDS
 
     def _reconcile_group(self, tx: Transaction, volume_id: str) -> None:
         if (row := tx.table(ReplicatedVolume).get(volume_id)) is not None:

@@ -6,12 +6,13 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 
-import structlog
 from msgspec.structs import replace
 
 from gotext.units import human_size
 from manager.controllers.context import Context
 from manager.controllers.replication.nodes import DECODER, TEXT_CHARACTERS_MAX
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import Result, Signal
 from manager.replication.groups import name_node
 from manager.replication.local import end_migration, name_suffix
 from manager.store import Transaction
@@ -26,8 +27,6 @@ from worker.backups.channel import Channel
 from worker.backups.messages import Failed, Progress, Text
 from worker.replication import messages as m
 
-log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
-
 RECONNECT_SECONDS_MAX = 15.0
 """How long after the start of a migration or of a term a lost connection is no failure."""
 PROGRESS_SECONDS = 1.0
@@ -38,22 +37,22 @@ _ATTEMPTS_PER_TERM = 1000
 
 async def run_migration(context: Context, operation_id: str) -> None:
     """Bring a migration to its end, and clean up after it."""
-    store, pause = context.manager.store, PROGRESS_SECONDS / 2
-    migration = _Migration(context)
-    while (operation := store.view().table(VolumeOperation).get(operation_id)) is not None:
-        if operation.is_tidy:
-            return
-        try:
-            if operation.state == RUNNING:
-                error = await migration.copy(operation)
-                await store.update(partial(end_migration, operation_id=operation_id, error=error))
-            else:
-                await migration.clean_up(operation)
-                await store.update(lambda tx: _change(tx, operation_id, is_tidy=True))
-        except (SwarmError, OSError) as failure:
-            log.debug("migration_delayed", volume=operation.names[0], reason=reason_of(failure))
-            await asyncio.sleep(pause)
-            pause = min(2 * pause, TIDY_SECONDS_MAX)
+    store, migration = context.manager.store, _Migration(context)
+
+    async def reconcile() -> Result:
+        operation = store.view().table(VolumeOperation).get(operation_id)
+        if operation is None or operation.is_tidy:
+            return Signal.DONE
+        if operation.state == RUNNING:
+            error = await migration.copy(operation)
+            await store.update(partial(end_migration, operation_id=operation_id, error=error))
+        else:
+            await migration.clean_up(operation)
+            await store.update(lambda tx: _change(tx, operation_id, is_tidy=True))
+        return 0.0
+
+    retry = Retry("migration_delayed", PROGRESS_SECONDS / 2, TIDY_SECONDS_MAX, "debug")
+    await Reconciler(reconcile, retry).run()
 
 
 def _change(tx: Transaction, operation_id: str, **changes: object) -> None:

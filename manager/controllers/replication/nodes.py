@@ -15,6 +15,7 @@ from manager.controllers.context import Context
 from manager.replication.observations import Observations, needs_extension
 from manager.store import Transaction, View
 from manager.store.replicated import find_address, store_volume
+from proto.backoff import Backoff
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID
 from proto.objects import ReplicatedVolume
@@ -57,7 +58,7 @@ class NodeSession:
         self._addresses: dict[NodeID, str] = {}
         self._groups: tuple[tuple[str, ...], ...] = ()
         self._is_changed = asyncio.Event()
-        self._pause = RETRY_SECONDS_MIN
+        self._backoff = Backoff(RETRY_SECONDS_MIN, RETRY_SECONDS_MAX)
 
     def direct(
         self, view: View, rows: Sequence[ReplicatedVolume], groups: Sequence[tuple[str, ...]] = ()
@@ -86,8 +87,7 @@ class NodeSession:
                     await until_first(self._send_changes(channel), self._listen(channel))
             except (SwarmError, OSError) as error:
                 log.debug("replication_node_lost", node_id=self._node_id, reason=reason_of(error))
-            await asyncio.sleep(self._pause)
-            self._pause = min(2 * self._pause, RETRY_SECONDS_MAX)
+            await asyncio.sleep(self._backoff.next_seconds())
 
     async def _send_rows(self, channel: Channel[m.FromNode]) -> None:
         self._is_changed.clear()
@@ -107,7 +107,7 @@ class NodeSession:
                 status = await channel.receive()
             if not isinstance(status, m.Status):
                 raise UnavailableError("the node has sent an unexpected message")
-            self._pause = RETRY_SECONDS_MIN
+            self._backoff.reset()
             self._take_reports(status)
             grants = await self._grant_leases(status.requests) if status.requests else {}
             now = self._context.clock.monotonic()
