@@ -7,6 +7,8 @@ from collections.abc import Awaitable, Callable
 
 import structlog
 
+from proto.backoff import Backoff
+
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 RESTART_SECONDS_FIRST = 0.2
@@ -40,17 +42,16 @@ class Supervisor:
 
 
 async def _supervise(name: str, run: Callable[[], Awaitable[None]]) -> None:
-    pause = RESTART_SECONDS_FIRST
+    backoff = Backoff(RESTART_SECONDS_FIRST, RESTART_SECONDS_MAX)
     loop = asyncio.get_running_loop()
     while True:
         started = loop.time()
         try:
             await run()
         except Exception:
-            log.exception("component_failed", component=name, restart_seconds=pause)
+            log.exception("component_failed", component=name, restart_seconds=backoff.seconds)
         else:
             return
         if loop.time() - started > RESTART_SECONDS_MAX:
-            pause = RESTART_SECONDS_FIRST
-        await asyncio.sleep(pause)
-        pause = min(pause * 2, RESTART_SECONDS_MAX)
+            backoff.reset()
+        await asyncio.sleep(backoff.next_seconds())

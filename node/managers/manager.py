@@ -12,7 +12,6 @@ memory than the rest of a small node. So a single manager opens the port at the 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import random
 import ssl
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -41,6 +40,8 @@ from manager.orchestrator.latencies import TaskLatencies
 from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.scaler import Autoscaler
 from manager.orchestrator.standby import Standby
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import IDLE, Result
 from manager.store import Transaction
 from manager.store.imagecopies import awaited_images, staying_managers
 from node.managers.membership import ManagerMembership
@@ -302,26 +303,25 @@ class Manager:
         self._switch.lead(self.dispatcher)
 
     async def _follow_self(self) -> None:
+        loop = Reconciler(self._update_self, Retry("manager_not_updated", SEAL_RETRY_SECONDS))
+        await loop.run(self.store.watch(Cluster, Node))
+
+    async def _update_self(self) -> Result:
         """Update this node's keys, roots, known managers and election timeout from the store."""
         node_id = self._identity.node_id
-        async with self.store.watch(Cluster, Node) as watch:
-            while True:
-                self._learn(self.peers())
-                is_sealed = await self._is_sealed()
-                view = self.store.view()
-                if view.cluster is not None:
-                    ticks = min(view.cluster.spec.raft_election_tick, ELECTION_TICKS_MAX)
-                    self.raft.set_election_ticks(ticks)
-                    roots = root_certificates_pem(view.cluster).encode()
-                    if roots != self._credentials.source().roots_pem:
-                        self._trust(roots)
-                node = view.nodes.get(node_id)
-                if node is not None and self.store.term and self._rotator.must_renew(node):
-                    self._hurry_renewal()
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(None if is_sealed else SEAL_RETRY_SECONDS):
-                        await anext(watch)
-                    watch.drain()
+        self._learn(self.peers())
+        is_sealed = await self._is_sealed()
+        view = self.store.view()
+        if view.cluster is not None:
+            ticks = min(view.cluster.spec.raft_election_tick, ELECTION_TICKS_MAX)
+            self.raft.set_election_ticks(ticks)
+            roots = root_certificates_pem(view.cluster).encode()
+            if roots != self._credentials.source().roots_pem:
+                self._trust(roots)
+        node = view.nodes.get(node_id)
+        if node is not None and self.store.term and self._rotator.must_renew(node):
+            self._hurry_renewal()
+        return IDLE if is_sealed else SEAL_RETRY_SECONDS
 
     async def _is_sealed(self) -> bool:
         """Encrypt the keys if the store has a cluster; without a quorum this has to wait."""

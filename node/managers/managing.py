@@ -307,26 +307,29 @@ class Managing:
 
     async def _tell_address(self, identity: Identity, manager: Manager) -> None:
         """Report this manager's new address to the leader, until that succeeds."""
+        from manager.reconciler.loop import Reconciler, Retry  # noqa: PLC0415 -- not on workers
+        from manager.reconciler.schedule import DONE, Result  # noqa: PLC0415 -- not on workers
+
         address = node_port_address(identity.advertise_addr)
-        while True:
-            # The leader's row may not have arrived here since the join.
-            await asyncio.sleep(ADDRESS_RETRY_SECONDS)
+
+        async def report() -> Result:
             if manager.knows_address(identity.node_id, address, identity.advertise_addr):
-                return
-            try:
-                if manager.store.term:
-                    await manager.admit(identity.node_id, address, identity.advertise_addr)
-                    continue
-                admission = await self._link.ask_to_be_admitted(identity)
-            except SwarmError as error:
-                log.warning("address_not_told", error=error.message)
-                continue
-            if admission.member_id != manager.raft.member_id:
-                # It was demoted and promoted again before the group had sent it anything.
-                log.warning("membership_replaced", member_id=admission.member_id)
-                self._is_replaced = True
-                self._expelled()
-                return
+                return DONE
+            if manager.store.term:
+                await manager.admit(identity.node_id, address, identity.advertise_addr)
+                return ADDRESS_RETRY_SECONDS
+            admission = await self._link.ask_to_be_admitted(identity)
+            if admission.member_id == manager.raft.member_id:
+                return ADDRESS_RETRY_SECONDS
+            # It was demoted and promoted again before the group had sent it anything.
+            log.warning("membership_replaced", member_id=admission.member_id)
+            self._is_replaced = True
+            self._expelled()
+            return DONE
+
+        loop = Reconciler(report, Retry("address_not_told", ADDRESS_RETRY_SECONDS))
+        # The leader's row may not have arrived here since the join.
+        await loop.run(delay_seconds=ADDRESS_RETRY_SECONDS)
 
     async def serve_locked(self, identity: Identity) -> None:
         """Answer nodes that want to join that this manager is locked.

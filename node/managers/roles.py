@@ -8,13 +8,14 @@ before it loses the certificate. Source of the rules: swarmkit manager/role_mana
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
 import structlog
 
 from manager.control.nodes import write_role
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import IDLE, Result
 from manager.store import Store, Transaction, View
 from manager.store.imagecopies import awaited_images, staying_managers
 from nodeport.standing import check_candidate
@@ -115,17 +116,14 @@ class RoleManager:
         Everything is checked every few seconds, because members may change without a change of any
         node's row. With a single node there is nothing to check.
         """
-        async with self._store.watch(Node, ClusterImage) as watch:
-            while True:
-                await self.reconcile()
-                await rest_after(len(self._store.view().nodes))
-                is_alone = len(self._store.view().nodes) == len(self._raft.membership.members) == 1
-                try:
-                    async with asyncio.timeout(None if is_alone else RECONCILE_SECONDS):
-                        await anext(watch)
-                    watch.drain()
-                except TimeoutError:
-                    pass
+        loop = Reconciler(self._run_pass, Retry("role_not_changed", RECONCILE_SECONDS))
+        await loop.run(self._store.watch(Node, ClusterImage))
+
+    async def _run_pass(self) -> Result:
+        await self.reconcile()
+        await rest_after(len(self._store.view().nodes))
+        is_alone = len(self._store.view().nodes) == len(self._raft.membership.members) == 1
+        return IDLE if is_alone else RECONCILE_SECONDS
 
     async def reconcile(self) -> None:
         """Try each action that is due once; a failure does not prevent the others."""
