@@ -60,7 +60,7 @@ from proto.objects import (
 )
 from proto.objects.replication import REPLICATED_DRIVER
 from proto.system.pacing import Breaks
-from proto.volumes.labellevels import require_label_level
+from proto.volumes.labellevels import require_spec_level
 from scheduler import NodeAnswer
 
 if TYPE_CHECKING:
@@ -79,6 +79,7 @@ def write_update(tx: Transaction, service: Service, *, is_deployment: bool = Fal
     former = tx.services.get(service.id)
     assert former is not None
     warnings = check_disruption(tx, service, former)
+    require_spec_level(service.spec, former.spec, tx.feature_level)
     _admit_volumes(tx, service, former, is_deployment=is_deployment)
     end_conflicting(tx, service, former)
     service = tx.update(_note_versions(tx, service, former), is_asked_for=True)
@@ -102,6 +103,7 @@ def _note_versions(tx: Transaction, service: Service, former: Service) -> Servic
 def write_creation(tx: Transaction, service: Service, *, is_deployment: bool = False) -> list[str]:
     """Store a new service with its first spec version; the rest is as in `write_update`."""
     warnings = check_disruption(tx, service, None)
+    require_spec_level(service.spec, None, tx.feature_level)
     _admit_volumes(tx, service, None, is_deployment=is_deployment)
     end_conflicting(tx, service, None)
     service = tx.create(service)
@@ -130,8 +132,6 @@ def _bind_volumes(
 def _admit_volumes(
     tx: Transaction, service: Service, former: Service | None, *, is_deployment: bool
 ) -> None:
-    for mount in service.spec.task.container.mounts:
-        require_label_level(mount.volume_labels, tx.feature_level)
     drivers = (mount.volume_driver.name for mount in service.spec.task.container.mounts)
     if len(tx.table(ReplicatedVolume)) or REPLICATED_DRIVER in drivers:
         from manager.control import replicated  # noqa: PLC0415 -- only then
