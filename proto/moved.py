@@ -415,6 +415,12 @@ MODULES = {
 """A package stands for all its modules."""
 
 NAMES = {
+    "cli.commands.signin.client.expiry": "proto.units.durations.parse_seconds",
+    "gotext.durations.DURATION_MAX": "proto.units.durations.DURATION_MAX",
+    "gotext.durations.expand_days": "node.released.durations.expand_days",
+    "gotext.durations.parse_positive_duration": "proto.units.durations.parse_positive_duration",
+    "gotext.units.parse_bytes": "proto.units.sizes.parse_bytes",
+    "proto.text.duration_seconds": "proto.units.durations.read_seconds",
     "engine.forwarding.access.JOIN_PATHS": "node.released.routes.JOIN_PATHS",
     "engine.consistency.attempts.kind_of": "node.released.routes.kind_of",
     "engine.middleware.CLUSTER_READS": "node.released.routes.CLUSTER_READS",
