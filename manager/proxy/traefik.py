@@ -21,9 +21,9 @@ def relies_on_traefik(spec: ServiceSpec) -> bool:
 
 def traefik_warnings(view: View, spec: ServiceSpec) -> list[str]:
     """Return a warning if the proxy will answer 404 for the hosts in a service's Traefik labels."""
-    settings = proxy_settings(view)
+    settings = proxy_settings(view) if relies_on_traefik(spec) else None
     ports = sorted(_WEB_PORTS & {settings.http_port, settings.https_port}) if settings else []
-    if not ports or not relies_on_traefik(spec):
+    if not ports:
         return []
     warning = (
         f"service {spec.name} has Traefik's labels, but the built-in proxy holds port "

@@ -18,7 +18,7 @@ from manager.allocator.growth import check_capacity
 from manager.allocator.networks import create_network
 from manager.control import oneoffs, service_changes
 from manager.control.admission import placed, require_on_named, with_spec
-from manager.control.advice import warnings_about
+from manager.control.advice import warn_of_kept_ports, warn_of_spec
 from manager.control.authoring import authored, shown_network
 from manager.control.contents import (
     content_of,
@@ -41,7 +41,6 @@ from manager.control.services import (
 from manager.control.stacks import obstacles
 from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.specs import SpecChecks, merged_spec, with_files
-from manager.proxy.traefik import traefik_warnings
 from manager.store import Transaction, View
 from manager.store.completion import find_final_failure
 from manager.store.left_data import has_volumes
@@ -170,6 +169,9 @@ class _Application:
         refuse(self._stack, self._problems, is_denied=self._is_denied)
         for service in sorted(tx.services.find("stack", self._stack), key=lambda s: s.spec.name):
             self._warnings += warn_of_no_failover(tx, service) if tx.shows(service) else []
+        deployed = filter(None, (service_named(tx, spec.name) for spec in specs))
+        for name, text in warn_of_kept_ports(tx, deployed).items():
+            self._warnings.append(f"service {name}: {text}")
         return Applied(followers, self._warnings + self._warn_of_volumes(own, pruned))
 
     def _put_services(self, omitted: list[Service]) -> None:
@@ -347,7 +349,7 @@ class _Application:
             defers_conflicts=True,
         )
         self._routed.append((spec, former))
-        self._warnings += warnings_about(spec) + traefik_warnings(tx, spec)
+        self._warnings += warn_of_spec(tx, spec)
         if service is None:
             self._create_service(spec, wanted)
         else:

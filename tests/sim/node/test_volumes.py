@@ -12,7 +12,6 @@ from collections import Counter
 
 import msgspec
 import pytest
-from worker.copying.messages import VolumeFacts
 
 from manager.access.rights import ADMINISTRATOR
 from manager.backups import placement, requests, settings
@@ -21,6 +20,7 @@ from manager.backups.sets import find_set, mark_missing, record_volume
 from manager.control.evictions import check_evictions, settle_nodes
 from manager.control.stacks.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
+from manager.control.submission import Creation
 from manager.dispatcher.statuses import write_status
 from manager.orchestrator import homes
 from manager.orchestrator.dependencies import obstacle_of
@@ -60,6 +60,7 @@ from scheduler import Needs, Usage, meets_constraints
 from scheduler.filters import may_use_node
 from tests.unit.access.conftest import SHOP, World, node_of, spec_of
 from tests.unit.backups.conftest import KEYS, TARGET
+from worker.copying.messages import VolumeFacts
 
 pytestmark = pytest.mark.long
 
@@ -156,7 +157,7 @@ class Story:
         mounts = (Mount(source=name, target="/data"),)
         spec = spec_of(name, mounts=mounts, task={"placement": placement})
         services = self.world.as_("alice").services
-        return services.warn_of_creation(await services.create(spec))
+        return (await services.submit(Creation(spec))).warnings
 
     async def recreate(self, name):
         """Remove a service; a later event creates it again."""
