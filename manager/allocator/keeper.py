@@ -7,7 +7,6 @@ container can be on them any more; until then their subnets and VNIs stay alloca
 
 from __future__ import annotations
 
-import asyncio
 import random
 import socket
 
@@ -15,8 +14,10 @@ import msgspec
 import structlog
 
 from manager.allocator.networks import create_network
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import IDLE, Result
 from manager.store import Store, Transaction, View
-from proto.errors import ConflictError, ResourceExhaustedError, SwarmError
+from proto.errors import ConflictError, ResourceExhaustedError
 from proto.ids import NetworkID, NodeID, new_id
 from proto.networking.networks import mesh_network
 from proto.objects import DATA_PATH_PORT, INGRESS_NAME, Cluster, Network, NetworkSpec, Node
@@ -42,22 +43,13 @@ class NetworkKeeper:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        async with self._store.watch(Network, Node, Cluster) as watch:
-            while True:
-                try:
-                    await self._store.update_without_barrier(self._put_in_order)
-                except SwarmError as error:
-                    log.warning("networks_not_put_in_order", reason=error.message)
-                    await asyncio.sleep(RETRY_SECONDS)
-                    continue
-                await rest_after(len(self._store.view().nodes))
-                is_removing = any(row.removed_at for row in self._store.head().networks)
-                try:
-                    async with asyncio.timeout(LOOK_SECONDS if is_removing else None):
-                        await anext(watch)
-                except TimeoutError:
-                    continue
-                watch.drain()
+        loop = Reconciler(self._reconcile, Retry("networks_not_put_in_order", RETRY_SECONDS))
+        await loop.run(self._store.watch(Network, Node, Cluster))
+
+    async def _reconcile(self) -> Result:
+        await self._store.update_without_barrier(self._put_in_order)
+        await rest_after(len(self._store.view().nodes))
+        return LOOK_SECONDS if any(row.removed_at for row in self._store.head().networks) else IDLE
 
     def _put_in_order(self, tx: Transaction) -> None:
         _make_ingress(tx, NetworkID(new_id(self._rng)))

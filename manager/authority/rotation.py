@@ -7,7 +7,6 @@ if an external authority has the present root's key, it has the new root signed 
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 
 import msgspec
@@ -30,11 +29,13 @@ from manager.authority.rootchange import (
     pending_nodes,
     progress,
 )
-from manager.store import Store, Transaction, View, Watch
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import IDLE, Result
+from manager.store import Store, Transaction, View
 from pki.chain import check_key, load_signing_key
 from pki.identity import Credentials
 from proto.clock import Clock
-from proto.errors import InvalidError, SwarmError
+from proto.errors import InvalidError
 from proto.ids import NodeID
 from proto.objects import Cluster, Node
 from proto.world import SecureRandom, get_world
@@ -78,13 +79,16 @@ class RootRotator:
     async def run(self) -> None:
         """Run until cancelled, or until the store is closed."""
         batches = Batches()
+
+        async def reconcile() -> Result:
+            nonlocal batches
+            batches = self._tell(batches)
+            await self._finish()
+            return IDLE if _rotating(self._store.view()) is None else RETRY_SECONDS
+
+        loop = Reconciler(reconcile, Retry("root_rotation_not_finished", RETRY_SECONDS))
         try:
-            async with self._store.watch(Node, Cluster) as watch:
-                is_open = True
-                while is_open:
-                    batches = self._tell(batches)
-                    await self._finish()
-                    is_open = await self._wait(watch)
+            await loop.run(self._store.watch(Node, Cluster))
         finally:
             self._set_batch(())
 
@@ -100,10 +104,7 @@ class RootRotator:
         return batches
 
     async def _finish(self) -> None:
-        """Remove the old root if no node needs it any more.
-
-        A failure is logged, and the next round tries again.
-        """
+        """Remove the old root if no node needs it any more."""
         view = self._store.view()
         cluster = _rotating(view)
         if cluster is None or not is_finished(cluster, view.nodes):
@@ -117,30 +118,8 @@ class RootRotator:
             tx.update(finish_rotation(row, self._rng))
             return True
 
-        try:
-            finished = await self._store.update_without_barrier(finish)
-        except SwarmError as error:
-            log.warning("root_rotation_not_finished", error=error.message)
-            return
-        if finished:
+        if await self._store.update_without_barrier(finish):
             log.info("root_rotation_finished", nodes=len(view.nodes))
-
-    async def _wait(self, watch: Watch) -> bool:
-        """Wait for a change of nodes or cluster, during a rotation for `RETRY_SECONDS` at most.
-
-        Returns:
-            False if the store was closed.
-        """
-        seconds = None if _rotating(self._store.view()) is None else RETRY_SECONDS
-        try:
-            async with asyncio.timeout(seconds):
-                await anext(watch)
-        except TimeoutError:
-            return True
-        except StopAsyncIteration:
-            return False
-        watch.drain()
-        return True
 
     def _set_batch(self, batch: tuple[NodeID, ...]) -> None:
         if self._batch == frozenset(batch):

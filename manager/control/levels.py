@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 
 import msgspec
 import structlog
 
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import DONE, Result
 from manager.store import Store, Transaction
 from manager.store.levels import holding_back
-from proto.errors import ResourceExhaustedError, UnavailableError
 from proto.ids import NodeID
 from proto.levels import FEATURE_LEVEL, VOLUMES_LEVEL
 
@@ -35,10 +35,11 @@ async def raise_level(store: Store, has_session: Callable[[NodeID], bool]) -> No
             convert_homes(tx, before)
         return True
 
-    while store.view().feature_level < FEATURE_LEVEL:
-        await asyncio.sleep(LOOK_SECONDS)
-        try:
-            if await store.update_without_barrier(change):
-                log.info("feature_level_raised", feature_level=store.view().feature_level)
-        except (ResourceExhaustedError, UnavailableError) as error:
-            log.warning("feature_level_not_raised", reason=error.message)
+    async def reconcile() -> Result:
+        if await store.update_without_barrier(change):
+            log.info("feature_level_raised", feature_level=store.view().feature_level)
+        return LOOK_SECONDS if store.view().feature_level < FEATURE_LEVEL else DONE
+
+    if store.view().feature_level < FEATURE_LEVEL:
+        loop = Reconciler(reconcile, Retry("feature_level_not_raised", LOOK_SECONDS))
+        await loop.run(delay_seconds=LOOK_SECONDS)

@@ -8,16 +8,16 @@ again. When a node goes down or is drained, the next ones are due at its return.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable, Mapping
 
 import structlog
 from msgspec.structs import replace
 
 from manager.control.services import ServiceControl
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import IDLE, Result
 from manager.store import Store, Transaction
 from proto.clock import Clock
-from proto.errors import SwarmError
 from proto.ids import NodeID
 from proto.objects import Cluster, Node, NodeAvailability, NodeState
 from proto.services.choices import JOINED_MOVES
@@ -72,27 +72,16 @@ class NewcomerLoop:
 
     async def run(self) -> None:
         """Work until cancelled."""
-        async with self._store.watch(Cluster, Node) as watch:
-            while True:
-                try:
-                    seconds = await self._look()
-                except SwarmError as error:
-                    log.warning("newcomers_not_served", error=error.message)
-                    seconds = RETRY_SECONDS
-                try:
-                    async with asyncio.timeout(seconds):
-                        await anext(watch)
-                    watch.drain()
-                except TimeoutError:
-                    pass
+        loop = Reconciler(self._look, Retry("newcomers_not_served", RETRY_SECONDS))
+        await loop.run(self._store.watch(Cluster, Node))
 
-    async def _look(self) -> float | None:
+    async def _look(self) -> Result:
         """Serve the newcomers that are due; return after how many seconds the next ones are."""
         view = self._store.view()
         moves = JOINED_MOVES.of(view.cluster.spec.labels) if view.cluster is not None else 0
         if not moves:
             self._since, self._is_off = {}, True
-            return None
+            return IDLE
         if self._is_off:
             # A user has just asked for it, and the nodes that are there have not just joined.
             await self._note(
@@ -110,7 +99,7 @@ class NewcomerLoop:
             made = await self._services.rebalance("", min(moves * len(due), JOINED_MOVES.most))
             log.info("tasks_moved_to_newcomers", nodes=due, moves=len(made))
         rest = [at for node_id, at in self._since.items() if node_id not in due]
-        return min(rest) + SETTLED_SECONDS - now if rest else None
+        return min(rest) + SETTLED_SECONDS - now if rest else IDLE
 
     async def _note(self, node_ids: Iterable[NodeID], *, has_its_share: bool) -> None:
         def change(tx: Transaction) -> None:

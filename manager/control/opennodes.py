@@ -7,19 +7,15 @@ label.
 
 from __future__ import annotations
 
-import asyncio
-
 import msgspec
-import structlog
 
 from manager.access.places import default_node_collections
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import IDLE, Result
 from manager.store import Store, Transaction, View
 from proto.access.collections import collection_of_node
-from proto.errors import SwarmError
 from proto.objects import AccessSettings, Account, Node
 from proto.system.pacing import rest_after
-
-log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 RETRY_SECONDS = 1.0
 
@@ -44,15 +40,12 @@ def _mark(tx: Transaction, node: Node) -> None:
 
 async def mark_open_nodes(store: Store) -> None:
     """Keep `Node.is_open` up to date until cancelled."""
-    async with store.watch(Node, AccessSettings, Account) as watch:
-        while True:
-            try:
-                if nodes := mismarked_nodes(store.view()):
-                    await store.batch(nodes, _mark)
-            except SwarmError as error:
-                log.warning("open_nodes_not_marked", reason=error.message)
-                await asyncio.sleep(RETRY_SECONDS)
-                continue
-            await rest_after(len(store.view().nodes))
-            await anext(watch)
-            watch.drain()
+
+    async def reconcile() -> Result:
+        if nodes := mismarked_nodes(store.view()):
+            await store.batch(nodes, _mark)
+        await rest_after(len(store.view().nodes))
+        return IDLE
+
+    loop = Reconciler(reconcile, Retry("open_nodes_not_marked", RETRY_SECONDS))
+    await loop.run(store.watch(Node, AccessSettings, Account))

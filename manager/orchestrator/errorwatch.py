@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from functools import partial
 
 import msgspec
@@ -10,6 +9,8 @@ import structlog
 
 from manager.orchestrator.errorrates import closed_port, error_rise
 from manager.orchestrator.update import is_active
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import IDLE, Result
 from manager.store import Store, Transaction
 from proto.clock import Clock
 from proto.errors import SwarmError
@@ -24,24 +25,23 @@ CHECK_SECONDS = 0.5
 
 async def watch_error_rates(store: Store, traffic: TrafficLog, clock: Clock) -> None:
     """Judge the routed services that are being updated, until cancelled."""
-    async with store.watch(Service, ProxySettings) as watch:
-        while True:
-            watch.drain()
-            view = store.view()
-            routed = view.services.find("routed", True) if len(view.table(ProxySettings)) else ()
-            updating = [service for service in routed if is_active(service)]
-            for service in updating:
-                reason = error_rise(service, traffic, now=clock.monotonic(), wall=clock.wall())
-                if reason := reason or closed_port(
-                    service, view.tasks.find("service_id", service.id)
-                ):
-                    try:
-                        await store.update(partial(_mark, judged=service, reason=reason))
-                    except SwarmError as error:
-                        log.warning("update_not_failed", service_id=service.id, error=error.message)
-            if not updating:
-                await anext(watch)
-            await asyncio.sleep(CHECK_SECONDS)
+
+    async def reconcile() -> Result:
+        view = store.view()
+        routed = view.services.find("routed", True) if len(view.table(ProxySettings)) else ()
+        updating = [service for service in routed if is_active(service)]
+        for service in updating:
+            reason = error_rise(service, traffic, now=clock.monotonic(), wall=clock.wall())
+            if reason := reason or closed_port(service, view.tasks.find("service_id", service.id)):
+                try:
+                    await store.update(partial(_mark, judged=service, reason=reason))
+                except SwarmError as error:
+                    log.warning("update_not_failed", service_id=service.id, error=error.message)
+        return CHECK_SECONDS if updating else IDLE
+
+    retry = Retry("error_rates_not_judged", CHECK_SECONDS)
+    loop = Reconciler(reconcile, retry, pause_seconds=CHECK_SECONDS)
+    await loop.run(store.watch(Service, ProxySettings))
 
 
 def _mark(tx: Transaction, judged: Service, reason: str) -> None:

@@ -6,7 +6,6 @@ of replicas is written.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator
 from functools import partial
 
@@ -14,9 +13,11 @@ import msgspec
 import structlog
 
 from manager.orchestrator.autoscaling import ScalingWindow, Verdict, share_of
+from manager.reconciler.loop import Reconciler, Retry
+from manager.reconciler.schedule import IDLE, Result
 from manager.store import Store, Transaction, View
 from proto.clock import Clock
-from proto.errors import InvalidError, SwarmError
+from proto.errors import InvalidError
 from proto.ids import ServiceID
 from proto.monitoring.usage import MEASURED_SECONDS, LatestUsage
 from proto.objects import ReplicatedMode, Service, ServiceSpec, Task
@@ -44,24 +45,26 @@ class Autoscaler:
         self._verdicts = verdicts
         self._clock = clock
         self._windows: dict[ServiceID, ScalingWindow] = {}
+        self._is_idle = True
 
     async def run(self) -> None:
         """Work until cancelled; without a service that has a rule, only wait for one."""
-        async with self._store.watch(Service) as watch:
-            while True:
-                if not self._store.view().services.count(*AUTOSCALED):
-                    self._windows.clear()
-                    self._verdicts.clear()
-                    await anext(watch)
-                    await asyncio.sleep(IDLE_SECONDS)
-                    watch.drain()
-                    continue
-                watch.drain()
-                try:
-                    await self._measure()
-                except SwarmError as error:
-                    log.warning("services_not_scaled", error=error.message)
-                await asyncio.sleep(MEASURED_SECONDS)
+        loop = Reconciler(
+            self._reconcile,
+            Retry("services_not_scaled", MEASURED_SECONDS),
+            pause_seconds=min(IDLE_SECONDS, MEASURED_SECONDS),
+            is_relevant=lambda _: self._is_idle,  # Measurements are evenly spaced.
+        )
+        await loop.run(self._store.watch(Service))
+
+    async def _reconcile(self) -> Result:
+        self._is_idle = not self._store.view().services.count(*AUTOSCALED)
+        if self._is_idle:
+            self._windows.clear()
+            self._verdicts.clear()
+            return IDLE
+        await self._measure()
+        return MEASURED_SECONDS
 
     async def _measure(self) -> None:
         view, now = self._store.view(), self._clock.monotonic()

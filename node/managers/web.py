@@ -6,18 +6,15 @@ The code for both is loaded only when the cluster uses them.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-import structlog
 from aiohttp import web
 
 from engine.interfaces.peers import Peers
 from engine.webstate import WebState
 from proto.address import split_port
 from proto.clock import Clock
-from proto.errors import UnavailableError
 from proto.objects import Account, IssuerSettings, ManagedCertificate, WebSettings
 
 if TYPE_CHECKING:
@@ -27,7 +24,6 @@ if TYPE_CHECKING:
     from node.settings.config import DaemonConfig
     from proto.routing.proxy import HostCertificate
 
-log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 RETRY_SECONDS = 2.0
 """How often a manager tries again to open a port that is in use."""
@@ -53,16 +49,19 @@ class WebKeeper:
 
     async def run(self, store: Store, listen_addr: str) -> None:
         """Follow the settings until cancelled, and close the port then."""
+        from manager.reconciler.loop import Reconciler, Retry  # noqa: PLC0415 -- not on workers
+        from manager.reconciler.schedule import IDLE, Result  # noqa: PLC0415 -- not on workers
+
         self.state.host = split_port(listen_addr, "listen address")[0]
+
+        async def reconcile() -> Result:
+            view = store.view()
+            await self._apply(view.web_settings, _host_certificate(view))
+            return RETRY_SECONDS if self.state.error else IDLE
+
+        loop = Reconciler(reconcile, Retry("https_port_not_updated", RETRY_SECONDS))
         try:
-            async with store.watch(WebSettings, ManagedCertificate, IssuerSettings) as watch:
-                while True:
-                    view = store.view()
-                    await self._apply(view.web_settings, _host_certificate(view))
-                    with contextlib.suppress(TimeoutError):
-                        async with asyncio.timeout(RETRY_SECONDS if self.state.error else None):
-                            if await anext(watch, None) is None:
-                                return
+            await loop.run(store.watch(WebSettings, ManagedCertificate, IssuerSettings))
         finally:
             await self._apply(None)
 
@@ -105,15 +104,20 @@ def firewall_warning(config: DaemonConfig, port: int) -> str:
 
 async def keep_credentials(store: Store, clock: Clock) -> None:
     """Wait for the cluster's first account; from then on do the upkeep while this manager leads."""
-    async with store.watch(Account) as watch:
-        while not len(store.view().accounts):
-            if await anext(watch, None) is None:
-                return
-    upkeep = (await asyncio.to_thread(_load_upkeep))(store, clock)
-    while True:
-        try:
-            if store.term:
-                await upkeep.run_due()
-        except UnavailableError as error:
-            log.info("credential_upkeep_interrupted", error=error.message)
-        await asyncio.sleep(UPKEEP_SECONDS)
+    from manager.reconciler.loop import Reconciler, Retry  # noqa: PLC0415 -- not on workers
+    from manager.reconciler.schedule import IDLE, Result  # noqa: PLC0415 -- not on workers
+
+    upkeep: Upkeep | None = None
+
+    async def reconcile() -> Result:
+        nonlocal upkeep
+        if upkeep is None:
+            if not len(store.view().accounts):
+                return IDLE
+            upkeep = (await asyncio.to_thread(_load_upkeep))(store, clock)
+        if store.term:
+            await upkeep.run_due()
+        return UPKEEP_SECONDS
+
+    retry = Retry("credential_upkeep_interrupted", UPKEEP_SECONDS, level="info")
+    await Reconciler(reconcile, retry, pause_seconds=UPKEEP_SECONDS).run(store.watch(Account))

@@ -10,6 +10,7 @@ import pytest
 
 from manager.control import newcomers as module
 from manager.control.newcomers import SETTLED_SECONDS, NewcomerLoop, newcomers
+from manager.reconciler.schedule import IDLE
 from proto.errors import InvalidError
 from proto.ids import NodeID
 from proto.objects import Node, NodeState, NodeStatus, Rebalance, ReplicatedMode
@@ -86,13 +87,13 @@ async def test_nothing_moves_when_a_user_turns_it_on(store, control, make_spec, 
     spec = msgspec.structs.replace(make_spec(), mode=ReplicatedMode(replicas=9))
     web = await with_tasks(store, control, spec, "aaaaaaaaa")
     loop = NewcomerLoop(store, control.services, StandingClock())
-    assert await loop._look() is None
+    assert await loop._look() == IDLE
     cluster = control.cluster.get()
     labels = {JOINED_MOVES.label: "1"}
     await control.cluster.update(
         cluster.version, msgspec.structs.replace(cluster.spec, labels=labels)
     )
-    assert await loop._look() is None
+    assert await loop._look() == IDLE
     assert all(node.has_its_share for node in control.nodes.all())
     assert control.services.get(web).rebalance is None
 
