@@ -60,8 +60,8 @@ from worker.task.summary import ContainerSummary
 if TYPE_CHECKING:
     from aiohttp import web
 
-    import cli.git.main
     import engine.build.main
+    import node.git.main
     from manager.controllers import host
     from manager.controllers.images.service import ClusterImages
     from manager.controllers.scanning.scanner import Scanner
@@ -71,7 +71,7 @@ if TYPE_CHECKING:
     from node.workloads.taskapi import TaskCalls
     from worker.replication.service import Replication
 else:
-    cli, engine = LateName("cli"), LateName("engine")
+    engine, node = LateName("engine"), LateName("node")
 
 
 class Parts:
@@ -389,7 +389,7 @@ class Parts:
 
     def find_deployer(self) -> str:
         """Return the module of the process that deploys a commit, which is a client."""
-        return find_module(cli.git.main.main)
+        return find_module(node.git.main.main)
 
     async def serve_account(self, account_id: str, credential: str, client: socket.socket) -> None:
         """Serve the API on a connection, whose caller is a service account."""

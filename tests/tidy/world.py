@@ -6,7 +6,7 @@ import re
 OUTSIDE = {
     "the machine's world itself": "proto/world.py proto/clock.py",
     "IDs, which are the only bytes from an ordinary rng": "proto/ids.py",
-    "clients": "cli/ lab/",
+    "clients": "cli/ lab/ node/git/",
     "the commit of the program itself": "proto/version.py",
     "programs with processes of their own": """
         engine/build/contexts.py engine/build/events.py engine/build/handover.py

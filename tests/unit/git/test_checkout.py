@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from cli.git.adapt import write_compose_file
-from cli.git.deploy import load_commit
+from node.git.adapt import write_compose_file
+from node.git.deploy import load_commit
 from proto.deployments.gitwire import CommitJob
 from proto.errors import SwarmError
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Iterable
 
-from cli.git.adapt import is_generated_file
+from node.git.adapt import is_generated_file
 from proto.deployments.gitwire import CommitJob
 from proto.errors import InvalidError
 from stack.loading import Manifest

@@ -1,4 +1,4 @@
-"""The tasks of a loop, at most one for each key, and the loop's wait for its next round."""
+"""The released helpers of the git controller. The daemon uses `manager.reconciler` instead."""
 
 from __future__ import annotations
 

@@ -17,11 +17,11 @@ from cli.commands.stacks.plan import report_plan, stack_path
 from cli.commands.stacks.request import ALWAYS, CHANGED, deployment_request, unresolved_warning
 from cli.errors import CommandError
 from cli.files.contentfile import read_content
-from cli.git import adapt, losses
-from cli.git.checkout import Checkout
-from cli.git.images import build_changed
 from cli.parsing.flags import Flags
 from cli.program import Console
+from node.git import adapt, losses
+from node.git.checkout import Checkout
+from node.git.images import build_changed
 from proto.deployments.gitwire import HOST_VARIABLE, CommitJob, CommitResult
 from proto.text import system_reason
 from stack.builds import ServiceBuild

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import msgspec
 
-from cli.git.deploy import deploy_commit
-from cli.git.removal import remove_stack
 from cli.program import Console
+from node.git.deploy import deploy_commit
+from node.git.removal import remove_stack
 from proto.access.collections import COLLECTION_PARAMETER
 from proto.deployments.gitwire import CommitJob, JobOutcome
 from proto.errors import SwarmError, reason_of
