@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from proto.channel.sockets import Channel
 from proto.errors import PreconditionError, RuntimeFailedError, UnavailableError
 from proto.levels import BACKUPS_LEVEL
 from proto.objects import Node
@@ -20,7 +21,6 @@ from worker.backups.activity import (
     get_idle_seconds,
     note_progress,
 )
-from worker.backups.channel import Channel
 
 if TYPE_CHECKING:
     from manager.controllers.host import BackupLinks

@@ -17,14 +17,14 @@ from manager.replication.groups import name_node
 from manager.replication.local import end_migration, name_suffix
 from manager.store import Transaction
 from manager.store.replicated import find_address, is_up
+from proto.channel.messages import Failed, Progress, Text
+from proto.channel.sockets import Channel
 from proto.errors import RuntimeFailedError, SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID
 from proto.objects import VolumeOperation
 from proto.objects.replication import DONE, RUNNING
 from proto.system.waiting import run_together, until_first
 from proto.text import printable
-from worker.backups.channel import Channel
-from worker.backups.messages import Failed, Progress, Text
 from worker.replication import messages as m
 
 RECONNECT_SECONDS_MAX = 15.0

@@ -16,6 +16,7 @@ from manager.replication.observations import Observations, needs_extension
 from manager.store import Transaction, View
 from manager.store.replicated import find_address, store_volume
 from proto.backoff import Backoff
+from proto.channel.sockets import Channel
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID
 from proto.objects import ReplicatedVolume
@@ -25,7 +26,6 @@ from proto.replication.reports import CopyReport, Heard
 from proto.system.waiting import timeout_without_pauses, until_first
 from proto.text import printable
 from proto.volumes.labellevels import limit_labels
-from worker.backups.channel import Channel
 from worker.replication import messages as m
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

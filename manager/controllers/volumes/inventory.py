@@ -11,14 +11,14 @@ import structlog
 
 from manager.store import Transaction
 from manager.store.volumes.reports import store_absence, store_report
+from proto.channel.messages import Failed
+from proto.channel.sockets import Channel
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID
 from proto.levels import VOLUMES_LEVEL
 from proto.objects import LocalVolume, Node, NodeState
 from proto.text import printable
 from proto.volumes.volumereports import NODE_VOLUMES_MAX, VolumeReport
-from worker.backups.channel import Channel
-from worker.backups.messages import Failed
 from worker.inventory.messages import ReportVolumes, VolumeList
 
 if TYPE_CHECKING:
