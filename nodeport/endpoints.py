@@ -100,6 +100,7 @@ def secure_channel(
         )
 
 
+@external
 def server_credentials(credentials: Credentials) -> grpc.ServerCredentials:
     """Return the credentials of a server that demands a certificate from its clients."""
     return grpc.ssl_server_credentials(

@@ -20,7 +20,7 @@ from contextlib import asynccontextmanager
 from aiohttp import web
 from aiohttp.http import HttpVersion11
 
-from proto.system.machine import adopt_socket
+from proto.system.machine import duplicate_socket
 from worker.files.packing import ArchivedFile, ArchivePiece
 from worker.images.work import StoppedError
 
@@ -51,7 +51,7 @@ class DirectSocket:
             reading_pause_seconds_max: how long the client may read nothing.
         """
         original = transport.get_extra_info("socket")
-        self._own = adopt_socket(os.dup(original.fileno()))
+        self._own = duplicate_socket(original)
         # This is true of the event loop's descriptor, too, which must not wait.
         self._own.setblocking(False)
         self._stop = stop

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import fcntl
-import os
 import select
 import socket
 import struct
@@ -18,12 +17,12 @@ import termios
 from collections.abc import AsyncIterator
 
 from aiohttp import web
-from proto.system.machine import adopt_socket
 from typing_extensions import override
 
 from engine.transport.earlyinput import UpgradeFilter
 from engine.transport.tlsbridge import bridged
 from proto.backoff import grow_pause
+from proto.system.machine import duplicate_socket
 
 # Each look for whether a client has read the head comes after twice the time of the one before.
 _LOOK_SECONDS_MIN, _LOOK_SECONDS_MAX = 0.0002, 0.5
@@ -129,7 +128,7 @@ async def detached(request: web.Request) -> AsyncIterator[tuple[socket.socket, b
             yield plain, rest.data
         return
     original = transport.get_extra_info("socket")
-    own = adopt_socket(os.dup(original.fileno()))
+    own = duplicate_socket(original)
     own.setblocking(False)
     try:
         yield own, rest.data

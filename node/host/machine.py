@@ -200,6 +200,7 @@ def own_addresses() -> tuple[InterfaceAddress, ...]:
     return tuple(found.values())[:NODE_ADDRESSES_MAX]
 
 
+@external
 def machine_addresses(*, is_lasting: bool = True) -> list[InterfaceAddress]:
     """List the addresses that others may reach, without loopback, link-local and bridges.
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import socket
 import threading
 import time
@@ -26,6 +27,12 @@ def create_socket_pair() -> tuple[socket.socket, socket.socket]:
 def adopt_socket(descriptor: int) -> socket.socket:
     """Return a socket that owns the descriptor."""
     return socket.socket(fileno=descriptor)
+
+
+@external
+def duplicate_socket(original: socket.socket) -> socket.socket:
+    """Return a second socket for a connection, without changing whether it blocks."""
+    return socket.socket(fileno=os.dup(original.fileno()))
 
 
 @external
