@@ -1,0 +1,125 @@
+"""Checks in the user's terms, from what the command line prints and what runs on the machines.
+
+Each yields its findings, whose text up to the first colon names the kind.
+"""
+
+from collections import defaultdict
+from functools import partial
+from pathlib import Path
+
+from .containers import IMAGES
+
+_SERVICE = "com.docker.swarm.service.name"
+
+
+class DataWatch:
+    """Each task appends a line to its volume when it starts, and must find all earlier lines."""
+
+    def __init__(self, cluster):
+        self._cluster = cluster
+        self._written = defaultdict(str)
+        for host in cluster.hosts.values():
+            host.machine.runtime.on_start = partial(self._write, host)
+
+    def _write(self, host, config):
+        self._cluster.note("container starts", on=host.name, name=config.name)
+        if not (directory := _find_volume(config)):
+            return
+        name, file = directory.parent.name, directory / "lines"
+        if (file.read_text() if file.exists() else "") != self._written[name]:
+            self._cluster.violate(f"a task sees the wrong data: {name} on {host.name}")
+        running = host.machine.runtime.running().values()
+        if len(writers := [c.name for c in running if _find_volume(c) == directory]) > 1:
+            self._cluster.violate(f"a volume has two writers: {name}: {writers}")
+        self._written[name] += f"{config.name}\n"
+        file.write_text(self._written[name])
+
+
+def _find_volume(config):
+    return next((Path(mount.source) for mount in config.mounts if mount.target == "/data"), None)
+
+
+def read_facts(cluster, manager):
+    """Return the facts for a `Ledger`."""
+    facts = {}
+    for service in cluster.inspect(manager, "service"):
+        spec = service["Spec"]
+        (mode,) = spec["Mode"].values()
+        replicas = mode.get("Replicas", mode.get("TotalCompletions", "global"))
+        facts[spec["Name"], "replicas"] = str(replicas)
+        facts[spec["Name"], "image"] = spec["TaskTemplate"]["ContainerSpec"]["Image"]
+    for node in cluster.inspect(manager, "node"):
+        for field in ("Role", "Availability"):
+            facts[node["Description"]["Hostname"], field.lower()] = node["Spec"][field]
+    return facts
+
+
+def check_nodes(cluster, manager):
+    """All nodes are Ready, and have the roles that they were given."""
+    for node in cluster.inspect(manager, "node"):
+        name, is_manager = node["Description"]["Hostname"], node["Spec"]["Role"] == "manager"
+        if node["Status"]["State"] != "ready":
+            yield f"a node is not Ready: {name}: {node['Status']}"
+        is_reachable = node.get("ManagerStatus", {}).get("Reachability") == "reachable"
+        if {is_reachable, cluster.run(name, "node ls -q").code == 0} != {is_manager}:
+            yield f"a node does not have its role: {name}"
+    if "true" in cluster.require(manager, "info -f {{.Swarm.Cluster.RootRotationInProgress}}"):
+        yield "the rotation of the CA does not end"
+
+
+def check_containers(cluster, manager):
+    """The machines run what the services ask for and nothing else, and jobs are complete."""
+    running = defaultdict(list)
+    for host in cluster.hosts.values():
+        for config in host.machine.runtime.running().values():
+            running[config.labels[_SERVICE]].append(" ".join(config.argv))
+    facts = read_facts(cluster, manager)
+    for row in cluster.list(manager, "service ls"):
+        name, replicas = row["Name"], facts[row["Name"], "replicas"]
+        count = len(cluster.hosts) if replicas == "global" else int(replicas)
+        wanted, shown = [IMAGES[facts[name, "image"]]] * count, f"{count}/{count}"
+        if "job" in row["Mode"]:
+            wanted, shown = [], f"{shown} completed"
+        if (found := running.pop(name, [])) != wanted:
+            yield f"a service does not run as specified: {name} has {found}, not {wanted}"
+        if shown not in row["Replicas"]:
+            yield f"service ls is wrong: {name} has {row['Replicas']}, not {shown}"
+    if running:
+        yield f"containers run without a service: {dict(running)}"
+    for service in cluster.inspect(manager, "service"):
+        if service.get("UpdateStatus", {}).get("State") in {"updating", "rollback_started"}:
+            yield f"an update does not end: {service['Spec']['Name']}"
+
+
+def check_networks(cluster, _manager):
+    """On each network that it has, a node sends to all running containers and to no others."""
+    places = [
+        (place.network_id, place.addresses[0].partition("/")[0])
+        for host in cluster.hosts.values()
+        for container in host.machine.runtime.running()
+        for place in host.machine.network.places[container]
+    ]
+    for host in cluster.hosts.values():
+        state = host.machine.network.networks
+        known = [
+            (network, endpoint.addresses[0].partition("/")[0])
+            for network, endpoints in state.endpoints.items()
+            for endpoint in endpoints.values()
+            if endpoint.is_serving and endpoint.service_id
+        ]
+        if sorted(known) != (wanted := sorted(p for p in places if p[0] in state.networks)):
+            yield f"a node sends to the wrong addresses: {host.name} has {known}, not {wanted}"
+
+
+def check_alerts(cluster, manager):
+    """No alert fires in a healthy cluster."""
+    for row in cluster.list(manager, "alert ls"):
+        yield f"an alert does not end: {row}"
+
+
+def check_leftovers(cluster, _manager):
+    """Without services, the machines have no container, interface or published port."""
+    for host in cluster.hosts.values():
+        network = host.machine.network
+        if left := [*host.machine.runtime.all_ids(), *network.attachments, *network.mesh_ports()]:
+            yield f"something is left over: {host.name} has {left}"

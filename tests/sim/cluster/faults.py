@@ -1,0 +1,118 @@
+"""Faults. Each begins, lasts and ends by itself, so that they overlap with all else."""
+
+import asyncio
+import contextlib
+
+_CALLBACK_SECONDS = 0.002
+
+
+@contextlib.contextmanager
+def _cut_links(cluster, links):
+    cuts = cluster.loop.network.cuts
+    directions = [(source.address, target.address) for source, target in links if source != target]
+    cuts.update(directions)
+    yield
+    cuts.subtract(directions)
+
+
+async def cut(cluster, seconds, source, target):
+    """Drop the packets of one direction."""
+    with _cut_links(cluster, [(source, target)]):
+        await asyncio.sleep(seconds)
+
+
+async def isolate(cluster, seconds, *hosts):
+    """Cut some hosts from all others."""
+    links = [(a, b) for a in hosts for b in cluster.hosts.values() if b not in hosts]
+    with _cut_links(cluster, links + [link[::-1] for link in links]):
+        await asyncio.sleep(seconds)
+
+
+async def _start_later(host, seconds):
+    await asyncio.sleep(seconds)
+    host.start()
+
+
+async def kill(_cluster, seconds, host):
+    """Send the daemon SIGKILL."""
+    host.kill()
+    await _start_later(host, seconds)
+
+
+async def unplug(_cluster, seconds, host):
+    """Cut the power."""
+    host.kill(is_power_lost=True)
+    await _start_later(host, seconds)
+
+
+async def black_out(cluster, seconds):
+    """Cut the power of all hosts, which return one after the other."""
+    hosts = cluster.hosts.values()
+    await asyncio.gather(*(unplug(cluster, seconds + i, host) for i, host in enumerate(hosts)))
+
+
+async def restart(cluster, seconds, host, *, is_shutdown=False):
+    """Stop the daemon, as systemd does."""
+    program, deadline = host.program, cluster.loop.time() + 300
+    host.stop(is_shutdown=is_shutdown)
+    while program and host.program == program:
+        if cluster.loop.time() > deadline:
+            cluster.violate(f"a daemon does not stop: {host.name}")
+            return
+        await asyncio.sleep(0.1)
+    await _start_later(host, seconds)
+
+
+async def reboot(cluster, seconds, host):
+    """Shut the host down in order."""
+    await restart(cluster, seconds, host, is_shutdown=True)
+
+
+async def pause(cluster, seconds, host):
+    """Send the daemon SIGSTOP."""
+    if host.program:
+        cluster.loop.pause(host.program, seconds)
+        await asyncio.sleep(seconds)
+
+
+async def slow_cpu(cluster, seconds, host):
+    """Let each of the daemon's callbacks take time."""
+    if program := host.program:
+        cluster.loop.costs[program] = _CALLBACK_SECONDS
+        await asyncio.sleep(seconds)
+        cluster.loop.costs.pop(program, None)
+
+
+async def slow_disk(_cluster, seconds, host):
+    """Let each write take most of a second."""
+    host.disk.slow_seconds = 0.7
+    await asyncio.sleep(seconds)
+    host.disk.slow_seconds = 0.0
+
+
+async def fill_disk(_cluster, seconds, host):
+    """Leave no room for the Raft log and the certificates."""
+    host.disk.limit(0)
+    await asyncio.sleep(seconds)
+    host.disk.limit(None)
+
+
+async def advance_clock(_cluster, seconds, host, offset=1800.0):
+    """Set the time of day ahead by half an hour, and correct it later."""
+    host.clock.offset += offset
+    await asyncio.sleep(seconds)
+    host.clock.offset -= offset
+
+
+async def rewind_clock(cluster, seconds, host):
+    """Set it back."""
+    await advance_clock(cluster, seconds, host, -1800.0)
+
+
+FAULTS = {
+    fault.__name__.replace("_", "-"): fault
+    for fault in (
+        *(cut, isolate, kill, unplug, black_out, restart, reboot, pause),
+        *(slow_cpu, slow_disk, fill_disk, advance_clock, rewind_clock),
+    )
+}

@@ -1,0 +1,99 @@
+"""What all hosts share: models of the machine that have no `external` function, and a guard."""
+
+import contextlib
+import functools
+import os
+import socket
+import sys
+from types import SimpleNamespace
+from unittest import mock
+from wsgiref.handlers import format_date_time
+
+from cryptography import x509
+
+from disk.files import RealFiles
+from proto.world import get_world
+from tests.sim.node.loop import PROGRAM
+from worker.execution.db import WorkerDB
+
+_FORBIDDEN = frozenset(
+    {"subprocess.Popen", "os.posix_spawn", "os.kill", "os.killpg", "_thread.start_new_thread"}
+    | {"socket.connect", "socket.bind", "socket.sendto", "socket.sendmsg", "socket.getaddrinfo"}
+)
+
+
+def _refuse_escape(event, arguments):
+    is_netlink = event == "socket.__new__" and arguments[1] == socket.AF_NETLINK
+    if (is_netlink or event in _FORBIDDEN) and PROGRAM.get() and hasattr(get_world(), "host"):
+        raise AssertionError(f"a simulated daemon has reached the real machine: {event}")
+
+
+_install_guard = functools.cache(lambda: sys.addaudithook(_refuse_escape))
+
+
+async def do_nothing(*_arguments):
+    """Stand for an operation that no check looks at."""
+
+
+async def _check_node(*_arguments, **_options):
+    return []
+
+
+def _close_at_exit(create):
+    """Let what a function opens be closed when its daemon is killed."""
+
+    def call(*arguments, **options):
+        opened = get_world().host.opened
+        opened.append(create(*arguments, **options))
+        return opened[-1]
+
+    return call
+
+
+def _clear_log(config):
+    files = get_world().host.disk.files
+    paths = [path for path in files.paths() if path.is_relative_to(config.raft_dir)]
+    for path in paths:
+        files.remove(path)
+    for directory in sorted({path.parent for path in paths}):
+        files.sync_directory(directory)
+
+
+def _read_monotonic():
+    return get_world().clock.monotonic()
+
+
+def _measure_disk(_path):
+    blocks = 25 << 20
+    free = blocks // 2 if get_world().host.disk.files.room_bytes is None else 0
+    return os.statvfs_result((4096, 4096, blocks, free, free, blocks, blocks, blocks, 0, 255))
+
+
+@contextlib.contextmanager
+def replace_kernel():
+    """Install the models, and keep daemons from real sockets, threads and programs."""
+    _install_guard()
+    firewall = SimpleNamespace(protect=do_nothing, remove=do_nothing)
+    models = {
+        "node.main.HostFirewall": lambda _instance: firewall,
+        "node.main.give_back_for_ever": do_nothing,
+        "node.main.record_history": contextlib.nullcontext,
+        "node.doctor.checkup.check_node": _check_node,
+        "node.steps._clear_log": _clear_log,
+        "worker.agent.WorkerDB": _close_at_exit(WorkerDB),
+        "disk.files.RealFiles.lock": _close_at_exit(RealFiles.lock),
+        "worker.execution.db.BUSY_SECONDS": 0.0,
+        "aiohttp.connector.monotonic": _read_monotonic,
+        "aiohttp.web_response.rfc822_formatted_time": lambda: format_date_time(
+            get_world().clock.wall()
+        ),
+        "os.statvfs": _measure_disk,
+    }
+    with contextlib.ExitStack() as stack:
+        for name, model in models.items():
+            stack.enter_context(mock.patch(name, model))
+        # The length of a random signature would change where a power cut tears the log.
+        for builder in (x509.CertificateBuilder, x509.CertificateSigningRequestBuilder):
+            sign = functools.partialmethod(builder.sign, ecdsa_deterministic=True)
+            stack.enter_context(mock.patch.object(builder, "sign", sign))
+        yield

@@ -1,0 +1,157 @@
+"""A virtual event loop whose sockets are those of `tcp.py`, and whose programs can be paused.
+
+asyncio's own transports, TLS and servers run on it unchanged, and so does aiohttp.
+"""
+
+import asyncio
+import contextvars
+import heapq
+import itertools
+import socket
+
+from tests.sim.node.loop import PROGRAM, VirtualLoop
+
+from .tcp import Network, Socket
+
+# OpenSSL's X509_V_FLAG_NO_CHECK_TIME: it would compare certificates with the real date.
+_NO_CHECK_TIME = 0x200000
+_TURNS_AT_ONCE_MAX = 50_000
+_DEBT_SECONDS_MAX = 0.005
+
+
+class _Task(asyncio.Task):
+    """A task whose place in a set does not depend on its address."""
+
+    def __init__(self, coroutine, number, **options):
+        self._number = number
+        super().__init__(coroutine, **options)
+
+    def __hash__(self):
+        return self._number
+
+
+class ClusterLoop(VirtualLoop):
+    """Runs all daemons.
+
+    Attributes:
+        costs: the seconds that each callback takes, for programs on a slow CPU.
+        outside: the context of what belongs to no program.
+    """
+
+    def __init__(self, rng):
+        super().__init__()
+        self.outside = contextvars.copy_context()
+        self.network = Network(self, rng)
+        self.costs = {}
+        self._debts = {}
+        self._held = {}
+        self._readers = {}
+        self._substitutes = {}
+        self._numbers = itertools.count()
+        self._turns_at_once = 0
+
+    def after(self, seconds, callback, *arguments):
+        """Call a function later, whatever becomes of the present program."""
+        return self.call_at(self.time() + seconds, callback, *arguments, context=self.outside)
+
+    def pause(self, program, seconds):
+        """Hold a program's callbacks back, as SIGSTOP does."""
+        if program not in self._held:
+            self._held[program] = {}
+            self.after(seconds, self._resume, program)
+
+    def is_paused(self, program):
+        """Tell whether a program is held back."""
+        return program in self._held
+
+    def _resume(self, program):
+        self._ready.extend(self._held.pop(program).values())
+        self.network.wake(program)
+
+    def _new_task(self, _loop, coroutine, context=None):
+        task = _Task(coroutine, next(self._numbers), loop=self, context=context)
+        program = PROGRAM.get() if context is None else context.get(PROGRAM, 0)
+        tasks = self._tasks_of.setdefault(program, set())
+        tasks.add(task)
+        task.add_done_callback(tasks.discard, context=self.outside)
+        return task
+
+    def _run_once(self):
+        ready, timers, clock = self._ready, self._scheduled, self._virtual
+        for descriptor, sock in list(self.network.readable.items()):
+            if sock.is_readable and descriptor in self._readers and sock.program not in self._held:
+                ready.append(self._readers[descriptor])
+            else:
+                del self.network.readable[descriptor]
+        while timers and timers[0]._cancelled:
+            heapq.heappop(timers)
+        if not ready and not self._stopping and timers[0]._when > clock.now:
+            clock.now, self._turns_at_once = timers[0]._when, 0
+        while timers and timers[0]._when <= clock.now:
+            ready.append(heapq.heappop(timers))
+        self._turns_at_once += 1
+        assert self._turns_at_once < _TURNS_AT_ONCE_MAX, f"a program spins: {list(ready)[:3]}"
+        for _ in range(len(ready)):
+            self._run(ready.popleft())
+
+    def _run(self, handle):
+        program = handle._context.get(PROGRAM, 0)
+        if handle._cancelled or program in self._dead:
+            return
+        if program in self._held:
+            self._held[program][id(handle)] = handle
+            return
+        handle._run()
+        if program in self.costs:
+            self._debts[program] = self._debts.get(program, 0.0) + self.costs[program]
+            if self._debts[program] > _DEBT_SECONDS_MAX:
+                self.pause(program, self._debts.pop(program))
+
+    def _make_self_pipe(self):
+        """Create nothing: no thread has to wake this loop."""
+
+    _close_self_pipe = _make_self_pipe
+
+    def _add_reader(self, source, callback, *arguments):
+        descriptor = source if isinstance(source, int) else source.fileno()
+        self._remove_reader(descriptor)
+        handle = self._readers[descriptor] = asyncio.Handle(callback, arguments, self, None)
+        self.network.readable[descriptor] = self.network.sockets[descriptor]
+        return handle
+
+    def _remove_reader(self, source):
+        handle = self._readers.pop(source if isinstance(source, int) else source.fileno(), None)
+        if handle is not None:
+            handle.cancel()
+        return handle is not None
+
+    def _remove_writer(self, _source):
+        return False
+
+    async def sock_connect(self, sock, address):
+        """Connect a model in place of the kernel's socket that a library has created."""
+        if isinstance(sock, Socket):
+            await self.network.connect(sock, address)
+        else:
+            model = self.network.create_socket(socket.AF_INET)
+            await self.network.connect(model, address)
+            self._substitutes[sock] = model
+
+    async def _create_connection_transport(self, sock, *arguments, **options):
+        if not isinstance(sock, Socket):
+            sock.close()
+            sock = self._substitutes.pop(sock)
+        return await super()._create_connection_transport(sock, *arguments, **options)
+
+    def _make_ssl_transport(self, sock, protocol, context, *arguments, **options):
+        context.verify_flags |= _NO_CHECK_TIME
+        return super()._make_ssl_transport(sock, protocol, context, *arguments, **options)
+
+    async def start_tls(self, transport, protocol, context, **options):
+        """Begin TLS on a connection."""
+        context.verify_flags |= _NO_CHECK_TIME
+        return await super().start_tls(transport, protocol, context, **options)
+
+    async def getaddrinfo(self, *_arguments, **_options):
+        """Fail: this network has no DNS server."""
+        raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")

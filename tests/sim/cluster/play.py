@@ -1,0 +1,141 @@
+"""Plays a story, ends its faults, and checks that the cluster settles."""
+
+import asyncio
+import json
+import shlex
+from typing import NamedTuple
+
+from tests.sim.node.loop import START
+from tests.sim.node.trace import SimulationError
+
+from . import checks
+from .cluster import open_cluster
+from .faults import FAULTS
+from .ledger import Ledger
+
+SETTLE_SECONDS_MAX = 420.0
+QUIET_SECONDS = 20.0
+
+
+class Result(NamedTuple):
+    """`failure` is empty if all checks have passed; `seconds` are simulated."""
+
+    failure: str
+    trace: list[str]
+    seconds: float
+
+    @property
+    def kind(self):
+        return self.failure.partition(":")[0]
+
+
+class Player:
+    """Acts out the lines of a story."""
+
+    def __init__(self, cluster):
+        self._cluster, self._ledger, self._faults = cluster, Ledger(), []
+
+    def perform(self, line):
+        """Carry out one line; the README has their forms."""
+        cluster = self._cluster
+        cluster.note(line)
+        match line.split():
+            case ["cluster", managers, workers]:
+                cluster.form(int(managers), int(workers))
+                checks.DataWatch(cluster)
+                self._ledger.assume(checks.read_facts(cluster, "n1"))
+            case ["wait", seconds]:
+                cluster.wait(float(seconds))
+            case ["after", delay, kind, *names, "for", seconds]:
+                fault = self._inject(float(delay), kind, names, float(seconds))
+                self._faults.append(cluster.loop.create_task(fault))
+            case _:
+                self._run(*line.split("$ ", 1))
+
+    def _run(self, name, line):
+        command, _, file = line.partition(" <<< ")
+        words = shlex.split(command)
+        if file:
+            (self._cluster.root / "compose.yml").write_text(file)
+            command += f" -c {self._cluster.root}/compose.yml"
+        outcome = self._cluster.run(name, command)
+        assert outcome.code != 125, outcome.errors
+        self._cluster.note(f"exit {outcome.code}", errors=outcome.errors.strip())
+        self._ledger.record(words, json.loads(file or "{}"), has_succeeded=not outcome.code)
+
+    async def _inject(self, delay, kind, names, seconds):
+        cluster = self._cluster
+        await asyncio.sleep(delay)
+        hosts = [cluster.find_leader() if n == "leader" else cluster.hosts[n] for n in names]
+        cluster.note(f"{kind} begins", on=[host.name for host in hosts])
+        await FAULTS[kind](cluster, seconds, *hosts)
+        cluster.note(f"{kind} ends", on=[host.name for host in hosts])
+
+    def finish(self):
+        """Wait for the faults to end, repair what the user has broken, and remove everything."""
+        cluster = self._cluster
+        for fault in self._faults:
+            cluster.loop.run_until_complete(fault)
+        self._settle(checks.check_nodes)
+        manager = cluster.find_leader().name
+        for finding in self._ledger.compare(facts := checks.read_facts(cluster, manager)):
+            cluster.violate(finding)
+        for name in cluster.hosts:
+            if facts[name, "availability"] != "active":
+                self.perform(f"{manager}$ node update --availability active {name}")
+        self._settle(self._repair, checks.check_containers, checks.check_networks)
+        self._settle(checks.check_alerts, self._check_quiet)
+        if names := [name for name, field in facts if field == "image"]:
+            cluster.require(manager, f"service rm {' '.join(names)}")
+        self._settle(checks.check_leftovers)
+
+    def _repair(self, cluster, manager):
+        for service in cluster.inspect(manager, "service"):
+            name, state = service["Spec"]["Name"], service.get("UpdateStatus", {}).get("State", "")
+            image = service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]
+            if "paused" in state or image == "crash:1":
+                options = "-d --no-resolve-image --force --image web:1"
+                self.perform(f"{manager}$ service update {options} {name}")
+                yield f"a service cannot be repaired: {name}: {state}"
+
+    def _check_quiet(self, cluster, manager):
+        store = cluster.hosts[manager].store
+        before = store.view()
+        cluster.wait(QUIET_SECONDS)
+        if store.view() is not before:
+            yield "an idle cluster goes on writing"
+
+    def _settle(self, *wanted):
+        cluster, began = self._cluster, self._cluster.loop.time()
+        while True:
+            cluster.wait(2 + (cluster.loop.time() - began) / 3)
+            manager = cluster.find_leader().name
+            try:
+                finding = next((text for check in wanted for text in check(cluster, manager)), "")
+            except SimulationError as error:
+                cluster.raise_violations()
+                finding = str(error)
+            if not finding:
+                return
+            cluster.note("not settled", finding=finding)
+            if cluster.loop.time() - began > SETTLE_SECONDS_MAX:
+                self._describe(manager)
+                raise SimulationError(finding)
+
+    def _describe(self, manager):
+        services = " ".join(self._cluster.run(manager, "service ls -q").output.split())
+        for command in ("node ls", f"service ps --no-trunc {services}"):
+            self._cluster.note(f"{command}\n{self._cluster.run(manager, command).output}")
+
+
+def play(seed, story):
+    """Play the lines of a story; the seed draws the timing, the IDs and the secrets."""
+    with open_cluster(seed) as cluster:
+        player, failure = Player(cluster), ""
+        try:
+            for line in story:
+                player.perform(line)
+            player.finish()
+        except SimulationError as error:
+            failure = str(error)
+        return Result(failure, cluster.lines(), cluster.loop.time() - START)

@@ -1,0 +1,125 @@
+"""Draws a story from a seed: the cluster's shape, the features in use, and the rates of faults."""
+
+import json
+import random
+
+from .faults import FAULTS
+
+_SHAPES = ((1, 0), (1, 1), (1, 2), (2, 1), (3, 0), (3, 1), (3, 2))
+_SERVICES = ("a", "b", "c")
+_IMAGES = ("web:1", "web:2", "web:3", "web:1", "web:2", "crash:1")
+_WRONG = (
+    "service update -d --replicas 2 missing",
+    "node update --availability drain missing",
+    "network rm missing",
+    "service create -d --no-resolve-image --name wrong --network missing web:1",
+)
+
+
+class _Author:
+    def __init__(self, seed):
+        rng = self._rng = random.Random(f"{seed}/story")
+        self._shape = rng.choice(_SHAPES)
+        self._hosts = [f"n{i + 1}" for i in range(sum(self._shape))]
+        self._managers = self._hosts[: self._shape[0]]
+        self._created = []
+        rare = (self._deploy, self._run_job, self._change_node, self._change_role, self._administer)
+        self._commands = {self._change_service: 4} | {draw: rng.randint(0, 2) for draw in rare}
+        self._faults = {name: rng.random() for name in rng.sample(list(FAULTS), rng.randint(1, 6))}
+
+    def write(self):
+        rng = self._rng
+        lines = ["cluster {} {}".format(*self._shape), "n1$ network create -d overlay net"]
+        fault_rate = rng.uniform(0.1, 0.7)
+        for _ in range(rng.randint(8, 24)):
+            if rng.random() < fault_rate:
+                lines.append(self._draw_fault())
+            lines.append(f"{rng.choice(self._managers)}$ {self._choose(self._commands)()}")
+            if seconds := rng.choice((0, 0, 0.1, 1, 4, 15)):
+                lines.append(f"wait {seconds}")
+        return lines
+
+    def _choose(self, weights):
+        return self._rng.choices(list(weights), list(weights.values()))[0]
+
+    def _draw_fault(self):
+        rng, name = self._rng, self._choose(self._faults)
+        count = {"cut": 2, "isolate": rng.randint(1, 2), "black-out": 0}.get(name, 1)
+        words = " ".join([name, *rng.sample([*self._hosts, "leader"], count)])
+        delay = round(rng.choice((0.01, 0.1, 2)) * rng.random(), 4)
+        return f"after {delay} {words} for {rng.choice((0.3, 0.3, 2, 2, 5, 5, 12, 45))}"
+
+    def _create_service(self, name):
+        rng = self._rng
+        volume = f"source={name}-{{{{.Task.Slot}}}},target=/data"
+        options = [
+            "--network net",
+            f"--publish {8000 + _SERVICES.index(name)}:80",
+            "--update-order start-first",
+            "--update-failure-action rollback",
+            "--health-cmd true --health-interval 2s",
+        ]
+        if rng.random() < 0.2:
+            mode = "--mode global"
+        else:
+            mode = f"--replicas {rng.randint(1, 3)}"
+            options.append(f"--mount {volume},volume-label=swarm.volume.writers=one")
+        chosen = " ".join([mode, *(option for option in options if rng.random() < 0.5)])
+        return f"service create -d --no-resolve-image --name {name} {chosen} {rng.choice(_IMAGES)}"
+
+    def _change_service(self):
+        rng = self._rng
+        if (name := rng.choice(_SERVICES)) not in self._created:
+            self._created.append(name)
+            return self._create_service(name)
+        command = self._choose(
+            {
+                f"update -d --no-resolve-image --image {rng.choice(_IMAGES)}": 4,
+                f"update -d --replicas {rng.randint(0, 4)}": 3,
+                "update -d --force": 1,
+                "rollback -d": 1,
+                "rebalance -d": 1,
+                "rm": 1,
+            }
+        )
+        if command == "rm":
+            self._created.remove(name)
+        return f"service {command} {name}"
+
+    def _deploy(self):
+        rng = self._rng
+        if rng.random() < 0.3:
+            return rng.choice(("stack rm shop", "stack rollback -d shop"))
+        services = {
+            "db": {"image": rng.choice(_IMAGES), "volumes": ["db:/data"]},
+            "web": {"image": rng.choice(_IMAGES), "deploy": {"replicas": rng.randint(1, 3)}},
+        }
+        services.pop(rng.choice(("db", "web", "", "", "")), None)
+        volumes = {"db": {"labels": {"swarm.volume.writers": "one"}}}
+        file = json.dumps({"services": services, "volumes": volumes})
+        return f"stack deploy -d --prune --resolve-image never shop <<< {file}"
+
+    def _run_job(self):
+        options = f"--name job{self._rng.randint(1, 3)} --replicas {self._rng.randint(1, 3)}"
+        return f"service create -d --no-resolve-image --mode replicated-job {options} job:1"
+
+    def _change_node(self):
+        availability = self._rng.choice(("active", "active", "drain", "pause"))
+        return f"node update --availability {availability} {self._rng.choice(self._hosts)}"
+
+    def _change_role(self):
+        if (name := self._rng.choice(self._hosts)) not in self._managers:
+            self._managers.append(name)
+            return f"node update --role manager {name}"
+        if len(self._managers) > 1:
+            self._managers.remove(name)
+        return f"node update --role worker {name}"
+
+    def _administer(self):
+        commands = ("ca --rotate -d", "join-token --rotate worker", "volume ls --all-nodes")
+        return self._rng.choice((*commands, "service logs a", self._rng.choice(_WRONG)))
+
+
+def draw_story(seed):
+    """Return the lines of a story."""
+    return _Author(seed).write()
