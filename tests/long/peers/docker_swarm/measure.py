@@ -381,7 +381,8 @@ def kill_worker(cluster: Cluster, reps: int) -> Json:
         api, node_id, name = cluster.api(cluster.leader()), _node_id(cluster, index), f"kw{number}"
         up_n(cluster, api, name, 20)
         counts.append(sum(task["NodeID"] == node_id for task in tasks(api, name)))
-        time.sleep(2 + number % 5)  # at different points of the heartbeat period
+        # At different points of the heartbeat period, whether that is 1 s or 5 s.
+        time.sleep(2 + number % 5 + number / reps)
         os.kill(cluster.pid(index), signal.SIGKILL)
         started = NOW()
         _wait_for_state(api, node_id, "down")
