@@ -26,7 +26,7 @@ from typing_extensions import override
 from manager.store import Store
 from nodeport.endpoints import Guard
 from nodeport.errors import abort
-from nodeport.peer import identity_of
+from nodeport.peer import Calls, identity_of
 from nodeport.standing import OpenCalls, check_row
 from nodeport.throttle import Throttle
 from pki.identity import MANAGERS, NODES, CertificateIdentity, check_identity
@@ -98,12 +98,14 @@ class Authorizer(Guard):
         store: Callable[[], Store | None],
         clock: Clock,
         knows_members: Callable[[], bool],
+        is_promoted: Callable[[Calls], bool] = lambda _context: False,
     ) -> None:
         """See `authorizing_interceptor`."""
         self._cluster_id = cluster_id
         self._store = store
         self._clock = clock
         self._knows_members = knows_members
+        self._is_promoted = is_promoted
         self._throttle = Throttle()
         self._calls = OpenCalls(clock)
 
@@ -130,7 +132,9 @@ class Authorizer(Guard):
                 if not lasts:
                     yield
                     return
-                with self._calls.opened(identity, lambda: self._check_again(identity, method)):
+                with self._calls.opened(
+                    identity, lambda: self._check_again(context, identity, method)
+                ):
                     yield
             except SwarmError as error:
                 await abort(context, error)
@@ -154,7 +158,7 @@ class Authorizer(Guard):
             if store is None:
                 return identity
             if method.startswith(_RAFT):
-                _check_member(store, caller, knows_members=self._knows_members())
+                self._check_peer(context, store, caller)
             else:
                 await _check_row(store, caller, as_manager=_is_of_managers(method))
         except SwarmError as error:
@@ -163,14 +167,18 @@ class Authorizer(Guard):
             raise
         return identity
 
-    def _check_again(self, identity: CertificateIdentity, method: str) -> None:
+    def _check_peer(self, context: Context, store: Store, node_id: NodeID) -> None:
+        if not self._is_promoted(context):
+            _check_member(store, node_id, knows_members=self._knows_members())
+
+    def _check_again(self, context: Context, identity: CertificateIdentity, method: str) -> None:
         """Raise an error if a caller that was admitted before may not go on."""
         check_role(identity, method, self._cluster_id, self._clock.wall())
         store = self._store()
         if store is None:
             return
         if method.startswith(_RAFT):
-            _check_member(store, identity.node_id, knows_members=self._knows_members())
+            self._check_peer(context, store, identity.node_id)
             return
         view = store.view()
         # The caller was in the cluster when it was admitted. So if the state refuses it now, the
@@ -277,6 +285,7 @@ def authorizing_interceptor(
     clock: Clock,
     *,
     knows_members: Callable[[], bool] = lambda: False,
+    is_promoted: Callable[[Calls], bool] = lambda _context: False,
 ) -> Authorizer:
     """Make the interceptor that checks all calls on the node port; its `run` ends streams.
 
@@ -286,5 +295,6 @@ def authorizing_interceptor(
         clock: the clock by which certificates expire.
         knows_members: returns whether the store is as new as what is known of the log's members,
             so that it contains all of them. It is called often and must be quick.
+        is_promoted: returns whether a caller is a manager whose promotion this one has missed.
     """
-    return Authorizer(cluster_id, store, clock, knows_members)
+    return Authorizer(cluster_id, store, clock, knows_members, is_promoted)

@@ -129,6 +129,7 @@ class Connections:
             on_unreachable=member.on_unreachable,
             on_ended=member.on_ended,
             is_allowed=served.is_heard,
+            is_promoted=served.is_promoted,
             clock=clock,
             rng=self._rng,
             address=address,

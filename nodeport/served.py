@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Protocol
 import msgspec
 
 from nodeport.admission import Admission
+from nodeport.peer import Calls
 from nodeport.relay.api import Offers
 from proto.errors import SwarmError
 from proto.ids import NodeID, TaskID
@@ -172,6 +173,7 @@ class Served(msgspec.Struct, frozen=True, kw_only=True):
         store: returns the store with the cluster's state.
         knows_members: returns whether the store is as new as what is known of the log's members.
         managers: returns the managers, to which nodes may ask for a detour.
+        is_promoted: returns whether a caller is a manager whose promotion this one has missed.
     """
 
     authority: Authority
@@ -185,3 +187,4 @@ class Served(msgspec.Struct, frozen=True, kw_only=True):
     store: Callable[[], Store | None]
     knows_members: Callable[[], bool]
     managers: Callable[[], Sequence[ManagerPeer]] = tuple
+    is_promoted: Callable[[Calls], bool] = lambda _context: False

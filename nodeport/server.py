@@ -43,7 +43,11 @@ async def serve(
     managers = ManagersService(served.group)
     relay = RelayService(served.offers, served.managers)
     authorizer = authorizing_interceptor(
-        cluster_id, served.store, clock, knows_members=served.knows_members
+        cluster_id,
+        served.store,
+        clock,
+        knows_members=served.knows_members,
+        is_promoted=served.is_promoted,
     )
     await transport.start(
         listen_address,

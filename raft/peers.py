@@ -56,6 +56,10 @@ class PeerConnections(MemberState):
         member = self._known.get(message.sender)
         if (member is not None and member.node_id != node_id) or message.sender == self._me.id:
             raise DeniedError(f"node {node_id} speaks for member {message.sender}, not its own")
+        if member is None and message.sender not in self._core.membership.removed:
+            # It was added by entries that this log lacks, and sends them only if it gets replies.
+            address = self._linked.setdefault(node_id, "")
+            self._known[message.sender] = Member(message.sender, False, node_id, address)
 
     def on_unreachable(self, node_id: NodeName) -> None:
         """Note that messages to a peer may have been lost."""

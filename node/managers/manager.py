@@ -50,6 +50,8 @@ from node.stored.copies import certificate_at
 from node.stored.identity import Identity
 from nodeport.admission import Admission
 from nodeport.connect import connect
+from nodeport.peer import Calls
+from nodeport.promotions import was_promoted
 from nodeport.remotes import Remotes
 from nodeport.served import Served
 from nodeport.standing import check_candidate, check_row
@@ -406,6 +408,7 @@ class Manager:
             subscribers=self.dispatcher.log_subscriptions,
             leader=self.leader_node_port,
             is_heard=self.is_heard,
+            is_promoted=self._is_promoted,
             store=lambda: self.store,
             knows_members=self.knows_members,
             managers=self.peers,
@@ -570,6 +573,10 @@ class Manager:
             return True
         node = self.store.view().nodes.get(node_id)
         return node is not None and node.role is NodeRole.MANAGER
+
+    def _is_promoted(self, context: Calls) -> bool:
+        """Look at a caller's certificate only while no known member leads."""
+        return not self.raft.leader_node_id and was_promoted(self.store.view(), context)
 
     def knows_address(self, node_id: NodeID, address: str, api_address: str) -> bool:
         """Tell whether the group and the store have these addresses of a manager."""

@@ -20,6 +20,7 @@ import structlog
 from grpc import aio
 from typing_extensions import override
 
+from nodeport.peer import Calls
 from nodeport.raft.exclusive import CutError, ExclusiveStreams
 from nodeport.raft.link import ACCEPTED_BY_KEY, FROM_KEY, LANE_KEY, TO_KEY, SharedParts
 from pki.identity import CertificateIdentity, check_manager, read_identity
@@ -58,19 +59,21 @@ class Rules(msgspec.Struct, frozen=True):
     me: NodeID
     cluster_id: ClusterID
     is_allowed: Callable[[NodeID], bool]
+    is_promoted: Callable[[Calls], bool] = lambda _context: False
 
-    def check(self, peer: CertificateIdentity, now: float) -> None:
+    def check(self, peer: CertificateIdentity, now: float, context: Calls | None = None) -> None:
         """Refuse a peer that may not send messages now.
 
         Args:
             peer: the identity in its certificate.
             now: seconds since the epoch.
+            context: its call, for `is_promoted`.
 
         Raises:
             DeniedError: the peer may not send messages; the message has the reason.
         """
         check_manager(peer, self.cluster_id, now)
-        if not self.is_allowed(peer.node_id):
+        if not self.is_allowed(peer.node_id) and (context is None or not self.is_promoted(context)):
             raise DeniedError(f"node {peer.node_id} is not a Raft member")
 
 
@@ -110,7 +113,7 @@ class Inbound(raft_pb2_grpc.RaftServicer):
         async def take(peer: CertificateIdentity) -> None:
             await self._accept(context, peer)
             while isinstance(frame := await context.read(), raft_pb2.Frame):
-                self._rules.check(peer, self._shared.clock.wall())
+                self._rules.check(peer, self._shared.clock.wall(), context)
                 self._on_contact(peer.node_id, None)
                 slow = self._on_messages(peer.node_id, list(frame.messages))
                 if slow is not None:
@@ -170,7 +173,7 @@ class Inbound(raft_pb2_grpc.RaftServicer):
             DeniedError: the peer is refused; the message has the reason.
             InvalidError: the stream does not name its lane.
         """
-        self._rules.check(peer, self._shared.clock.wall())
+        self._rules.check(peer, self._shared.clock.wall(), context)
         if not kind:
             raise InvalidError("the stream does not name its lane")
         wanted = _metadata(context, TO_KEY)
@@ -191,7 +194,7 @@ class Inbound(raft_pb2_grpc.RaftServicer):
             raise UnavailableError(f"the snapshot from node {peer.node_id} stalled") from error
         if not isinstance(chunk, raft_pb2.SnapshotChunk):
             raise UnavailableError(f"the snapshot from node {peer.node_id} was truncated")
-        self._rules.check(peer, self._shared.clock.wall())
+        self._rules.check(peer, self._shared.clock.wall(), context)
         self._on_contact(peer.node_id, None)
         return chunk
 

@@ -17,6 +17,7 @@ import structlog
 from grpc import aio
 
 from nodeport.endpoints import Interceptor
+from nodeport.peer import Calls
 from nodeport.port import ListeningPort
 from nodeport.raft.inbound import Inbound, OnMessages, OnSnapshot, Rules
 from nodeport.raft.link import LinkStats, PeerLink, SharedParts, Target, report_bug
@@ -68,6 +69,7 @@ class Transport:
         limits: Limits = Limits(),  # noqa: B008 -- frozen
         address: str = "",
         on_ended: Callable[[NodeID], None] = lambda _node_id: None,
+        is_promoted: Callable[[Calls], bool] = lambda _context: False,
     ) -> None:
         """Create the transport; `start` opens it.
 
@@ -87,6 +89,7 @@ class Transport:
                 have changed.
             on_ended: called with a peer's node ID when a connection has broken and the peer's host
                 refuses another one, since no program listens there.
+            is_promoted: returns whether a caller that is no member has become one meanwhile.
         """
         self._me = me
         self._address = address
@@ -95,12 +98,14 @@ class Transport:
         self._on_unreachable = on_unreachable
         self._on_ended = on_ended
         self._links: dict[NodeID, PeerLink] = {}
+        self._is_allowed = is_allowed
+        self._promoted: dict[NodeID, str] = {}
         self._closing: set[asyncio.Task[None]] = set()
         self._snapshots: set[NodeID] = set()
         self._port: ListeningPort | None = None
         self._is_closed = False
         self._inbound = Inbound(
-            Rules(me, cluster_id, is_allowed),
+            Rules(me, cluster_id, is_allowed, is_promoted),
             self._shared,
             on_messages=on_messages,
             on_snapshot=on_snapshot,
@@ -198,6 +203,8 @@ class Transport:
                 raise InvalidError(
                     f"a message of {len(message)} bytes is more than the {bytes_max} allowed"
                 )
+        if (address := self._promoted.pop(node_id, "")) and not self._is_closed:
+            self.set_peer(node_id, address)
         link = self._links.get(node_id)
         if link is not None:
             link.send(lane, messages)
@@ -260,6 +267,8 @@ class Transport:
     def _heard(self, node_id: NodeID, opened_from: str | None) -> None:
         link = self._links.get(node_id)
         if link is None:
+            if opened_from and node_id != self._me and not self._is_allowed(node_id):
+                self._promoted[node_id] = opened_from  # Connected with the first reply.
             return
         link.heard()
         if opened_from is None:

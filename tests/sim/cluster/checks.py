@@ -114,7 +114,8 @@ def check_networks(cluster, _manager):
 def check_alerts(cluster, manager):
     """No alert fires in a healthy cluster."""
     for row in cluster.list(manager, "alert ls"):
-        yield f"an alert does not end: {row}"
+        if row["Rule"] != "update-rolled-back":  # It holds until the next deployment.
+            yield f"an alert does not end: {row['Rule']}: {row['Summary']}"
 
 
 def check_leftovers(cluster, _manager):
