@@ -23,6 +23,14 @@ class Outcome(NamedTuple):
     errors: str
 
 
+class _Output(io.TextIOWrapper):
+    def __init__(self):
+        super().__init__(io.BytesIO(), "utf-8", write_through=True)
+
+    def getvalue(self):
+        return self.buffer.getvalue().decode()
+
+
 class _BlockingSocket(io.RawIOBase):
     def __init__(self, loop, path, wait):
         self._loop, self._wait = loop, wait
@@ -66,9 +74,11 @@ def run_command(loop, host, line):
         ),
         mock.patch("cli.program.SystemClock", return_value=host.clock),
         mock.patch("time.sleep", lambda seconds: wait(asyncio.sleep(seconds))),
+        # It would run git, and sleep for as long as that takes.
+        mock.patch("proto.version._CHECKOUT", host.config.state_dir / "no checkout"),
         mock.patch.dict(os.environ, variables),
-        contextlib.redirect_stdout(io.StringIO()) as output,
-        contextlib.redirect_stderr(io.StringIO()) as errors,
+        contextlib.redirect_stdout(_Output()) as output,
+        contextlib.redirect_stderr(_Output()) as errors,
     ):
         code = main.run(["-H", f"unix://{host.config.socket}", *shlex.split(line)])
     return Outcome(code, output.getvalue(), errors.getvalue())

@@ -3,6 +3,7 @@
 import asyncio
 import json
 import shlex
+import traceback
 from typing import NamedTuple
 
 from tests.sim.node.loop import START
@@ -138,4 +139,6 @@ def play(seed, story):
             player.finish()
         except SimulationError as error:
             failure = str(error)
+        except Exception:  # noqa: BLE001 -- reported with its seed, and shrunk like any failure
+            failure = f"the client or a model has crashed: {traceback.format_exc()}"
         return Result(failure, cluster.lines(), cluster.loop.time() - START)
