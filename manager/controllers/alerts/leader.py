@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import random
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
@@ -38,6 +37,7 @@ from proto.objects import (
     ProxySettings,
     VulnDatabase,
 )
+from proto.world import get_world
 
 if TYPE_CHECKING:
     from manager.alerts.notices import Notice
@@ -72,7 +72,7 @@ class _Alerter:
         self._observer = Observer(context.manager, group, context.clock)
         self._routes: RouteObserver | None = None
         self._checkups = Checkups(context, group, self._store.view())
-        self._tracker = Tracker(random.SystemRandom())
+        self._tracker = Tracker(get_world().rng)
         self._advisories: Mapping[str, tuple[str, ...]] | None = None
         self._judged: tuple[int, Facts] | None = None
         self._judged_at = self._slow_at = self._rest_until = -math.inf

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import random
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -25,6 +24,7 @@ from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import Result
 from proto.errors import reason_of
 from proto.objects import Alert, AlertChannel, AlertSilence
+from proto.world import get_world
 
 if TYPE_CHECKING:
     from manager.alerts.notices import Notice
@@ -71,7 +71,7 @@ class _LocalAlerter:
         self._clock = context.clock
         self._group = group
         self._observer: Observer | None = None
-        self._tracker = Tracker(random.SystemRandom())
+        self._tracker = Tracker(get_world().rng)
         self._deliverer: Deliverer | None = None
         self._saving = asyncio.Lock()
         self._lost_at = self._full_at = -math.inf

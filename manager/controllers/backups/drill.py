@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import random
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
 
@@ -48,10 +47,10 @@ from proto.objects.backups import DRILL
 from proto.services.choices import BACKUP_CHECK_LABEL
 from proto.text import printable
 from proto.volumes.backuplabels import DUMP
+from proto.world import get_world
 from worker.backups import messages as m
 from worker.backups.activity import note_progress
 
-_RNG = random.SystemRandom()
 _INTERRUPTIONS_MAX, _PAUSE_SECONDS = 2, 5.0
 _NODES_MAX = 5
 """On how many nodes a drill looks for space."""
@@ -229,7 +228,7 @@ def _build_order(view: View, sources: Sequence[Source], runner: Runner | None) -
     check = runner.check if runner and not only_reads else ""
     copies = tuple(
         m.RestoreBackup(
-            job_id=new_id(_RNG),
+            job_id=new_id(get_world().rng),
             name=row.name,
             collection=ownership_of(runner.task).collection if runner else row.collection,
             labels={},

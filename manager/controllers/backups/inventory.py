@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import random
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
@@ -14,6 +13,7 @@ from manager.store.backups import get_target
 from proto.errors import SwarmError, UnavailableError
 from proto.names import is_volume_name
 from proto.objects import Node
+from proto.world import get_world
 from worker.backups.messages import Inventory, ListVolumes, VolumeFacts
 
 if TYPE_CHECKING:
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 
 NODE_SECONDS_MAX = 8.0
 NODES_AT_ONCE_MAX = 32
-_RNG = random.SystemRandom()
 
 
 async def update_sets(
@@ -45,7 +44,7 @@ async def update_sets(
 
     def record(tx: Transaction, facts: VolumeFacts) -> None:
         if get_target(tx) is not None:
-            record_volume(tx, node, facts, _RNG, is_wanted=is_wanted(facts))
+            record_volume(tx, node, facts, get_world().secure_rng, is_wanted=is_wanted(facts))
 
     def forget(tx: Transaction) -> None:
         tx.allow_parts()

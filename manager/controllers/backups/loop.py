@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import random
 from functools import partial
 
 import structlog
@@ -31,6 +30,7 @@ from proto.objects import BackupJob, BackupKeys, BackupSet, BackupTarget, NodeSt
 from proto.objects.backups import DRILL, RESTORE, RUNNING
 from proto.states import TaskState
 from proto.system.waiting import until_first
+from proto.world import get_world
 from worker.backups.activity import (
     Activity,
     get_idle_seconds,
@@ -47,7 +47,6 @@ INVENTORY_SECONDS = 600.0
 """How often a node is asked for its volumes while its tasks stay the same."""
 INVENTORY_RETRY_SECONDS = 60.0
 _DISPLACED = "it gave way to a restore"
-_RNG = random.SystemRandom()
 
 
 async def keep_backups(context: Context) -> None:
@@ -135,14 +134,18 @@ class _Dispatcher:
         if orphans:
             await self._store.batch(orphans, _mark_orphan)
         if groups := list(group_awaited(view)):
-            await self._store.batch(groups, lambda tx, group: queue_awaited(tx, group, _RNG))
-        if due := list(jobs.find_due(self._store.view(), self._context.clock.wall(), _RNG)):
+            await self._store.batch(
+                groups, lambda tx, group: queue_awaited(tx, group, get_world().rng)
+            )
+        if due := list(
+            jobs.find_due(self._store.view(), self._context.clock.wall(), get_world().rng)
+        ):
             await self._store.batch(due, lambda tx, pair: jobs.queue_job(tx, *pair))
 
     def _start_jobs(self) -> None:
         view, context = self._store.view(), self._context
         for job in jobs.choose_runnable(view, self._running.values()):
-            gathered = jobs.gather_jobs(view, job, _RNG)
+            gathered = jobs.gather_jobs(view, job, get_world().rng)
             self._running.update((member.id, member) for member in gathered)
             single = Drill if job.kind == DRILL else Work
             work = JointBackup(context, gathered) if len(gathered) > 1 else single(context, job)

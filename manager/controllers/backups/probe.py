@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import secrets
-
 from manager.controllers.backups.rclone import Storage
 from proto.errors import ProviderError
+from proto.world import draw_name, draw_secret
 
 _DIRECTORY = "swarm-backups.probe"
 _BYTES, _OFFSET, _LENGTH = 4096, 1000, 100
@@ -13,7 +12,7 @@ _BYTES, _OFFSET, _LENGTH = 4096, 1000, 100
 
 async def probe_target(storage: Storage) -> None:
     """Raise `ProviderError` unless all of them work; it names the operation and its permission."""
-    name, content = f"data/{secrets.token_hex()}", secrets.token_bytes(_BYTES)
+    name, content = f"data/{draw_name(32)}", draw_secret(_BYTES)
     await storage.write_file(path := f"{_DIRECTORY}/{name}", content)
     try:
         await _read_back(storage, name, content)

@@ -32,6 +32,7 @@ from manager.controllers.backups.backends.s3 import S3Backend
 from manager.controllers.backups.backends.sftp import SFTPFileSystem
 from proto.errors import PreconditionError, ProviderError
 from proto.objects import BackupTarget
+from proto.system.machine import create_socket_pair
 from proto.system.waiting import cancel_tasks, run_together
 from worker.backups.activity import limit_stall
 from worker.backups.restic import find_missing_program
@@ -217,7 +218,7 @@ class Storage:
         self, directory: str, access: Access, confirm: Callable[[], Awaitable[object]]
     ) -> AsyncIterator[socket.socket]:
         """Provide a repository to a restic of this manager; afterwards raise the target's error."""
-        client, server = socket.socketpair()
+        client, server = create_socket_pair()
 
         async def serve() -> None:
             try:

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import math
-import random
 import re
 import tempfile
 from collections.abc import Callable, Collection
@@ -24,6 +23,7 @@ from manager.controllers.backups.keyfiles import list_intact_keys
 from manager.controllers.backups.queries import read_json
 from manager.controllers.backups.repository import Repository
 from proto.errors import ProviderError, RuntimeFailedError
+from proto.world import draw_secret, get_world
 from worker.backups.messages import Progress
 from worker.backups.restic import DIRECTORY
 
@@ -34,7 +34,6 @@ _NOT_OPENED = re.compile(
     r"ciphertext verification failed|is damaged|wrong password|nonce is invalid"
 )
 _CONFIG_BYTES_MIN = 33
-_RNG = random.SystemRandom()
 
 
 class _Pack(msgspec.Struct):
@@ -106,7 +105,7 @@ class Repair:
         paths = await self._storage.list_sizes(f"{self._repository.path}/data")
         packs = set(filter(_ID.fullmatch, (path.rpartition("/")[2] for path in paths)))
         folders = sorted({name[:2] for name in packs})
-        folders = _RNG.sample(folders, math.ceil(len(folders) * share))
+        folders = get_world().rng.sample(folders, math.ceil(len(folders) * share))
         for number, folder in enumerate(folders, 1):
             self._report(Progress(f"looking for corrupt files, {number} of {len(folders)}"))
             for name in await self._find_corrupt(f"data/{folder}"):
@@ -152,7 +151,7 @@ class Repair:
         path = f"{self._repository.path}/data"
         corrupt = await self._read_corrupt(f"data/{name[:2]}", name)
         if pack := await asyncio.to_thread(
-            salvage_pack, key, corrupt, blobs, _RNG.randbytes(IV_BYTES)
+            salvage_pack, key, corrupt, blobs, draw_secret(IV_BYTES)
         ):
             digest = hashlib.sha256(pack).hexdigest()
             await self._storage.write_file(new := f"{path}/{digest[:2]}/{digest}", pack)

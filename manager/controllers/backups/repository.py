@@ -6,7 +6,6 @@ cluster's state follows the record.
 
 from __future__ import annotations
 
-import random
 import socket
 from collections.abc import Callable
 from functools import partial
@@ -30,11 +29,11 @@ from proto.objects import BackupSet
 from proto.objects.backups import CLUSTER_SET_ID
 from proto.volumes.backuprecords import seal_record
 from proto.volumes.backups import NONCE_BYTES
+from proto.world import draw_secret, get_world
 from worker.backups.restic import Restic
 
 _SUCCESSOR = "="
 """Follows the first directory of a set in the names of later ones; no volume's name has it."""
-_RNG = random.SystemRandom()
 
 
 def require_set(view: View, set_id: str) -> BackupSet:
@@ -123,7 +122,9 @@ class Repository:
 
     async def start_over(self) -> None:
         """Go on in a new repository. The one that does not open stays, in case its files return."""
-        directory = f"{self._directory.partition(_SUCCESSOR)[0]}{_SUCCESSOR}{new_id(_RNG)[:8]}"
+        directory = (
+            f"{self._directory.partition(_SUCCESSOR)[0]}{_SUCCESSOR}{new_id(get_world().rng)[:8]}"
+        )
         await self.change(lambda row: replace(_forget_repository(row), directory=directory))
         self._directory = directory
 
@@ -183,7 +184,7 @@ class Repository:
         number = max((view.version, *(parse_record_number(name) + 1 for name in former)))
         name = f"{self._directory}.{number:020}"
         row = replace(change(require_set(view, self._set_id)), record=name)
-        nonce = _RNG.randbytes(NONCE_BYTES)
+        nonce = draw_secret(NONCE_BYTES)
         recipient = (get_target(view) or self._target).recipient
         row = replace(row, recipient=recipient if self.stores_marks else "")
         record = seal_record(row, self.keys.key, recipient, nonce)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import random
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -37,6 +36,7 @@ from proto.objects.backups import CLUSTER_SET_ID
 from proto.volumes.backuplabels import SCHEDULE_DEFAULT, parse_schedule
 from proto.volumes.backuprecords import wrap_key
 from proto.volumes.backupwire import TargetAccess, TargetSpec
+from proto.world import get_world
 from worker.backups.messages import ReadMarker, Text
 from worker.backups.restic import find_missing_program
 from worker.children import end_tool, start_tool
@@ -46,7 +46,6 @@ if TYPE_CHECKING:
 
 TEST_SECONDS_MAX = 20.0
 """Less than the time for which another manager waits for the leader's response."""
-_RNG = random.SystemRandom()
 
 
 @contextlib.asynccontextmanager
@@ -105,7 +104,9 @@ async def set_target(store: Store, links: BackupLinks, spec: TargetSpec) -> None
         found = await read_marker(storage)
         marker = found or await infer_marker(storage, store)
         is_empty = not await has_backups(storage)
-        keys = settings.choose_keys(view, marker, _RNG, is_forced=spec.force, is_empty=is_empty)
+        keys = settings.choose_keys(
+            view, marker, get_world().secure_rng, is_forced=spec.force, is_empty=is_empty
+        )
         if not keys.is_restored:
             await probe_target(storage)
             if found != settings.build_marker(keys):
@@ -121,8 +122,8 @@ async def set_target(store: Store, links: BackupLinks, spec: TargetSpec) -> None
     )
 
     def finish(tx: Transaction) -> None:
-        settings.store_target(tx, target, keys, _RNG)
-        settings.queue_rewrites(tx, _RNG)
+        settings.store_target(tx, target, keys, get_world().secure_rng)
+        settings.queue_rewrites(tx, get_world().rng)
         if found is None:
             settings.expect_losses(tx)
 
@@ -170,13 +171,13 @@ async def take_over(store: Store) -> None:
             cluster = view.table(BackupSet).get(CLUSTER_SET_ID)
             if cluster and cluster.record:  # Otherwise this cluster has just got a new recipient.
                 records, _ = open_records(await fetch_set_records(storage, [cluster]), keys.key)
-            keys = replace(keys, owner=new_id(_RNG))
+            keys = replace(keys, owner=new_id(get_world().rng))
             await write_marker(storage, keys)
     owner = keys.owner
 
     def finish(tx: Transaction) -> None:
         settings.take_over(tx, owner)
         settings.adopt_recipient(tx, records)
-        settings.queue_rewrites(tx, _RNG)
+        settings.queue_rewrites(tx, get_world().rng)
 
     await store.update(finish)

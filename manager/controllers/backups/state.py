@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import random
 from collections.abc import AsyncGenerator, Callable
 
 from msgspec.structs import replace
@@ -19,9 +18,8 @@ from manager.controllers.context import Context
 from manager.controllers.images.backup import frame_state
 from manager.store.backup import Backup, seal_backup
 from proto.errors import SwarmError
+from proto.world import get_world
 from worker.backups.messages import Progress, Snapshot
-
-_RNG = random.SystemRandom()
 
 
 class _ImagesError(Exception):
@@ -34,7 +32,7 @@ async def save_state(
     """Store the state with the images, or with a flaw and without them if they cannot be read."""
     view, services = await context.manager.store.newest(), context.services
     backup = Backup(context.clock.wall(), view, services.backup_links().credentials())
-    state = await seal_backup(backup, repository.keys.key, _RNG)
+    state = await seal_backup(backup, repository.keys.key, get_world().secure_rng)
     total = len(state) + sum({b.digest: b.size for i in view.images for b in i.blobs}.values())
 
     async def read_with_images() -> AsyncGenerator[bytes]:

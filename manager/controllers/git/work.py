@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import random
 from functools import partial
 from pathlib import Path
 
@@ -22,6 +21,7 @@ from proto.deployments.gitwire import FORCE, RUNNING, CommitJob, JobOutcome
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.objects import GitDeployment, StackSource
 from proto.system.waiting import cancel_tasks
+from proto.world import get_world
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -47,7 +47,7 @@ async def poll(context: Context, source: StackSource) -> None:
             found = await repository.poll(remote, source.spec.previews)
     except (SwarmError, OSError) as error:
         found = polls.Poll(error=reason_of(error))
-    await store.update(lambda tx: polls.record_poll(tx, source, found, random.SystemRandom()))
+    await store.update(lambda tx: polls.record_poll(tx, source, found, get_world().rng))
 
 
 async def deploy(context: Context, source: StackSource, row: GitDeployment) -> None:

@@ -15,7 +15,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
-import random
 import struct
 from collections.abc import AsyncGenerator, AsyncIterator, Generator
 from functools import partial
@@ -32,6 +31,7 @@ from proto.errors import InvalidError, SwarmError, UnavailableError, with_messag
 from proto.images.references import is_digest
 from proto.objects import ClusterImage, ImageBlob
 from proto.volumes.backups import BACKUP_BYTES_MAX, NONCE_BYTES
+from proto.world import SecureRandom
 from worker.diskspace import check_reserve
 from worker.images.blobs.verify import in_blob_thread, read_file
 
@@ -160,7 +160,7 @@ async def frames(
     state: bytes,
     blobs: list[ImageBlob],
     key: bytes | None,
-    rng: random.Random,
+    rng: SecureRandom,
     *,
     manager: Manager | None = None,
 ) -> AsyncGenerator[bytes]:

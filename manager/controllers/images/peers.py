@@ -21,6 +21,7 @@ from proto.errors import UnavailableError, reason_of
 from proto.ids import NodeID
 from proto.images.imagestore import StoreChange
 from proto.sessions.managers import ManagerPeer
+from proto.system.machine import create_socket_pair
 from worker.images.blobs.transfer import Peer, read_all, request, tcp_connection
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -118,7 +119,7 @@ async def _relayed(manager: Manager, node_id: NodeID) -> AsyncIterator[socket.so
     if manager.connector is None:
         raise UnavailableError("it is no longer in the swarm")
     connection = await manager.connector.connect_node(node_id)
-    own, other = socket.socketpair()
+    own, other = create_socket_pair()
     other.setblocking(False)
 
     async def carry() -> None:

@@ -45,6 +45,7 @@ from proto.images.storenames import store_name
 from proto.levels import ACCESS_LEVEL, COMPRESSED_BLOBS_LEVEL, IMAGE_STORE_LEVEL
 from proto.objects import ImageBlob, StorageSettings
 from proto.system.waiting import until_first
+from proto.world import get_world
 from worker.images.api import Image
 from worker.images.blobs.exchange import export, install
 from worker.images.blobs.fetched import FetchedImages
@@ -407,7 +408,7 @@ class ClusterImages:
 
         manager = self._running_manager()
         async with held_blobs(manager, self.copies, view) as blobs:
-            yield frames(self.copies, state, blobs, key, self._rng, manager=manager)
+            yield frames(self.copies, state, blobs, key, get_world().secure_rng, manager=manager)
 
     def backup_reader(self, stream: AsyncIterator[bytes], key: bytes | None) -> BackupReader:
         """Begin to read a backup with images."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import secrets
 from collections.abc import Callable, Coroutine, Iterable
 from functools import partial
 
@@ -26,6 +25,7 @@ from proto.ids import NodeID
 from proto.objects import Node, ReplicatedVolume, Service, VolumeOperation
 from proto.objects.replication import RUNNING
 from proto.system.waiting import run_together
+from proto.world import draw_name
 
 TICK_SECONDS, BUSY_TICK_SECONDS = 1.0, 0.1
 PAUSE_SECONDS = 0.005
@@ -37,7 +37,7 @@ Work = Callable[[], Coroutine[object, object, None]]
 async def keep_volumes(context: Context) -> None:
     """Place, move and promote replicated volumes, and migrate local ones, until cancelled."""
     links = context.services.replication_links()
-    seen = links.observations = Observations(context.clock.monotonic(), secrets.token_hex(6))
+    seen = links.observations = Observations(context.clock.monotonic(), draw_name(6))
     try:
         await _Loop(context, seen).run()
     finally:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import secrets
 from collections.abc import Awaitable, Callable
 
 import msgspec
@@ -13,6 +12,7 @@ from proto.errors import InvalidError, SwarmError, UnavailableError
 from proto.images.imagecache import CacheAnswer, CacheRequest
 from proto.images.references import is_digest
 from proto.objects import ClusterImage
+from proto.world import draw_name
 from worker.images.blobs.transfer import Peer, read_all, request
 
 LEADER_SECONDS_MAX = 5.0
@@ -39,7 +39,7 @@ class CacheClient:
             UnavailableError: the cache does not have the image for this caller.
         """
         now = asyncio.get_running_loop().time
-        wanted = msgspec.structs.replace(wanted, id=secrets.token_hex(16))
+        wanted = msgspec.structs.replace(wanted, id=draw_name(16))
         deadline = now() + LEADER_SECONDS_MAX
         while True:
             try:

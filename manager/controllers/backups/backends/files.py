@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import posixpath
-import secrets
 from collections.abc import AsyncIterator, Iterator
 from typing import Protocol
 
 from manager.controllers.backups.backends.base import Chunk, describe_failure
 from proto.errors import reason_of
 from proto.system.waiting import run_together
+from proto.world import draw_name
 from worker.backups.activity import note_progress
 
 _TEMPORARY_PREFIX = ".partial-"
@@ -111,7 +111,7 @@ class FileBackend:
 
     async def write(self, path: str, size: int, pieces: AsyncIterator[bytes]) -> None:
         """Store a file atomically and durably."""
-        name, left = _TEMPORARY_PREFIX + secrets.token_hex(8), size
+        name, left = _TEMPORARY_PREFIX + draw_name(8), size
 
         async def count() -> AsyncIterator[bytes]:
             nonlocal left

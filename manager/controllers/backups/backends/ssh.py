@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import contextvars
 from collections.abc import AsyncIterator
 
 from manager.backups.sshlogin import Login, build_ssh_command, explain_ssh_error
@@ -15,6 +14,7 @@ from manager.controllers.backups.backends import sftpwire as wire
 from manager.controllers.backups.backends.base import describe_failure
 from proto.errors import reason_of
 from proto.system.waiting import cancel_tasks, until_first
+from proto.world import create_context
 from worker.backups.restic import ErrorLines
 from worker.children import end_tool, hold_in_memory, start_tool
 
@@ -37,7 +37,7 @@ class Connection:
         self._failure = ""
         self._is_settled = asyncio.Event()
         # It does not belong to the job that happens to open it.
-        self._task = asyncio.create_task(self._run(), context=contextvars.Context())
+        self._task = asyncio.create_task(self._run(), context=create_context())
 
     @contextlib.asynccontextmanager
     async def use(self) -> AsyncIterator[Connection]:
