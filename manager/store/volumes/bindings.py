@@ -43,8 +43,10 @@ def note_status(tx: Transaction, old: Task, new: Task) -> None:
     """Bind a task's slot to its volumes when it runs, and note their use when it ends."""
     is_first = has_run(new) and not has_run(old)
     is_last = has_run(new) and new.status.state.is_terminal and not old.status.state.is_terminal
+    # A process writes before it is healthy, but takes no slot from the volume that it has had.
+    is_started = bool(new.status.pid) and not old.status.pid and not has_run(new)
     spec = rows.find_spec(tx, new)
-    if spec is None or not (is_first or is_last) or tx.feature_level < VOLUMES_LEVEL:
+    if spec is None or not (is_started or is_first or is_last) or tx.feature_level < VOLUMES_LEVEL:
         return
     if is_job(spec.mode) and new.slot > JOB_SLOTS_MAX:
         return
@@ -53,8 +55,10 @@ def note_status(tx: Transaction, old: Task, new: Task) -> None:
         tx.allow_parts()
     for bound in list_task_volumes(tx, spec, new):
         places = {row.id for row in _list_held(tx, service, bound)}
+        if is_started and places:
+            continue
         # A node may report a task long after its successor has started elsewhere.
-        if is_first and (new.desired_state <= TaskState.RUNNING or not places):
+        if is_started or (is_first and (new.desired_state <= TaskState.RUNNING or not places)):
             bind_slot(tx, service, bound)
         elif bound.volume.id not in places:
             continue
