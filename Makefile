@@ -95,11 +95,15 @@ ui-test: browser
 	$(PY) -m pytest -rs tests/ui -m '$(M)'
 
 ##@ More seeds and inputs
-.PHONY: sim properties repetitions specs mutants
+.PHONY: sim clusters properties repetitions specs mutants
 
 ## Simulated nodes and clusters with crashes and restarts, for SEEDS seeds
 sim: setup
 	PYTHONHASHSEED=0 SWARM_SIM_SEEDS=$(SEEDS) $(PY) -m pytest tests/sim tests/unit/serving/test_stories.py tests/unit/raft_node/test_chaos.py tests/unit/raft/test_crash.py
+
+## Whole clusters in the simulator: COUNT stories from SEED on
+clusters: setup
+	$(PY) -m tests.sim.cluster.run --seed $(or $(SEED),0) --count $(or $(COUNT),200) --shrink
 
 ## The property tests, the costly ones with FACTOR times as many examples
 properties: setup

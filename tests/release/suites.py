@@ -44,6 +44,7 @@ SUITES = (
     Suite("engine", packages=("iptables",)),
     Suite("application"),
     Suite("sim"),
+    Suite("clusters", uses_pytest=False),
     Suite("properties", "FACTOR=3"),
     Suite("repetitions"),
     Suite("torture", "MINUTES=2", uses_pytest=False),

@@ -7,32 +7,50 @@ from collections import defaultdict
 from functools import partial
 from pathlib import Path
 
+from proto.states import TaskState
+from tests.sim.node.machine import TASK_LABEL
+
 from .containers import IMAGES
 
 _SERVICE = "com.docker.swarm.service.name"
 
 
 class DataWatch:
-    """Each task appends a line to its volume when it starts, and must find all earlier lines."""
+    """Each task appends a line to its volume when it starts, and must find all earlier lines.
+
+    The first line counts once the leader knows of the process. Before that, it has had no client.
+    """
 
     def __init__(self, cluster):
         self._cluster = cluster
         self._written = defaultdict(str)
         for host in cluster.hosts.values():
-            host.machine.runtime.on_start = partial(self._write, host)
+            host.on_start.append(partial(self._write, host))
 
     def _write(self, host, config):
         self._cluster.note("container starts", on=host.name, name=config.name)
         if not (directory := _find_volume(config)):
             return
         name, file = directory.parent.name, directory / "lines"
-        if (file.read_text() if file.exists() else "") != self._written[name]:
+        found = file.read_text() if file.exists() else ""
+        if not found.startswith(self._written[name]):
             self._cluster.violate(f"a task sees the wrong data: {name} on {host.name}")
         running = host.machine.runtime.running().values()
         if len(writers := [c.name for c in running if _find_volume(c) == directory]) > 1:
             self._cluster.violate(f"a volume has two writers: {name}: {writers}")
-        self._written[name] += f"{config.name}\n"
-        file.write_text(self._written[name])
+        file.write_text(content := f"{found}{config.name}\n")
+        if self._written[name]:
+            self._written[name] = content
+        else:
+            self._await_report(host, config, name, content)
+
+    def _await_report(self, host, config, name, content):
+        store = self._cluster.find_leader().store
+        task = store and store.view().tasks.get(config.labels[TASK_LABEL])
+        if task and task.status.pid and task.desired_state is TaskState.RUNNING:
+            self._written[name] = content
+        elif config.id in host.machine.runtime.running():
+            self._cluster.loop.after(0.02, self._await_report, host, config, name, content)
 
 
 def _find_volume(config):
@@ -44,6 +62,8 @@ def read_facts(cluster, manager):
     facts = {}
     for service in cluster.inspect(manager, "service"):
         spec = service["Spec"]
+        if cluster.is_of_feature(spec["Name"]):
+            continue
         (mode,) = spec["Mode"].values()
         replicas = mode.get("Replicas", mode.get("TotalCompletions", "global"))
         facts[spec["Name"], "replicas"] = str(replicas)
@@ -75,7 +95,10 @@ def check_containers(cluster, manager):
             running[config.labels[_SERVICE]].append(" ".join(config.argv))
     facts = read_facts(cluster, manager)
     for row in cluster.list(manager, "service ls"):
-        name, replicas = row["Name"], facts[row["Name"], "replicas"]
+        if cluster.is_of_feature(name := row["Name"]):
+            running.pop(name, None)
+            continue
+        replicas = facts[name, "replicas"]
         count = len(cluster.hosts) if replicas == "global" else int(replicas)
         wanted, shown = [IMAGES[facts[name, "image"]]] * count, f"{count}/{count}"
         if "job" in row["Mode"]:
@@ -86,6 +109,10 @@ def check_containers(cluster, manager):
             yield f"service ls is wrong: {name} has {row['Replicas']}, not {shown}"
     if running:
         yield f"containers run without a service: {dict(running)}"
+
+
+def check_updates(cluster, manager):
+    """No update or rollback is under way."""
     for service in cluster.inspect(manager, "service"):
         if service.get("UpdateStatus", {}).get("State") in {"updating", "rollback_started"}:
             yield f"an update does not end: {service['Spec']['Name']}"

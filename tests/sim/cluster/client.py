@@ -10,8 +10,11 @@ from typing import NamedTuple
 from unittest import mock
 
 from cli import main
+from cli.connection.endpoint import _tls_context
 
-PATIENCE_SECONDS = 90.0
+from .loop import NO_CHECK_TIME
+
+TIMEOUT_SECONDS = 90.0
 """After this time the user presses Ctrl-C."""
 
 
@@ -32,11 +35,12 @@ class _Output(io.TextIOWrapper):
 
 
 class _BlockingSocket(io.RawIOBase):
-    def __init__(self, loop, path, wait):
+    def __init__(self, loop, address, wait):
         self._loop, self._wait = loop, wait
-        self._socket = loop.network.create_socket(socket.AF_UNIX)
+        family = socket.AF_UNIX if isinstance(address, str) else socket.AF_INET
+        self._socket = loop.network.create_socket(family)
         self.sendall, self.shutdown = self._socket.send, self._socket.shutdown
-        loop.network.enqueue(self._socket, path)
+        wait(loop.sock_connect(self._socket, address))
 
     def makefile(self, _mode):
         return io.BufferedReader(self)
@@ -44,8 +48,11 @@ class _BlockingSocket(io.RawIOBase):
     def readable(self):
         return True
 
+    def recv(self, size):
+        return self._wait(self._loop.sock_recv(self._socket, size))
+
     def readinto(self, buffer):
-        data = self._wait(self._loop.sock_recv(self._socket, len(buffer)))
+        data = self.recv(len(buffer))
         buffer[: len(data)] = data
         return len(data)
 
@@ -53,9 +60,15 @@ class _BlockingSocket(io.RawIOBase):
         self._socket.close()
 
 
-def run_command(loop, host, line):
-    """Run `swarm LINE` on a host."""
-    deadline = loop.time() + PATIENCE_SECONDS
+def _create_tls_context(daemon):
+    context = _tls_context(daemon)
+    context.verify_flags |= NO_CHECK_TIME
+    return context
+
+
+def run_command(loop, host, line, bundle=None):
+    """Run `swarm LINE` on a host, or with a client's bundle against its API port."""
+    deadline = loop.time() + TIMEOUT_SECONDS
 
     async def limit(awaitable):
         async with asyncio.timeout_at(deadline):
@@ -68,10 +81,17 @@ def run_command(loop, host, line):
             raise KeyboardInterrupt from None
 
     variables = {"SWARM_DEBUG": "1", "DOCKER_CONFIG": str(host.config.state_dir / "client")}
+    address = f"tcp://{host.address}:2377" if bundle else f"unix://{host.config.socket}"
+    if bundle:
+        variables |= {"DOCKER_CERT_PATH": str(bundle), "DOCKER_TLS_VERIFY": "1"}
+
+    def connect(target):
+        return _BlockingSocket(loop, target, wait)
+
     with (
-        mock.patch(
-            "cli.connection.endpoint._connect_unix", lambda path: _BlockingSocket(loop, path, wait)
-        ),
+        mock.patch("socket.create_connection", connect),
+        mock.patch("cli.connection.endpoint._tls_context", _create_tls_context),
+        mock.patch("cli.connection.endpoint._connect_unix", connect),
         mock.patch("cli.program.SystemClock", return_value=host.clock),
         mock.patch("time.sleep", lambda seconds: wait(asyncio.sleep(seconds))),
         # It would run git, and sleep for as long as that takes.
@@ -80,5 +100,5 @@ def run_command(loop, host, line):
         contextlib.redirect_stdout(_Output()) as output,
         contextlib.redirect_stderr(_Output()) as errors,
     ):
-        code = main.run(["-H", f"unix://{host.config.socket}", *shlex.split(line)])
+        code = main.run(["-H", address, *shlex.split(line)])
     return Outcome(code, output.getvalue(), errors.getvalue())

@@ -27,7 +27,8 @@ class Cluster(Trace):
     def __init__(self, seed, root):
         super().__init__(ClusterLoop(random.Random(f"{seed}/network")), root)
         self.seed = seed
-        self.hosts = {}
+        self.hosts, self.features = {}, {}
+        self.installed = contextlib.ExitStack()
         self.loop.set_exception_handler(self._report_exception)
 
     def log(self, logger, method, event):
@@ -65,6 +66,10 @@ class Cluster(Trace):
                 role = "manager" if number <= managers else "worker"
                 token = self.require("n1", f"join-token -q {role}").strip()
                 self.require(host.name, f"join --token {token} {self.hosts['n1'].address}")
+
+    def is_of_feature(self, service):
+        """Tell whether a feature checks the service with this name."""
+        return service.startswith(tuple(self.features))
 
     def find_leader(self):
         """Return the host that leads in the newest term; n1 if none does."""
@@ -128,5 +133,6 @@ def open_cluster(seed):
             yield cluster
         finally:
             gc.enable()
-            cluster.close()
+            with cluster.installed:
+                cluster.close()
             structlog.configure(**logging)

@@ -43,6 +43,8 @@ class Host:
 
     Attributes:
         program: the running daemon's number in the loop; 0 while there is none.
+        opened: what the daemon holds, and is closed when it ends.
+        on_start: functions that get the configuration of each container that starts.
     """
 
     def __init__(self, cluster, number):
@@ -56,7 +58,8 @@ class Host:
         self.disk = Disk(random.Random(f"{self._seed}/disk"))
         self.machine = Machine(self.clock, random.Random(self._seed), root, self.address)
         self.machine.violations = cluster.violations
-        self.opened = []
+        self.machine.runtime.on_start = lambda config: [see(config) for see in self.on_start]
+        self.opened, self.on_start = [], []
         self.program = self._starts = 0
         self.node = self._signals = None
 
@@ -76,7 +79,10 @@ class Host:
         network.hosts[self.program] = self.address
         self._starts += 1
         self._signals = SimpleNamespace(ended=asyncio.Event(), shutdown=asyncio.Event())
-        world = SeededWorld(f"{self._seed}/{self._starts}", self.clock, self._list_models())
+        models = self._list_models()
+        for feature in self._cluster.features.values():
+            models |= feature.list_models(self)
+        world = SeededWorld(f"{self._seed}/{self._starts}", self.clock, models)
         world.host = self
         with enter_world(world):
             task = self._loop.start(self.program, lambda: self._serve(world))

@@ -14,7 +14,7 @@ from tests.sim.node.loop import PROGRAM, VirtualLoop
 from .tcp import Network, Socket
 
 # OpenSSL's X509_V_FLAG_NO_CHECK_TIME: it would compare certificates with the real date.
-_NO_CHECK_TIME = 0x200000
+NO_CHECK_TIME = 0x200000
 _TURNS_AT_ONCE_MAX = 50_000
 _DEBT_SECONDS_MAX = 0.005
 
@@ -144,12 +144,12 @@ class ClusterLoop(VirtualLoop):
         return await super()._create_connection_transport(sock, *arguments, **options)
 
     def _make_ssl_transport(self, sock, protocol, context, *arguments, **options):
-        context.verify_flags |= _NO_CHECK_TIME
+        context.verify_flags |= NO_CHECK_TIME
         return super()._make_ssl_transport(sock, protocol, context, *arguments, **options)
 
     async def start_tls(self, transport, protocol, context, **options):
         """Begin TLS on a connection."""
-        context.verify_flags |= _NO_CHECK_TIME
+        context.verify_flags |= NO_CHECK_TIME
         return await super().start_tls(transport, protocol, context, **options)
 
     async def getaddrinfo(self, *_arguments, **_options):

@@ -5,13 +5,17 @@ import json
 import shlex
 import traceback
 from typing import NamedTuple
+from unittest import mock
 
+from manager.store import Store
+from proto.world import get_world
 from tests.sim.node.loop import START
 from tests.sim.node.trace import SimulationError
 
 from . import checks
 from .cluster import open_cluster
 from .faults import FAULTS
+from .feature import load_feature
 from .ledger import Ledger
 
 SETTLE_SECONDS_MAX = 420.0
@@ -30,21 +34,30 @@ class Result(NamedTuple):
         return self.failure.partition(":")[0]
 
 
+class _Trap(NamedTuple):
+    write: int
+    kind: str
+    seconds: float
+
+
 class Player:
     """Acts out the lines of a story."""
 
     def __init__(self, cluster):
         self._cluster, self._ledger, self._faults = cluster, Ledger(), []
+        self.writes, self._trap = 0, None
 
     def perform(self, line):
         """Carry out one line; the README has their forms."""
         cluster = self._cluster
         cluster.note(line)
         match line.split():
-            case ["cluster", managers, workers]:
-                cluster.form(int(managers), int(workers))
-                checks.DataWatch(cluster)
-                self._ledger.assume(checks.read_facts(cluster, "n1"))
+            case ["cluster", managers, workers, *features]:
+                self._form(int(managers), int(workers), features)
+            case [name, *words] if name in cluster.features:
+                cluster.features[name].perform(words)
+            case ["at", "write", number, kind, "for", seconds]:
+                self._trap = _Trap(self.writes + int(number), kind, float(seconds))
             case ["wait", seconds]:
                 cluster.wait(float(seconds))
             case ["after", delay, kind, *names, "for", seconds]:
@@ -52,6 +65,31 @@ class Player:
                 self._faults.append(cluster.loop.create_task(fault))
             case _:
                 self._run(*line.split("$ ", 1))
+
+    def _form(self, managers, workers, features):
+        cluster, commit = self._cluster, Store._commit
+
+        def count_write(store, proposed):
+            commit(store, proposed)
+            self._spring_trap(get_world().host)
+
+        cluster.installed.enter_context(mock.patch.object(Store, "_commit", count_write))
+        for name in features:
+            cluster.features[name] = load_feature(name)(cluster)
+            cluster.installed.enter_context(cluster.features[name].install())
+        cluster.form(managers, workers)
+        checks.DataWatch(cluster)
+        for feature in cluster.features.values():
+            feature.set_up()
+        self._ledger.assume(checks.read_facts(cluster, "n1"))
+
+    def _spring_trap(self, leader):
+        self.writes += 1
+        if (trap := self._trap) and trap.write == self.writes:
+            loop = self._cluster.loop
+            loop.pause(leader.program, 1e-6)  # It tells nobody of the write.
+            fault = self._inject(0, trap.kind, [leader.name], trap.seconds)
+            self._faults.append(loop.create_task(fault, context=loop.outside.copy()))
 
     def _run(self, name, line):
         command, _, file = line.partition(" <<< ")
@@ -62,7 +100,10 @@ class Player:
         outcome = self._cluster.run(name, command)
         assert outcome.code != 125, outcome.errors
         self._cluster.note(f"exit {outcome.code}", errors=outcome.errors.strip())
-        self._ledger.record(words, json.loads(file or "{}"), has_succeeded=not outcome.code)
+        if not any(map(self._cluster.is_of_feature, words[2:])):
+            self._ledger.record(words, json.loads(file or "{}"), has_succeeded=not outcome.code)
+        for feature in self._cluster.features.values():
+            feature.record(words, outcome)
 
     async def _inject(self, delay, kind, names, seconds):
         cluster = self._cluster
@@ -74,7 +115,7 @@ class Player:
 
     def finish(self):
         """Wait for the faults to end, repair what the user has broken, and remove everything."""
-        cluster = self._cluster
+        cluster, self._trap = self._cluster, None
         for fault in self._faults:
             cluster.loop.run_until_complete(fault)
         self._settle(checks.check_nodes)
@@ -84,9 +125,15 @@ class Player:
         for name in cluster.hosts:
             if facts[name, "availability"] != "active":
                 self.perform(f"{manager}$ node update --availability active {name}")
-        self._settle(self._repair, checks.check_containers, checks.check_networks)
+        self._settle(
+            self._repair, checks.check_updates, checks.check_containers, checks.check_networks
+        )
+        for feature in cluster.features.values():
+            self._settle(lambda _cluster, leader, feature=feature: feature.check(leader))
+        for feature in cluster.features.values():
+            feature.clean_up(manager)
         self._settle(checks.check_alerts, self._check_quiet)
-        if names := [name for name, field in facts if field == "image"]:
+        if names := cluster.require(manager, "service ls -q").split():
             cluster.require(manager, f"service rm {' '.join(names)}")
         self._settle(checks.check_leftovers)
 
@@ -94,7 +141,7 @@ class Player:
         for service in cluster.inspect(manager, "service"):
             name, state = service["Spec"]["Name"], service.get("UpdateStatus", {}).get("State", "")
             image = service["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]
-            if "paused" in state or image == "crash:1":
+            if ("paused" in state or image == "crash:1") and not cluster.is_of_feature(name):
                 options = "-d --no-resolve-image --force --image web:1"
                 self.perform(f"{manager}$ service update {options} {name}")
                 yield f"a service cannot be repaired: {name}: {state}"

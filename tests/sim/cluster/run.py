@@ -6,6 +6,7 @@ import sys
 import time
 from pathlib import Path
 
+from tests.sim.cluster.feature import NAMES
 from tests.sim.cluster.play import play
 from tests.sim.cluster.shrink import shrink_story
 from tests.sim.cluster.stories import draw_story
@@ -28,6 +29,8 @@ def report(seed, story, options):
         print(*result.trace, sep="\n")
     if result.failure:
         print(f"seed {seed} failed: {result.failure}", flush=True)
+    else:
+        print(f"seed {seed} passed", file=sys.stderr)
     return result
 
 
@@ -37,13 +40,16 @@ def main():
     parser.add_argument("files", nargs="*", type=Path, help="stories, instead of seeds")
     parser.add_argument("--seed", type=int, default=0, help="the first")
     parser.add_argument("--count", type=int, default=1)
+    parser.add_argument("--features", nargs="*", choices=NAMES, help="instead of drawing them")
     parser.add_argument("--shrink", action="store_true", help="print a short story for a failure")
     parser.add_argument("--trace", action="store_true", help="print the logs of all daemons")
     options = parser.parse_args()
     if os.environ.get("PYTHONHASHSEED") != "0":
         os.execve(sys.executable, sys.orig_argv, os.environ | {"PYTHONHASHSEED": "0"})
     seeds = range(options.seed, options.seed + options.count)
-    stories = list(map(read_story, options.files)) or [(s, draw_story(s)) for s in seeds]
+    stories = list(map(read_story, options.files)) or [
+        (s, draw_story(s, options.features)) for s in seeds
+    ]
     results = [report(seed, story, options)._replace(trace=[]) for seed, story in stories]
     failed, seconds = sum(bool(r.failure) for r in results), sum(r.seconds for r in results)
     rate = seconds / time.process_time() / 60

@@ -2,8 +2,10 @@
 
 import json
 import random
+from functools import partial
 
 from .faults import FAULTS
+from .feature import NAMES, load_feature
 
 _SHAPES = ((1, 0), (1, 1), (1, 2), (2, 1), (3, 0), (3, 1), (3, 2))
 _SERVICES = ("a", "b", "c")
@@ -17,33 +19,48 @@ _WRONG = (
 
 
 class _Author:
-    def __init__(self, seed):
+    def __init__(self, seed, features):
         rng = self._rng = random.Random(f"{seed}/story")
         self._shape = rng.choice(_SHAPES)
         self._hosts = [f"n{i + 1}" for i in range(sum(self._shape))]
         self._managers = self._hosts[: self._shape[0]]
         self._created = []
         rare = (self._deploy, self._run_job, self._change_node, self._change_role, self._administer)
-        self._commands = {self._change_service: 4} | {draw: rng.randint(0, 2) for draw in rare}
+        weights = {self._change_service: 4} | {draw: rng.randint(0, 2) for draw in rare}
+        self._commands = {partial(self._address, draw): weight for draw, weight in weights.items()}
+        self._features = sorted(
+            rng.sample(NAMES, rng.randint(0, 2)) if features is None else features
+        )
+        for name in self._features:
+            lines = load_feature(name).draw_lines(rng, self._managers, self._hosts)
+            self._commands[lines.__next__] = 4
         self._faults = {name: rng.random() for name in rng.sample(list(FAULTS), rng.randint(1, 6))}
 
     def write(self):
         rng = self._rng
-        lines = ["cluster {} {}".format(*self._shape), "n1$ network create -d overlay net"]
+        lines = [
+            " ".join(["cluster", *map(str, self._shape), *self._features]),
+            "n1$ network create -d overlay net",
+        ]
         fault_rate = rng.uniform(0.1, 0.7)
         for _ in range(rng.randint(8, 24)):
             if rng.random() < fault_rate:
                 lines.append(self._draw_fault())
-            lines.append(f"{rng.choice(self._managers)}$ {self._choose(self._commands)()}")
+            lines.append(self._choose(self._commands)())
             if seconds := rng.choice((0, 0, 0.1, 1, 4, 15)):
                 lines.append(f"wait {seconds}")
         return lines
+
+    def _address(self, draw):
+        return f"{self._rng.choice(self._managers)}$ {draw()}"
 
     def _choose(self, weights):
         return self._rng.choices(list(weights), list(weights.values()))[0]
 
     def _draw_fault(self):
         rng, name = self._rng, self._choose(self._faults)
+        if name in {"kill", "unplug"} and rng.random() < 0.4:
+            return f"at write {rng.randint(1, 8)} {name} for {rng.choice((0.3, 5))}"
         count = {"cut": 2, "isolate": rng.randint(1, 2), "black-out": 0}.get(name, 1)
         words = " ".join([name, *rng.sample([*self._hosts, "leader"], count)])
         delay = round(rng.choice((0.01, 0.1, 2)) * rng.random(), 4)
@@ -120,6 +137,6 @@ class _Author:
         return self._rng.choice((*commands, "service logs a", self._rng.choice(_WRONG)))
 
 
-def draw_story(seed):
+def draw_story(seed, features=None):
     """Return the lines of a story."""
-    return _Author(seed).write()
+    return _Author(seed, features).write()

@@ -1,0 +1,53 @@
+"""A part of the product that only some stories use. Each module of `features` has one."""
+
+import contextlib
+import importlib
+from pathlib import Path
+
+NAMES = sorted(path.stem for path in Path(__file__).with_name("features").glob("*.py"))
+
+
+class Feature:
+    """Brings its own commands, models, faults and checks. Checks yield their findings.
+
+    The ledger and the check of containers leave out its services, whose names begin with the
+    feature's name.
+    """
+
+    def __init__(self, cluster):
+        self.cluster = cluster
+
+    @staticmethod
+    def draw_lines(rng, managers, hosts):
+        """Yield lines for a story without end. The list of managers changes as the story goes."""
+        raise NotImplementedError
+
+    def install(self):
+        """Return a context manager for the whole run; no host exists yet."""
+        return contextlib.nullcontext()
+
+    def list_models(self, _host):
+        """Return models of `external` functions, for each start of a daemon."""
+        return {}
+
+    def set_up(self):
+        """Prepare the new cluster, before any fault."""
+
+    def perform(self, words):
+        """Carry out a line that begins with the feature's name."""
+        raise NotImplementedError
+
+    def record(self, words, outcome):
+        """See any command of the story."""
+
+    def check(self, _manager):
+        """Is called after the faults have ended, until it finds nothing."""
+        return ()
+
+    def clean_up(self, manager):
+        """Remove what would go on writing, or keep an alert firing."""
+
+
+def load_feature(name):
+    """Return the class of a feature."""
+    return importlib.import_module(f"tests.sim.cluster.features.{name}").FEATURE

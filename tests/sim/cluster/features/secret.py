@@ -1,0 +1,46 @@
+"""A secret is rotated, and each container ends up with the last value."""
+
+import itertools
+
+from tests.sim.cluster.feature import Feature
+
+
+class Secret(Feature):
+    """`secret HOST VALUE` stores a new value."""
+
+    @staticmethod
+    def draw_lines(rng, managers, _hosts):
+        for number in itertools.count(1):
+            yield f"secret {rng.choice(managers)} password-{number}"
+
+    def set_up(self):
+        self._file, self._possible = self.cluster.root / "secret", {"password-0"}
+        self._file.write_text("password-0")
+        self.cluster.require("n1", f"secret create key {self._file}")
+        options = "-d --no-resolve-image --name secret --replicas 2 --secret key"
+        self.cluster.require("n1", f"service create {options} web:1")
+
+    def perform(self, words):
+        host, value = words
+        self._file.write_text(value)
+        has_failed = self.cluster.run(host, f"secret update key {self._file}").code
+        self._possible = {value, *(self._possible if has_failed else ())}
+
+    def check(self, _manager):
+        seen = [
+            file.data.decode()
+            for host in self.cluster.hosts.values()
+            for container, config in host.machine.runtime.running().items()
+            for file in host.machine.runtime.files[container]
+            if config.name.startswith("secret.") and file.target.endswith("/key")
+        ]
+        if seen not in [[value] * 2 for value in self._possible]:
+            yield f"tasks have the wrong secret: {seen}, not {sorted(self._possible)}"
+        for host in self.cluster.hosts.values():
+            files, real = host.disk.files, host.config.worker_dir.glob("worker.db*")
+            contents = [*map(files.content, files.paths()), *(path.read_bytes() for path in real)]
+            if any(b"password-" in content for content in contents):
+                yield f"a secret is on a disk in the clear: {host.name}"
+
+
+FEATURE = Secret

@@ -1,0 +1,41 @@
+"""Whole clusters survive their stories. Each run is a process, for a fixed hash seed."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.support.packages import ROOT
+
+from .shrink import shrink_story
+
+
+def simulate(*arguments):
+    """Return the output of a run in which every story has passed."""
+    command = [sys.executable, "-m", "tests.sim.cluster.run", *arguments]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout[-5000:] + done.stderr
+    return done
+
+
+def test_drawn_stories_pass():
+    """`make clusters` plays more."""
+    assert "0 of 20 failed" in simulate("--count", "20").stderr
+
+
+def test_stories_that_once_failed_pass():
+    """Each file says what it has found."""
+    files = sorted(Path(__file__).with_name("found").glob("*.story"))
+    assert f"0 of {len(files)} failed" in simulate(*files).stderr
+
+
+def test_a_seed_always_gives_the_same_trace():
+    """Also after another seed in the same process."""
+    alone = simulate("--seed", "5", "--trace").stdout.splitlines()
+    later = simulate("--seed", "4", "--count", "2", "--trace").stdout.splitlines()
+    assert later[-len(alone) :] == alone
+
+
+def test_a_story_shrinks_to_the_lines_that_matter():
+    """The first line forms the cluster."""
+    story = list("abcdefghijk")
+    assert shrink_story(story, lambda lines: {"d", "i"} <= set(lines)) == ["a", "d", "i"]
