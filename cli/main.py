@@ -9,6 +9,7 @@ traceback.
 from __future__ import annotations
 
 import errno
+import functools
 import os
 import sys
 from typing import TYPE_CHECKING
@@ -16,7 +17,6 @@ from typing import TYPE_CHECKING
 import click
 
 from cli.errors import CommandError, OutputClosedError
-from cli.groups import alerts, backups, git, proxy, replication, repo, scanning, storage, trust
 from cli.groups.access import ACCESS_GROUPS, ACCESS_TABLES
 from cli.program import Console, Entry, LazyGroup, declare_command
 from proto.errors import SwarmError
@@ -77,7 +77,7 @@ PIPE_EXIT_CODE = 141
 
 _BUILD = declare_command(cli.commands.images.build.BUILD, "Build an image from a Dockerfile")
 
-TABLES: dict[str, dict[str, Entry]] = {
+_BASIC_TABLES: dict[str, dict[str, Entry]] = {
     **ACCESS_TABLES,
     "swarm": {
         **ACCESS_GROUPS,
@@ -588,10 +588,28 @@ TABLES: dict[str, dict[str, Entry]] = {
         "down": declare_command(cli.commands.setup.lab.DOWN, "Remove a lab and all its files"),
     },
 }
-"""All commands by group and name, each with its module and its summary."""
-for _more in (alerts, backups, git, proxy, replication, repo, scanning, storage, trust):
-    for _group, _entries in _more.TABLES.items():
-        TABLES.setdefault(_group, {}).update(_entries)
+"""The commands by group and name, apart from those that `_load_tables` adds."""
+
+TABLES: dict[str, dict[str, Entry]]
+"""All commands by group and name, each with its module and its summary; loaded at first use."""
+
+
+@functools.cache
+def _load_tables() -> dict[str, dict[str, Entry]]:
+    from cli.groups import alerts, backups, git, proxy, replication, repo, scanning, storage, trust  # noqa: PLC0415 -- see `_choose_program`
+
+    tables = {group: dict(entries) for group, entries in _BASIC_TABLES.items()}
+    for feature in (alerts, backups, git, proxy, replication, repo, scanning, storage, trust):
+        for group, entries in feature.TABLES.items():
+            assert entries.keys().isdisjoint(tables.get(group, ()))
+            tables.setdefault(group, {}).update(entries)
+    return tables
+
+
+def __getattr__(name: str) -> dict[str, dict[str, Entry]]:
+    if name != "TABLES":
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return _load_tables()
 
 
 @click.pass_context
@@ -611,9 +629,25 @@ def _show_version(ctx: click.Context, _option: click.Parameter, *, wanted: bool)
 
 def program() -> LazyGroup:
     """Return the click group of the whole program."""
+    return _create_group(_load_tables())
+
+
+def _choose_program(words: list[str]) -> LazyGroup:
+    """Leave out the tables of features for a command such as `service ls`, to start sooner."""
+    match words:
+        case ["-H" | "--host" | "-c" | "--context", _, group, name, *_] | [group, name, *_]:
+            entry = _BASIC_TABLES.get(group, {}).get(name)
+            if group in _BASIC_TABLES["swarm"] and entry is not None and entry.module:
+                return _create_group(_BASIC_TABLES)
+        case _:
+            pass
+    return program()
+
+
+def _create_group(tables: dict[str, dict[str, Entry]]) -> LazyGroup:
     return LazyGroup(
         "swarm",
-        TABLES,
+        tables,
         "swarm",
         "A container orchestrator with Docker Swarm's commands",
         params=[
@@ -634,7 +668,8 @@ def program() -> LazyGroup:
 def run(arguments: list[str] | None = None) -> int:
     """Run a command line; return the exit code."""
     try:
-        code = program().main(arguments, "swarm", standalone_mode=False)
+        group = _choose_program(sys.argv[1:] if arguments is None else arguments)
+        code = group.main(arguments, "swarm", standalone_mode=False)
     except SwarmError as error:
         return _report(error.message, error.exit_code if isinstance(error, CommandError) else 1)
     except click.ClickException as error:
