@@ -99,11 +99,12 @@ def test_local_volume_moves_with_its_task_or_stays_whole(cluster):
 
 def test_stack_is_converted_rolled_back_with_its_data_and_restored(cluster, tmp_path):
     """Its backups follow the volume through the conversion and a drain."""
-    assert deploy(cluster, tmp_path, "one", "{}").returncode == 0
+    assert deploy(cluster, tmp_path, "one", "{labels: {swarm.backup.check: ls}}").returncode == 0
     set_directory_target(cluster, tmp_path)
     cluster.swarm("m1", "volume", "backup", "shop_data")
     assert "swarm volume convert shop_data" in deploy(cluster, tmp_path, "one", REPLICATED).stderr
     cluster.swarm("m1", "volume", "convert", *OPTIONS, "shop_data")
+    assert cluster.api("m1", "GET", "/volumes/shop_data")["Labels"]["swarm.backup.check"] == "ls"
     assert deploy(cluster, tmp_path, "one", REPLICATED).returncode == 0
     owner, standby = wait_for_copies(cluster, "shop_data")
 

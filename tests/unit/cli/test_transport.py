@@ -315,7 +315,10 @@ def test_commands_import_little(tmp_path: Path) -> None:
     assert done.stdout.splitlines()[-1] == str(
         [
             f"proto.{name}"
-            for name in ("aliases", "clock", "errors", "late", "marks", "references", "text")
+            for name in (
+                *("aliases", "clock", "errors", "images", "images.references", "late", "marks"),
+                *("text", "units", "units.durations"),
+            )
         ]
     )
 
