@@ -35,6 +35,7 @@ from manager.controllers.backups.work import Work
 from manager.store import Transaction, View
 from manager.store.backups import get_target
 from manager.store.replicated import is_up
+from proto.channel.messages import Progress
 from proto.errors import (
     NotLeaderError,
     ResourceExhaustedError,
@@ -69,7 +70,7 @@ class Drill(Work):
             except NotLeaderError:
                 raise
             except UnavailableError as error:  # A node's reboot says nothing about the backup.
-                self._report(m.Progress(f"starting again: {error.message}"))
+                self._report(Progress(f"starting again: {error.message}"))
                 await asyncio.sleep(_PAUSE_SECONDS)
         return await self._attempt()
 
@@ -79,7 +80,7 @@ class Drill(Work):
         repository = Repository(self._context, self.job.set_id)
         storage, state_dir = repository.storage, self._context.services.config.state_dir
         await self._refresh_labels(repository.row)
-        self._report(m.Progress("opening the records"))
+        self._report(Progress("opening the records"))
         view, row = self._store.view(), repository.row
         rows = (row, *plans.list_companions(view, row))
         if row.name:
@@ -123,14 +124,14 @@ class Drill(Work):
                 return
             if clock.monotonic() >= deadline:
                 return
-            self._report(m.Progress(f"waiting for node {node.name}"))
+            self._report(Progress(f"waiting for node {node.name}"))
             await asyncio.sleep(1)
 
     async def _drill_state(self, repository: Repository, records: Sequence[BackupSet]) -> str:
         storage, services = repository.storage, self._context.services
         state_dir, target = services.config.state_dir, get_target(self._store.view())
         row, entry = choose_state(records)
-        self._report(m.Progress("decoding the state"))
+        self._report(Progress("decoding the state"))
         view = (await load_state(storage, state_dir, (row, entry), repository.keys.key)).view
         if target is not None:
             now = self._context.clock.wall()
@@ -141,7 +142,7 @@ class Drill(Work):
             async for piece in stream:
                 done += len(piece)
                 note_progress()
-                self._report(m.Progress("verifying the images", done, entry.size_bytes))
+                self._report(Progress("verifying the images", done, entry.size_bytes))
                 yield piece
 
         async def verify(stream: AsyncIterator[bytes]) -> None:

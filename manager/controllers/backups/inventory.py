@@ -14,7 +14,7 @@ from proto.errors import SwarmError, UnavailableError
 from proto.names import is_volume_name
 from proto.objects import Node
 from proto.world import get_world
-from worker.backups.messages import Inventory, ListVolumes, VolumeFacts
+from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
 
 if TYPE_CHECKING:
     from manager.controllers.host import BackupLinks

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from proto.channel.messages import Failed, Message, Progress
 from proto.channel.sockets import Channel
 from proto.errors import PreconditionError, RuntimeFailedError, UnavailableError
 from proto.levels import BACKUPS_LEVEL
@@ -42,7 +43,7 @@ class Assistance(NamedTuple):
 
     serve: Callable[[socket.socket], Awaitable[None]]
     answer: Callable[[m.Request], Awaitable[str]]
-    report: Callable[[m.Progress], None]
+    report: Callable[[Progress], None]
     serve_by_volume: Mapping[str, Callable[[socket.socket], Awaitable[None]]] = {}
 
 
@@ -60,7 +61,7 @@ async def send_order(
         channel = Channel(own, _DECODER, f"node {node.name}")
         await channel.send(order)
         result = await _Conversation(links, node, channel, help_).run()
-    if isinstance(result, m.Failed):
+    if isinstance(result, Failed):
         raise RuntimeFailedError(printable(result.message, TEXT_CHARACTERS_MAX))
     if not isinstance(result, kind):
         raise UnavailableError(f"node {node.name} has sent an invalid result")
@@ -76,9 +77,9 @@ class _Conversation:
         self._channel = channel
         self._help = help_
         self._tasks: list[asyncio.Task[None]] = []
-        self._result: asyncio.Future[m.Message] = asyncio.get_running_loop().create_future()
+        self._result: asyncio.Future[Message] = asyncio.get_running_loop().create_future()
 
-    async def run(self) -> m.Message:
+    async def run(self) -> Message:
         self._start(self._listen())
         self._start(self._ping())
         try:
@@ -104,7 +105,7 @@ class _Conversation:
         activity: int | None = 0
         while not self._result.done():
             message = await self._channel.receive()
-            if isinstance(message, m.Progress):
+            if isinstance(message, Progress):
                 # A node that measures nothing may be working, so it must not reach the limit.
                 if message.activity is None or message.activity != activity:
                     note_progress()

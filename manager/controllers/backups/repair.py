@@ -22,9 +22,9 @@ from manager.backups.requestfilter import Access
 from manager.controllers.backups.keyfiles import list_intact_keys
 from manager.controllers.backups.queries import read_json
 from manager.controllers.backups.repository import Repository
+from proto.channel.messages import Progress
 from proto.errors import ProviderError, RuntimeFailedError
 from proto.world import draw_secret, get_world
-from worker.backups.messages import Progress
 from worker.backups.restic import DIRECTORY
 
 _LOST_SNAPSHOT, _LOST_DATA = "its snapshot file is lost or corrupt", "some of its data is lost"

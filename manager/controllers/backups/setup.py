@@ -28,6 +28,7 @@ from manager.controllers.backups.rclone import Storage
 from manager.controllers.backups.recovery import fetch_set_records, open_records
 from manager.store import Store, Transaction
 from manager.store.backups import get_keys, get_target
+from proto.channel.messages import Text
 from proto.errors import InvalidError, PreconditionError, ProviderError, SwarmError
 from proto.ids import new_id
 from proto.levels import BACKUPS_LEVEL
@@ -37,7 +38,7 @@ from proto.volumes.backuplabels import SCHEDULE_DEFAULT, parse_schedule
 from proto.volumes.backuprecords import wrap_key
 from proto.volumes.backupwire import TargetAccess, TargetSpec
 from proto.world import get_world
-from worker.backups.messages import ReadMarker, Text
+from worker.backups.messages import ReadMarker
 from worker.backups.restic import find_missing_program
 from worker.children import end_tool, start_tool
 

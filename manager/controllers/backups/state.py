@@ -17,9 +17,10 @@ from manager.controllers.backups.repository import Repository
 from manager.controllers.context import Context
 from manager.controllers.images.backup import frame_state
 from manager.store.backup import Backup, seal_backup
+from proto.channel.messages import Progress
 from proto.errors import SwarmError
 from proto.world import get_world
-from worker.backups.messages import Progress, Snapshot
+from worker.backups.messages import Snapshot
 
 
 class _ImagesError(Exception):

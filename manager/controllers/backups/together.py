@@ -20,6 +20,7 @@ from manager.controllers.backups.orders import TEXT_CHARACTERS_MAX, send_order
 from manager.controllers.backups.repository import Repository, require_set
 from manager.controllers.backups.work import Work
 from manager.controllers.context import Context
+from proto.channel.messages import Failed
 from proto.errors import NotLeaderError, RuntimeFailedError, SwarmError, reason_of
 from proto.objects import BackupJob, Node
 from proto.objects.backups import BACKUP
@@ -101,7 +102,7 @@ class JointBackup(Work):
         taken_at, snapshots = self._limit_time(result.taken_at, started), {}
         for name in helps:
             found = result.results.get(name)
-            if isinstance(found, m.Failed):
+            if isinstance(found, Failed):
                 message = printable(found.message, TEXT_CHARACTERS_MAX)
                 causes = (self._repositories[name].storage.last_error, message)
                 self._errors.setdefault(name, "; ".join(filter(None, causes)))

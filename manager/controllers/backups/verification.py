@@ -16,10 +16,10 @@ from manager.controllers.backups.layout import STATES
 from manager.controllers.backups.repair import Findings, Repair
 from manager.controllers.backups.repository import Repository
 from manager.controllers.backups.statereader import extract_state, read_copy
+from proto.channel.messages import Progress
 from proto.errors import RuntimeFailedError
 from proto.objects import BackupSet
 from proto.objects.backups import CLUSTER_SET_ID
-from worker.backups.messages import Progress
 
 SAMPLE_SHARE = 0.1
 _CLOSED = "the repository's config or key file is lost or corrupt"

@@ -27,6 +27,7 @@ from manager.controllers.context import Context
 from manager.store import Transaction
 from manager.store.replicated import find_volume
 from proto.access.collections import is_within_any
+from proto.channel.messages import Progress, Text
 from proto.errors import (
     ConflictError,
     DeniedError,
@@ -42,6 +43,7 @@ from proto.text import printable
 from proto.volumes.backuplabels import DUMP, LIVE, PAUSE, STOP, parse_policy
 from proto.volumes.labellevels import limit_labels
 from worker.backups import messages as m
+from worker.copying.messages import Inventory
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -64,7 +66,7 @@ class Work:
         self._links = context.services.backup_links()
         self.job = job
         self.jobs: tuple[BackupJob, ...] = (job,)
-        self.progress = m.Progress("starting")
+        self.progress = Progress("starting")
 
     async def run(self) -> None:
         """Do the job, and record its success.
@@ -88,7 +90,7 @@ class Work:
                 raise
             raise RuntimeFailedError(f"{repository.storage.last_error}; {error.message}") from error
 
-    def _report(self, progress: m.Progress) -> None:
+    def _report(self, progress: Progress) -> None:
         self.progress = (
             replace(progress, step=printable(progress.step, 100))
             if progress.step
@@ -107,7 +109,7 @@ class Work:
             raise ConflictError("the node is not in the cluster any more")
         return node
 
-    async def _ask_node(self, node: Node) -> m.Inventory:
+    async def _ask_node(self, node: Node) -> Inventory:
         """Update the sets of a node, which may still be connecting to a new leader."""
         deadline = self._context.clock.monotonic() + RECONNECT_SECONDS_MAX
         while True:
@@ -208,7 +210,7 @@ class Work:
         return order.method, await send_order(self._links, node, order, m.Snapshot, assistance)
 
     async def _prepare_order(
-        self, job: BackupJob, repository: Repository, inventory: m.Inventory
+        self, job: BackupJob, repository: Repository, inventory: Inventory
     ) -> m.TakeBackup:
         row = repository.row
         _check_allowed(job, row)
@@ -320,7 +322,7 @@ class Work:
         try:
             node = self._require_node(self.job.node_id)
             async with asyncio.timeout(DISCARD_SECONDS_MAX):
-                await send_order(self._links, node, m.DiscardStaging(self.job.id), m.Text)
+                await send_order(self._links, node, m.DiscardStaging(self.job.id), Text)
         except (SwarmError, TimeoutError) as error:
             volume = m.name_staging_volume(self.job.id)
             log.warning("staging_volume_left", volume=volume, error=reason_of(error))
@@ -338,7 +340,7 @@ class Work:
             await repository.tidy_records()
             message = "its record is encrypted for the recipient"
         else:
-            self._report(m.Progress("deleting expired backups"))
+            self._report(Progress("deleting expired backups"))
             if not repository.row.verify_error:
                 await repository.prune()
             message = ""
@@ -346,7 +348,7 @@ class Work:
 
     async def _remove(self, repository: Repository) -> None:
         _check_allowed(self.job, repository.row)
-        self._report(m.Progress("deleting"))
+        self._report(Progress("deleting"))
         if entry_id := self.job.entry_id:
             await repository.check_owner()
             await repository.commit(
