@@ -101,9 +101,11 @@ ui-test: browser
 sim: setup
 	PYTHONHASHSEED=0 SWARM_SIM_SEEDS=$(SEEDS) $(PY) -m pytest tests/sim tests/unit/serving/test_stories.py tests/unit/raft_node/test_chaos.py tests/unit/raft/test_crash.py
 
-## Whole clusters in the simulator: COUNT stories from SEED on
+## Whole clusters in the simulator: COUNT stories from SEED on, and two searches
 clusters: setup
 	$(PY) -m tests.sim.cluster.run --seed $(or $(SEED),0) --count $(or $(COUNT),200) --shrink
+	$(PY) -m tests.sim.cluster.search_crashes
+	$(PY) -m tests.sim.cluster.search_fields
 
 ## The property tests, the costly ones with FACTOR times as many examples
 properties: setup

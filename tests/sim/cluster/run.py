@@ -12,6 +12,12 @@ from tests.sim.cluster.shrink import shrink_story
 from tests.sim.cluster.stories import draw_story
 
 
+def fix_hash_seed():
+    """Start the program again, if the order of sets would differ from run to run."""
+    if os.environ.get("PYTHONHASHSEED") != "0":
+        os.execve(sys.executable, sys.orig_argv, os.environ | {"PYTHONHASHSEED": "0"})
+
+
 def read_story(path):
     """Return the seed and the lines of a file."""
     first, *lines = [line for line in path.read_text().splitlines() if line and line[0] != "#"]
@@ -44,8 +50,7 @@ def main():
     parser.add_argument("--shrink", action="store_true", help="print a short story for a failure")
     parser.add_argument("--trace", action="store_true", help="print the logs of all daemons")
     options = parser.parse_args()
-    if os.environ.get("PYTHONHASHSEED") != "0":
-        os.execve(sys.executable, sys.orig_argv, os.environ | {"PYTHONHASHSEED": "0"})
+    fix_hash_seed()
     seeds = range(options.seed, options.seed + options.count)
     stories = list(map(read_story, options.files)) or [
         (s, draw_story(s, options.features)) for s in seeds
