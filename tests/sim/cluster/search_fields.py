@@ -48,7 +48,7 @@ FIELDS = {
     "tty": (False, True),
     "ulimits": ({"nofile": 100}, {"nproc": 100}),
     "user": ("1", "2:2"),
-    "volumes": (["a:/a"], ["b:/a:ro"]),
+    "volumes": (["one:/a"], ["two:/a:ro"]),
     "working_dir": ("/a", "/b"),
 }
 _VARYING = re.compile(r"\b([0-9a-z]{25}|[0-9a-f]{64}|[0-9a-f]{12}|(10|172)(\.\d+){3})\b")
@@ -65,7 +65,12 @@ def deploy(cluster, field, value):
     for name in "ab":
         (cluster.root / name).write_text(name)
     files, plain = {name: {"file": name} for name in "ab"}, {name: {} for name in "ab"}
-    objects = {"secrets": files, "configs": files, "networks": plain, "volumes": plain}
+    objects = {
+        "secrets": files,
+        "configs": files,
+        "networks": plain,
+        "volumes": {"one": {}, "two": {}},
+    }
     (path := cluster.root / "compose.yml").write_text(
         json.dumps({"services": {"web": service}, **objects})
     )
