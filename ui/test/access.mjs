@@ -13,7 +13,11 @@ test("sizes and durations are read back exactly", () => {
     assert.equal(parseDuration(durationText(seconds)), seconds);
   assert.equal(parseSize(" 1.5 GiB "), 1.5 * 2 ** 30);
   for (const text of ["", "-1", "1X", "1,5G"]) assert.throws(() => parseSize(text), /not a size/);
-  for (const text of ["", "30", "0d", "1.5d", "1w"])
+  assert.deepEqual(
+    ["1.5d", "1w", "1m30s", "500ms", ".5h"].map(parseDuration),
+    [129_600, 604_800, 90, 0.5, 1800],
+  );
+  for (const text of ["", "30", "0d", "1y", "-1h", "1h30", "1 h"])
     assert.throws(() => parseDuration(text), /not a duration/);
 });
 

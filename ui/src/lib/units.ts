@@ -2,6 +2,15 @@
 
 const SIZE_UNITS = "bkmgtp";
 const SECONDS: Record<string, number> = { d: 86_400, h: 3600, m: 60, s: 1 };
+const OTHER_SECONDS: Record<string, number> = {
+  w: 604_800,
+  ms: 1e-3,
+  us: 1e-6,
+  µs: 1e-6,
+  μs: 1e-6,
+  ns: 1e-9,
+};
+const DURATION_PART = /(\d+(?:\.\d*)?|\.\d+)([^\d.]{1,2})/gy;
 
 /** Reads `512M` or `1.5GiB`; all units are powers of 1024. */
 export function parseSize(text: string): number {
@@ -17,11 +26,14 @@ export function sizeText(bytes: number): string {
   return `${bytes / 1024 ** power}${power ? SIZE_UNITS[power]?.toUpperCase() : ""}`;
 }
 
-/** Reads `30d` or `90m`, and returns seconds. */
+/** Reads `30d`, `0.5h` or `1m30s`, as `proto/units/durations.py` does, and returns seconds. */
 export function parseDuration(text: string): number {
-  const [, number, unit = ""] = /^(\d+(?=d)|\d+(?:\.\d+)?(?!d))([dhms])$/.exec(text.trim()) ?? [];
-  const seconds = Number(number) * (SECONDS[unit] ?? 0);
-  if (seconds > 0) return seconds;
+  let seconds = 0;
+  const rest = text.trim().replace(DURATION_PART, (_, number: string, unit: string) => {
+    seconds += Number(number) * (SECONDS[unit] ?? OTHER_SECONDS[unit] ?? NaN);
+    return "";
+  });
+  if (!rest && seconds > 0 && Number.isFinite(seconds)) return seconds;
   throw new Error(`“${text}” is not a duration. Use a number and a unit, such as 12h or 30d.`);
 }
 
