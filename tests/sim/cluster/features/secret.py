@@ -26,7 +26,9 @@ class Secret(Feature):
         has_failed = self.cluster.run(host, f"secret update key {self._file}").code
         self._possible = {value, *(self._possible if has_failed else ())}
 
-    def check(self, _manager):
+    def check(self, manager):
+        if '"paused"' in self.cluster.require(manager, "service inspect secret"):
+            self.cluster.require(manager, "service update -d --force secret")
         seen = [
             file.data.decode()
             for host in self.cluster.hosts.values()
