@@ -133,7 +133,7 @@ class Guarded:
     def __getattr__(self, name: str) -> Any:
         """Reads go through; changes are checked."""
         found = getattr(self._control, name)
-        if name in {"create", "update", "remove"}:
+        if name in {"create", "update", "submit", "remove"}:
             return lambda *args, **kwargs: self._change(found, *args, **kwargs)
         return Guarded(self._manager, found) if name in PARTS else found
 
