@@ -48,9 +48,11 @@ def verify_and_drill(cluster, admin):
     admin.dialog.locator("button[type=submit]").click()
     expect(admin.dialog).to_contain_text("payroll on m1 has no backup yet")
     admin.page.keyboard.press("Escape")
-    expect(admin.row("Drill of volume orders")).to_contain_text("Running the check command")
+    expect(admin.row(re.compile("Drill of volume orders"))).to_contain_text(
+        "Running the check command"
+    )
     assert "backup-target cancel" in admin.act("Cancel: Drill of volume orders on m1")
-    expect(admin.row("Drill of volume orders")).to_contain_text("It was cancelled")
+    expect(admin.row(re.compile("Drill of volume orders"))).to_contain_text("It was cancelled")
     expect(admin.row("Drill of the cluster")).to_contain_text("Done")
     expect(admin.main).not_to_contain_text(re.compile("Last restored\\s*Not yet"))
 
