@@ -66,7 +66,7 @@ def _create_tls_context(daemon):
     return context
 
 
-def run_command(loop, host, line, bundle=None):
+def run_command(loop, host, line, bundle=None, text=""):
     """Run `swarm LINE` on a host, or with a client's bundle against its API port."""
     deadline = loop.time() + TIMEOUT_SECONDS
 
@@ -96,6 +96,7 @@ def run_command(loop, host, line, bundle=None):
         mock.patch("time.sleep", lambda seconds: wait(asyncio.sleep(seconds))),
         # It would run git, and sleep for as long as that takes.
         mock.patch("proto.version._CHECKOUT", host.config.state_dir / "no checkout"),
+        mock.patch("sys.stdin", io.TextIOWrapper(io.BytesIO(text.encode()))),
         mock.patch.dict(os.environ, variables),
         contextlib.redirect_stdout(_Output()) as output,
         contextlib.redirect_stderr(_Output()) as errors,

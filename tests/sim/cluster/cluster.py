@@ -67,6 +67,12 @@ class Cluster(Trace):
                 token = self.require("n1", f"join-token -q {role}").strip()
                 self.require(host.name, f"join --token {token} {self.hosts['n1'].address}")
 
+    def start_server(self, address, serve):
+        """Run an outside service on a machine of its own."""
+        program = len(self.loop.network.hosts)
+        self.loop.network.hosts[program] = address
+        self.loop.run_until_complete(self.loop.start(program, serve))
+
     def is_of_feature(self, service):
         """Tell whether a feature checks the service with this name."""
         return service.startswith(tuple(self.features))
@@ -80,15 +86,15 @@ class Cluster(Trace):
         self.loop.run_until_complete(asyncio.sleep(seconds))
         self.raise_violations()
 
-    def run(self, name, line):
-        """Run a command of `swarm` on a host."""
-        outcome = run_command(self.loop, self.hosts[name], line)
+    def run(self, name, line, text=""):
+        """Run a command of `swarm` on a host, with a text as its input."""
+        outcome = run_command(self.loop, self.hosts[name], line, text=text)
         self.raise_violations()
         return outcome
 
-    def require(self, name, line):
+    def require(self, name, line, text=""):
         """Return the output of a command that has to succeed."""
-        outcome = self.run(name, line)
+        outcome = self.run(name, line, text)
         if outcome.code:
             raise SimulationError(f"a command failed: {line}: {outcome.errors.strip()}")
         return outcome.output
@@ -111,6 +117,8 @@ class Cluster(Trace):
         self.loop.set_exception_handler(lambda *_: None)
         for host in self.hosts.values():
             host.kill()
+        for program in filter(None, self.loop.network.hosts):
+            self.loop.kill(program)
         self.loop.run_until_complete(bury())
         self.loop.close()
 

@@ -40,12 +40,12 @@ class Feature:
     def record(self, words, outcome):
         """See any command of the story."""
 
+    def repair(self):
+        """Do what a user has to do after the faults, before the nodes can work."""
+
     def check(self, _manager):
         """Is called after the faults have ended, until it finds nothing."""
         return ()
-
-    def clean_up(self, manager):
-        """Remove what would go on writing, or keep an alert firing."""
 
 
 def load_feature(name):

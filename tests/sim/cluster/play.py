@@ -118,6 +118,9 @@ class Player:
         cluster, self._trap = self._cluster, None
         for fault in self._faults:
             cluster.loop.run_until_complete(fault)
+        cluster.wait(1)
+        for feature in cluster.features.values():
+            feature.repair()
         self._settle(checks.check_nodes)
         manager = cluster.find_leader().name
         for finding in self._ledger.compare(facts := checks.read_facts(cluster, manager)):
@@ -130,8 +133,6 @@ class Player:
         )
         for feature in cluster.features.values():
             self._settle(lambda _cluster, leader, feature=feature: feature.check(leader))
-        for feature in cluster.features.values():
-            feature.clean_up(manager)
         self._settle(checks.check_alerts, self._check_quiet)
         if names := cluster.require(manager, "service ls -q").split():
             cluster.require(manager, f"service rm {' '.join(names)}")
