@@ -1,8 +1,9 @@
 """Makes mutants of a module: its source with one small mistake each. Pure.
 
 A mutant is a change that a person could make by error: another comparison, a number that is one
-too large, a condition that always or never holds, a statement left out. If no test fails with it,
-either nobody looks at that place, or the mutant means the same as the original.
+too large, a condition that always or never holds, a statement or a part of a condition left out. If
+no test fails with it, either nobody looks at that place, or the mutant means the same as the
+original.
 
 Left as they are, since no test could or should tell:
 
@@ -331,8 +332,9 @@ def _changes(  # noqa: C901 -- one row a kind of mistake
         case ast.Compare(ops=operations):
             for place, operation in enumerate(operations):
                 yield _with_comparison(place, COMPARISONS[type(operation)])
-        case ast.BoolOp(op=operation):
+        case ast.BoolOp(op=operation, values=operands):
             yield _with_op(ast.Or if isinstance(operation, ast.And) else ast.And)
+            yield from map(_without_operand, range(len(operands)))
         case ast.UnaryOp(op=ast.Not()):
             yield lambda old: old.operand  # type: ignore[attr-defined]
         case ast.BinOp(op=operation) | ast.AugAssign(op=operation) if type(operation) in OPERATORS:
@@ -367,6 +369,15 @@ def _with_op(operation: type[ast.AST]) -> Callable[[ast.AST], ast.AST]:
         new = copy.copy(old)
         new.op = operation()  # type: ignore[attr-defined]
         return new
+
+    return replace
+
+
+def _without_operand(place: int) -> Callable[[ast.AST], ast.AST]:
+    def replace(old: ast.AST) -> ast.AST:
+        assert isinstance(old, ast.BoolOp)
+        rest = old.values[:place] + old.values[place + 1 :]
+        return ast.BoolOp(old.op, rest) if len(rest) > 1 else copy.copy(rest[0])
 
     return replace
 

@@ -58,6 +58,7 @@ def chosen(options: argparse.Namespace, known: dict[str, Verdict]) -> list[tuple
     every = [
         (path, mutant)
         for path in sorted(CORE.glob("*.py"))
+        if path.stem != "__init__"  # It only exports names.
         for mutant in mutants_of(path.read_text(), path.stem)
         if options.only in mutant.key
     ]

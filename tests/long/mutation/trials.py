@@ -45,7 +45,7 @@ _MEMORY_BYTES_MAX = 2 << 30
 _HITS = "_statements_reached"
 # What is imported already is so on purpose.
 ARGUMENTS = (
-    *("-q", "-p", "no:cacheprovider"),
+    *("-q", "--tb=no", "-p", "no:cacheprovider"),
     *("-W", "ignore::pytest.PytestAssertRewriteWarning"),
 )
 

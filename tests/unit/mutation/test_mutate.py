@@ -31,6 +31,8 @@ KEYS = [
     f"m Counter.add: {_SUM} -> True",
     f"m Counter.add: {_SUM} -> False",
     f"m Counter.add: {_SUM} -> self.total + number <= self.limit or self.is_open",
+    f"m Counter.add: {_SUM} -> self.is_open",
+    f"m Counter.add: {_SUM} -> self.total + number <= self.limit",
     f"m Counter.add: {_SUM} -> self.total + number < self.limit and self.is_open",
     f"m Counter.add: {_SUM} -> self.total - number <= self.limit and self.is_open",
     "m Counter.add: self.total += number -> pass",
