@@ -26,5 +26,7 @@ def was_promoted(view: View, context: Calls) -> bool:
     certificate = x509.load_pem_x509_certificate(
         next(iter(context.auth_context()["x509_pem_cert"]))
     )
-    # Certificates have whole seconds.
-    return certificate.not_valid_before_utc.timestamp() + BACKDATE_SECONDS >= int(node.updated_at)
+    # Certificates have whole seconds. An external CA may not backdate them.
+    is_external = view.cluster is not None and view.cluster.spec.external_cas
+    backdate = 0 if is_external else BACKDATE_SECONDS
+    return certificate.not_valid_before_utc.timestamp() + backdate >= int(node.updated_at)

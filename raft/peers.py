@@ -28,6 +28,8 @@ from raft.state import MemberState
 HOLD_SECONDS = 0.002
 # A removed peer stays connected so long, to learn of its removal.
 PARTING_SECONDS = 2.0
+# A learner never campaigns, and so would remember a silent leader for ever.
+_SILENCE_SECONDS = 5.0
 
 
 class PeerConnections(MemberState):
@@ -41,6 +43,16 @@ class PeerConnections(MemberState):
         """
         membership = self._core.membership
         return membership.find(self._me.id) is None and self._me.id not in membership.removed
+
+    @property
+    def hears_leader(self) -> bool:
+        """Whether this member leads, or follows a member of its log that has spoken lately."""
+        core = self._core
+        if core.is_leader:
+            return True
+        heard_at = self._heard.get(core.leader)
+        is_recent = heard_at is not None and self._clock.monotonic() - heard_at < _SILENCE_SECONDS
+        return is_recent and core.membership.find(core.leader) is not None
 
     def is_allowed(self, node_id: NodeName) -> bool:
         """Tell whether messages from a manager are accepted.
@@ -59,6 +71,11 @@ class PeerConnections(MemberState):
         if member is None and message.sender not in self._core.membership.removed:
             # It was added by entries that this log lacks, and sends them only if it gets replies.
             address = self._linked.setdefault(node_id, "")
+            self._known = {
+                key: other
+                for key, other in self._known.items()
+                if other.node_id != node_id or self._core.membership.find(key) is not None
+            }
             self._known[message.sender] = Member(message.sender, False, node_id, address)
 
     def on_unreachable(self, node_id: NodeName) -> None:

@@ -576,7 +576,7 @@ class Manager:
 
     def _is_promoted(self, context: Calls) -> bool:
         """Look at a caller's certificate only while no known member leads."""
-        return not self.raft.leader_node_id and was_promoted(self.store.view(), context)
+        return not self.raft.hears_leader and was_promoted(self.store.view(), context)
 
     def knows_address(self, node_id: NodeID, address: str, api_address: str) -> bool:
         """Tell whether the group and the store have these addresses of a manager."""

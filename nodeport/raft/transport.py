@@ -98,7 +98,6 @@ class Transport:
         self._on_unreachable = on_unreachable
         self._on_ended = on_ended
         self._links: dict[NodeID, PeerLink] = {}
-        self._is_allowed = is_allowed
         self._promoted: dict[NodeID, str] = {}
         self._closing: set[asyncio.Task[None]] = set()
         self._snapshots: set[NodeID] = set()
@@ -172,6 +171,7 @@ class Transport:
         """Add a peer, or change its address, and keep connections to it."""
         assert node_id != self._me
         assert not self._is_closed
+        self._promoted.pop(node_id, None)
         link = self._links.get(node_id)
         if link is not None:
             if link.target.address == address:
@@ -182,6 +182,7 @@ class Transport:
 
     def remove_peer(self, node_id: NodeID) -> None:
         """End all connections with a peer, in both directions; an unknown peer is ignored."""
+        self._promoted.pop(node_id, None)
         if node_id in self._links:
             self._close_link(node_id)
         self._inbound.cut(node_id)
@@ -267,7 +268,7 @@ class Transport:
     def _heard(self, node_id: NodeID, opened_from: str | None) -> None:
         link = self._links.get(node_id)
         if link is None:
-            if opened_from and node_id != self._me and not self._is_allowed(node_id):
+            if opened_from and node_id != self._me:
                 self._promoted[node_id] = opened_from  # Connected with the first reply.
             return
         link.heard()

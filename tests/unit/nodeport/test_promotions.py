@@ -9,11 +9,11 @@ from manager.authority.root import create_root
 from nodeport.promotions import was_promoted
 from pki.identity import MANAGER_ROLE, WORKER_ROLE
 from proto.access.csr import new_key_and_csr
-from proto.objects import NodeRole
+from proto.objects import ClusterSpec, NodeRole
 
 CHANGED_AT = 1_700_000_000.5
 VIEW = SimpleNamespace(
-    cluster=SimpleNamespace(removed_nodes=[SimpleNamespace(id="removed")]),
+    cluster=SimpleNamespace(removed_nodes=[SimpleNamespace(id="removed")], spec=ClusterSpec()),
     nodes={
         "worker": SimpleNamespace(role=NodeRole.WORKER, updated_at=CHANGED_AT),
         "manager": SimpleNamespace(role=NodeRole.MANAGER, updated_at=CHANGED_AT),
