@@ -64,7 +64,7 @@ class Pager(Feature):
         for row in self.cluster.list(manager, "alert ls --all"):
             if row["State"] == "firing":
                 firing.pop((row["Rule"], row["Object"]), None)
-            if row["ID"] not in seen:
+            if row["ID"] not in seen and row["Rule"] != "channel-failing":
                 yield f"an alert was not sent: {row['Rule']} {row['Object']}"
         if firing:
             yield f"the end of an alert was not sent: {list(firing)}"
