@@ -34,6 +34,8 @@ class DataWatch:
         name, file = directory.parent.name, directory / "lines"
         found = file.read_text() if file.exists() else ""
         if not found.startswith(self._written[name]):
+            if (task := self._find_task(config)) and task.desired_state > TaskState.RUNNING:
+                return  # Its node has not heard yet that it was replaced. It gets no client.
             self._cluster.violate(f"a task sees the wrong data: {name} on {host.name}")
         running = host.machine.runtime.running().values()
         if len(writers := [c.name for c in running if _find_volume(c) == directory]) > 1:
@@ -44,9 +46,12 @@ class DataWatch:
         else:
             self._await_report(host, config, name, content)
 
-    def _await_report(self, host, config, name, content):
+    def _find_task(self, config):
         store = self._cluster.find_leader().store
-        task = store and store.view().tasks.get(config.labels[TASK_LABEL])
+        return store and store.view().tasks.get(config.labels[TASK_LABEL])
+
+    def _await_report(self, host, config, name, content):
+        task = self._find_task(config)
         if task and task.status.pid and task.desired_state is TaskState.RUNNING:
             self._written[name] = content
         elif config.id in host.machine.runtime.running():
