@@ -8,7 +8,6 @@ from functools import partial
 
 from aiohttp import web
 from msgspec.structs import replace
-from worker.copying.messages import VolumeFacts
 
 from engine.backups.convert import convert_job, convert_set
 from engine.gate.rights import rights_of
@@ -35,6 +34,7 @@ from proto.ids import new_id
 from proto.objects import BackupJob, Node
 from proto.objects.backups import BACKUP, REMOVE
 from proto.volumes.backupwire import VolumeChoice, WireBackupStatus
+from worker.copying.messages import VolumeFacts
 
 
 async def get_status(request: web.Request) -> web.StreamResponse:

@@ -14,10 +14,10 @@ from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any, Literal, TypeVar
 
 import msgspec
-from proto.channel.streams import FrameStream
 
 from proto.access.collections import ROOT
 from proto.access.imageaccess import ImageAccess
+from proto.channel.streams import FrameStream
 from proto.deployments.buildwire import FRAMING, PIECE_BYTES, Frame, Kind
 from proto.errors import InvalidError, SwarmError, make_error
 from proto.system.machine import create_socket_pair

@@ -10,7 +10,6 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 from aiohttp import web
-from proto.channel.sockets import SILENCE_SECONDS_MAX
 
 from engine.gate.call import CALL
 from engine.interfaces.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of
@@ -19,6 +18,7 @@ from engine.remote.messages import encode_request, parse_status
 from engine.requests import STREAMS, body_bytes
 from engine.transport.takeover import Answered, detached
 from nodeport.relay.api import enlarge_buffer
+from proto.channel.sockets import SILENCE_SECONDS_MAX
 from proto.errors import DeniedError, UnavailableError
 from proto.ids import NodeID
 from proto.system.machine import create_socket_pair

@@ -8,7 +8,6 @@ from collections.abc import Mapping, Sequence
 import structlog
 from aiohttp import web
 from msgspec.structs import replace
-from proto.channel.sockets import Channel
 
 from engine.gate.rights import rights_of
 from engine.replication.changes import begin_operation, get_store, read_change
@@ -20,6 +19,7 @@ from manager.replication import adoption
 from manager.store import Transaction
 from manager.store.replicated import is_up
 from proto.access.collections import parse_collection
+from proto.channel.sockets import Channel
 from proto.errors import SwarmError, reason_of
 from proto.ids import NodeID
 from proto.levels import VOLUMES_LEVEL

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
 from aiohttp import web
-from manager.control.submission import Creation, Rollback, ServiceResult, Submission, Update
 
 from engine.consistency.attempts import Kind
 from engine.consistency.repeats import is_gone, settle_removal
@@ -55,6 +54,7 @@ from engine.trust.hooks import has_policies, with_review
 from gotext.timestamps import rfc3339
 from manager.access.places import collection_of_service
 from manager.control import AuthSource, UpdateOrder
+from manager.control.submission import Creation, Rollback, ServiceResult, Submission, Update
 from proto.errors import InvalidError, NotFoundError
 from proto.ids import NodeID
 from proto.levels import STACK_LEVEL

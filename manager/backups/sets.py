@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from msgspec.structs import replace
-from proto.world import SecureRandom
 
 from manager.store import Transaction, View
 from manager.store.backups import get_target
@@ -19,6 +18,7 @@ from proto.objects.backups import CLUSTER_SET_ID
 from proto.services.schedules import Schedule
 from proto.volumes.backuplabels import ENABLED, BackupPolicy, parse_policy, parse_schedule
 from proto.volumes.labellevels import limit_labels
+from proto.world import SecureRandom
 from worker.copying.messages import VolumeFacts
 
 USERS_MAX = 100

@@ -10,8 +10,6 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import get_args
 
-from proto.units.sizes import parse_bytes
-
 from engine.audit.log import AuditLog
 from engine.audit.settings import SIZE_BYTES_DEFAULT, SIZE_BYTES_MIN, AuditSettings, Level
 from engine.audit.trail import Trail
@@ -20,6 +18,7 @@ from proto.clock import Clock
 from proto.containers.logtargets import LogTarget, target_of
 from proto.errors import InvalidError
 from proto.text import printable, quoted, system_reason
+from proto.units.sizes import parse_bytes
 from proto.world import get_world
 
 

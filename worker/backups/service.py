@@ -13,10 +13,10 @@ from weakref import WeakValueDictionary
 import msgspec
 import structlog
 from msgspec.structs import replace
-from proto.channel.messages import Message, Text
-from proto.channel.sockets import Channel
 
 from disk import jobthread
+from proto.channel.messages import Message, Text
+from proto.channel.sockets import Channel
 from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError
 from proto.objects import VolumeUser

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from msgspec.structs import replace
+
 from proto.channel.messages import Progress
 from proto.channel.sockets import SILENCE_SECONDS_MAX, Channel
-
 from proto.clock import Clock
 from proto.errors import ConflictError, UnavailableError
 from proto.objects import is_job

@@ -9,9 +9,9 @@ from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
-from proto.channel.messages import Failed
 
 from proto.access.collections import is_within
+from proto.channel.messages import Failed
 from proto.errors import ConflictError, RuntimeFailedError, SwarmError
 from proto.ids import ContainerID, container_id_of
 from proto.objects import ownership_of

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from proto.channel.messages import Message
-
 from proto.volumes.volumereports import VolumeReport
 
 

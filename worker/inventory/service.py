@@ -9,10 +9,10 @@ from functools import partial
 
 import msgspec
 import structlog
-from proto.channel.messages import Failed
-from proto.channel.sockets import Channel
 
 from disk import jobthread
+from proto.channel.messages import Failed
+from proto.channel.sockets import Channel
 from proto.errors import UnavailableError, reason_of
 from proto.ids import TaskID
 from proto.volumes.volumereports import NODE_VOLUMES_MAX, VolumeReport

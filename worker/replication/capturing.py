@@ -13,10 +13,9 @@ from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
-from proto.world import draw_name
-
 from proto.errors import RuntimeFailedError
 from proto.system.waiting import run_together
+from proto.world import draw_name
 from worker.copying.freezer import freeze_containers, thaw_leftovers
 from worker.replication import btrfs
 from worker.replication.copy import Copy, run_blocking

@@ -13,7 +13,6 @@ from pathlib import Path
 
 import structlog
 from msgspec.structs import replace
-from proto.world import draw_name
 
 from disk.files import sync_directory
 from proto.errors import ConflictError, SwarmError, reason_of
@@ -23,6 +22,7 @@ from proto.objects.replication import REPLICATED_DRIVER
 from proto.replication import roles
 from proto.replication.options import format_settings
 from proto.replication.reports import LeftCopy
+from proto.world import draw_name
 from worker.copying.volumes import find_volume
 from worker.replication.cutparts import read_parts
 from worker.replication.image import CopyRecord, Image

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from proto.channel.messages import Failed, Message, Progress, Text
-
 from proto.ids import NodeID
 from proto.objects import RegistryAuth, ReplicatedVolume
 from proto.replication.leases import Grant, LeaseRequest

@@ -13,7 +13,6 @@ from typing import Any, Protocol, TypeVar
 
 import msgspec
 import structlog
-from proto.world import external
 
 from proto.channel.frames import Framing
 from proto.channel.messages import Failed, Message, Progress
@@ -23,6 +22,7 @@ from proto.ids import NodeID
 from proto.replication.wire import REPLICATION_PORT
 from proto.system.waiting import cancel_tasks, timeout_without_pauses
 from proto.text import printable
+from proto.world import external
 from worker.replication.messages import FromPeer
 from worker.replication.trees import PIECE_BYTES
 

@@ -6,8 +6,6 @@ import asyncio
 import contextlib
 from collections.abc import Sequence
 
-from proto.world import draw_name
-
 from proto.channel.messages import Message, Text
 from proto.errors import ConflictError, RuntimeFailedError, UnavailableError
 from proto.replication import leases, roles
@@ -23,6 +21,7 @@ from proto.replication.snapshots import (
     is_snapshot_id,
 )
 from proto.system.waiting import cancel_tasks
+from proto.world import draw_name
 from worker.replication import btrfs
 from worker.replication import messages as m
 from worker.replication.copy import Copy, run_blocking

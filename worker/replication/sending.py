@@ -10,9 +10,9 @@ from collections.abc import AsyncIterator
 from typing import Protocol
 
 import structlog
-from proto.channel.messages import Text
 
 from proto.backoff import Backoff
+from proto.channel.messages import Text
 from proto.errors import RuntimeFailedError, SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID
 from proto.objects import VolumeStandby

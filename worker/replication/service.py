@@ -12,11 +12,11 @@ from typing import assert_never
 
 import msgspec
 import structlog
-from proto.channel.messages import Failed, Message, Progress, Text
-from proto.channel.sockets import Channel
 
 from disk import jobthread
 from overlay.hostfirewall.notes import note_replication_port
+from proto.channel.messages import Failed, Message, Progress, Text
+from proto.channel.sockets import Channel
 from proto.errors import ConflictError, InvalidError, SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID, TaskID
 from proto.objects import ReplicatedVolume, VolumeOrigin

@@ -1,10 +1,10 @@
 """Changes that would stop a service or leave its data are refused, or say so."""
 
 import pytest
-from manager.control.submission import Creation
 
 from manager.control.nodes import demote_others
 from manager.control.services import write_update
+from manager.control.submission import Creation
 from proto.errors import DeniedError, PreconditionError
 from proto.images.storenames import BUILT, STORE_LABEL
 from proto.objects import (

@@ -4,7 +4,6 @@ from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
-from worker.copying.messages import VolumeFacts
 
 from manager.access.actions import BUILT_IN_ROLES
 from manager.access.rights import ADMINISTRATOR, Rights
@@ -36,6 +35,7 @@ from proto.states import TaskState
 from proto.volumes.backupwire import TargetAccess, VolumeChoice
 from tests.unit.access.conftest import BANK, SHOP, node_of
 from tests.unit.backups.conftest import DAY, HOUR, KEYS, TARGET
+from worker.copying.messages import VolumeFacts
 
 
 def list_due(story):

@@ -2,7 +2,6 @@
 
 import pytest
 from msgspec.structs import replace
-from worker.copying.messages import VolumeFacts
 
 from manager.backups import jobs, moments, placement
 from manager.backups.retention import apply_retention
@@ -12,6 +11,7 @@ from proto.volumes.backuplabels import parse_retention
 from tests.unit.access.conftest import BANK, spec_of
 from tests.unit.backups.conftest import DAY, HOUR
 from tests.unit.backups.test_decisions import fail, place_awaited, recover
+from worker.copying.messages import VolumeFacts
 
 HOURLY = {"swarm.backup.schedule": "@hourly"}
 

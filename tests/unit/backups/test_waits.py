@@ -4,13 +4,13 @@ import asyncio
 from types import SimpleNamespace
 
 import pytest
-from proto.channel.messages import Progress, Text
 
 from cli.commands.backups.progress import JobFollower
 from manager.backups import jobs, placement, requests, waits
 from manager.backups.requestfilter import Access
 from manager.controllers.backups import orders
 from manager.controllers.backups.backends import rest
+from proto.channel.messages import Progress, Text
 from proto.errors import DeniedError, InvalidError, NotFoundError, PreconditionError
 from proto.objects import BackupJob, BackupSet
 from proto.volumes.backupwire import VolumeChoice

@@ -9,11 +9,11 @@ from typing import Any, NamedTuple
 
 import msgspec
 import pytest
-from manager.control.submission import Creation, ServiceResult, Update
 
 from engine.interfaces.backend import InitRequest, JoinRequest, NodeInfo, SwarmFacts
 from engine.server import Listener, make_app, serve_unix
 from manager.control import AuthSource
+from manager.control.submission import Creation, ServiceResult, Update
 from manager.store import Watch
 from proto.errors import NotFoundError, UnavailableError
 from proto.ids import ContainerID, ImageID, NodeID, ServiceID, TaskID

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 import pytest
-from manager.control.submission import Rollback, ServiceResult
 
 from engine import middleware
 from engine.server import make_app
 from manager.control import AuthSource
+from manager.control.submission import Rollback, ServiceResult
 from proto.errors import (
     InvalidError,
     LockedError,

@@ -2,7 +2,6 @@
 
 import pytest
 from msgspec.structs import replace
-from worker.copying.messages import VolumeFacts
 
 from manager.access.rights import ADMINISTRATOR
 from manager.backups import settings
@@ -17,6 +16,7 @@ from proto.objects import BackupEntry, BackupSet, NodeState, VolumeUser
 from proto.volumes.backupwire import VolumeChoice
 from tests.unit.backups.conftest import KEYS, TARGET
 from tests.unit.volumes.conftest import VolumeWorld, service
+from worker.copying.messages import VolumeFacts
 
 
 def describe(world, name="rows"):
