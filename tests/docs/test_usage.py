@@ -54,7 +54,7 @@ def fault_of(words):
         return error.message
     if len(rest) < spec.least or (spec.most is not None and len(rest) > spec.most):
         return f"wrong number of arguments: {rest}"
-    is_nested = entry.module == "commands.lab" and "swarm" in rest
+    is_nested = entry.module == "commands.setup.lab" and "swarm" in rest
     return fault_of(rest[rest.index("swarm") + 1 :]) if is_nested else ""
 
 
