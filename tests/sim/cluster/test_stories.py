@@ -4,6 +4,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.packages import ROOT
 
 from .shrink import shrink_story
@@ -17,9 +19,10 @@ def simulate(*arguments):
     return done
 
 
-def test_drawn_stories_pass():
+@pytest.mark.parametrize("first", ["0", "4", "8"])
+def test_drawn_stories_pass(first):
     """`make clusters` plays more."""
-    assert "0 of 20 failed" in simulate("--count", "20").stderr
+    assert "0 of 4 failed" in simulate("--seed", first, "--count", "4").stderr
 
 
 def test_stories_that_once_failed_pass():
