@@ -23,8 +23,9 @@ from manager.authority.root import RootCA, create_root
 from manager.control import Control
 from manager.orchestrator.loop import Orchestrator
 from manager.store import Store, View
+from node.host.addresses import InterfaceAddress
 from node.host.machine import Machine as MachineFacts
-from node.host.machine import RuntimeFacts
+from node.host.machine import RuntimeFacts, machine_addresses
 from node.managers import manager as manager_module
 from node.managers.managing import Managing
 from node.node import SwarmNode
@@ -436,14 +437,16 @@ def installed(host: Host) -> Iterator[None]:
             host.doubt(list(store._queue))
         end_queue(store)
 
+    models = {
+        jobthread.start_job_thread: host.disk.lane,
+        machine_addresses: lambda **_: [InterfaceAddress("eth0", ADDRESS.partition(":")[0])],
+    }
     try:
         with (
             mock.patch.object(Managing, "serve", begun),
             mock.patch.object(Store, "_fall_back", fallen_back),
             mock.patch.object(Store, "_end_queue", queue_ended),
-            enter_world(
-                SeededWorld(host.seed, host.clock, {jobthread.start_job_thread: host.disk.lane})
-            ),
+            enter_world(SeededWorld(host.seed, host.clock, models)),
             mock.patch.object(manager_module, "Orchestrator", orchestrator),
             mock.patch.object(agent_module, "WorkerDB", database),
             # SQLite would wait in real time for a lock that is not released in virtual time.
