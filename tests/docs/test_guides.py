@@ -64,9 +64,9 @@ GUIDES = (
     "git",
     "ci",
     "team",
+    "migrations",
     "server-died",
     "all-servers-died",
-    "migrations",
 )
 
 
