@@ -2,12 +2,13 @@
 
 import contextlib
 import importlib
+from abc import ABC, abstractmethod
 from pathlib import Path
 
 NAMES = sorted(path.stem for path in Path(__file__).with_name("features").glob("*.py"))
 
 
-class Feature:
+class Feature(ABC):
     """Brings its own commands, models, faults and checks. Checks yield their findings.
 
     The ledger and the check of containers leave out its services, whose names begin with the
@@ -18,9 +19,9 @@ class Feature:
         self.cluster = cluster
 
     @staticmethod
+    @abstractmethod
     def draw_lines(rng, managers, hosts):
         """Yield lines for a story without end. The list of managers changes as the story goes."""
-        raise NotImplementedError
 
     def install(self):
         """Return a context manager for the whole run; no host exists yet."""
@@ -30,17 +31,18 @@ class Feature:
         """Return models of `external` functions, for each start of a daemon."""
         return {}
 
+    @abstractmethod
     def set_up(self):
         """Prepare the new cluster, before any fault."""
 
+    @abstractmethod
     def perform(self, words):
         """Carry out a line that begins with the feature's name."""
-        raise NotImplementedError
 
-    def record(self, words, outcome):
+    def record(self, words, outcome):  # noqa: B027 -- optional
         """See any command of the story."""
 
-    def repair(self):
+    def repair(self):  # noqa: B027 -- optional
         """Do what a user has to do after the faults, before the nodes can work."""
 
     def check(self, _manager):
