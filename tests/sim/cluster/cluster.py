@@ -27,7 +27,7 @@ class Cluster(Trace):
     def __init__(self, seed, root):
         super().__init__(ClusterLoop(random.Random(f"{seed}/network")), root)
         self.seed = seed
-        self.hosts, self.features = {}, {}
+        self.hosts, self.features, self.reached = {}, {}, set()
         self.installed = contextlib.ExitStack()
         self.loop.set_exception_handler(self._report_exception)
 
@@ -42,6 +42,12 @@ class Cluster(Trace):
             )
             self.violate(f"a daemon logged {event['event']}: {text}")
         super().log(logger, method, {"on": get_world().host.name, **event})
+
+    def reach(self, state):
+        """Note that a rare state has occurred."""
+        if state not in self.reached:
+            self.reached.add(state)
+            self.note(f"reached: {state}")
 
     def raise_violations(self):
         """End the run with the first violation, of which the others are often consequences."""

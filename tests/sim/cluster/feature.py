@@ -4,6 +4,7 @@ import contextlib
 import importlib
 from abc import ABC, abstractmethod
 from pathlib import Path
+from typing import ClassVar
 
 NAMES = sorted(path.stem for path in Path(__file__).with_name("features").glob("*.py"))
 
@@ -13,7 +14,17 @@ class Feature(ABC):
 
     The ledger and the check of containers leave out its services, whose names begin with the
     feature's name.
+
+    Attributes:
+        needs: the features that a story with this one also has, and that are set up first.
+        likes: those that it has half of the time.
+        rare_states: what a long run must pass to `Cluster.reach` at least once.
+        procedures: for `search_crashes.py`, by name. The first line of each is `cluster …`, the
+            last is the procedure, and the others prepare it.
     """
+
+    needs = likes = rare_states = ()
+    procedures: ClassVar = {}
 
     def __init__(self, cluster):
         self.cluster = cluster
@@ -29,6 +40,10 @@ class Feature(ABC):
 
     def list_models(self, _host):
         """Return models of `external` functions, for each start of a daemon."""
+        return {}
+
+    def list_programs(self, _host):
+        """Return models of programs by their names; see `programs.py`."""
         return {}
 
     @abstractmethod
@@ -49,7 +64,24 @@ class Feature(ABC):
         """Is called after the faults have ended, until it finds nothing."""
         return ()
 
+    def summarize(self, _manager):
+        """Return what must be the same after a procedure, with or without a crash."""
+        return ()
+
+    def tear_down(self, manager):  # noqa: B027 -- optional
+        """Remove what the feature has created, and what keeps writing or alerting by design."""
+
+    def check_leftovers(self, _manager):
+        """Is called after all services were removed, until it finds nothing."""
+        return ()
+
 
 def load_feature(name):
     """Return the class of a feature."""
     return importlib.import_module(f"tests.sim.cluster.features.{name}").FEATURE
+
+
+def add_needs(names):
+    """Return the features, each after those that it needs."""
+    lists = ([*add_needs(load_feature(name).needs), name] for name in names)
+    return list(dict.fromkeys(name for names in lists for name in names))

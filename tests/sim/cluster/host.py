@@ -25,6 +25,7 @@ from worker.volume.store import VolumeStore
 
 from . import rpcclient, rpcserver
 from .containers import Machine, NoNetworks, import_images
+from .programs import model_programs
 
 
 class _Clock(LoopClock):
@@ -79,9 +80,11 @@ class Host:
         network.hosts[self.program] = self.address
         self._starts += 1
         self._signals = SimpleNamespace(ended=asyncio.Event(), shutdown=asyncio.Event())
-        models = self._list_models()
+        programs = {}
+        models = self._list_models() | model_programs(programs)
         for feature in self._cluster.features.values():
             models |= feature.list_models(self)
+            programs |= feature.list_programs(self)
         world = SeededWorld(f"{self._seed}/{self._starts}", self.clock, models)
         world.host = self
         with enter_world(world):

@@ -152,6 +152,9 @@ class ClusterLoop(VirtualLoop):
         context.verify_flags |= NO_CHECK_TIME
         return await super().start_tls(transport, protocol, context, **options)
 
-    async def getaddrinfo(self, *_arguments, **_options):
-        """Fail: this network has no DNS server."""
-        raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+    async def getaddrinfo(self, name, port, **_options):
+        """Look a name up among those of the network."""
+        address = self.network.names.get(name, name)
+        if address not in self.network.hosts.values():
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return [(socket.AF_INET, socket.SOCK_STREAM, 0, "", (address, int(port or 0)))]

@@ -133,10 +133,16 @@ class Player:
         )
         for feature in cluster.features.values():
             self._settle(lambda _cluster, leader, feature=feature: feature.check(leader))
+        for feature in reversed(cluster.features.values()):
+            feature.tear_down(cluster.find_leader().name)
         self._settle(checks.check_alerts, self._check_quiet)
         if names := cluster.require(manager, "service ls -q").split():
             cluster.require(manager, f"service rm {' '.join(names)}")
-        self._settle(checks.check_leftovers)
+        self._settle(checks.check_leftovers, self._check_features_gone)
+
+    def _check_features_gone(self, cluster, manager):
+        for feature in cluster.features.values():
+            yield from feature.check_leftovers(manager)
 
     def _repair(self, cluster, manager):
         for service in cluster.inspect(manager, "service"):

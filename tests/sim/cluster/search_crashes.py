@@ -4,6 +4,7 @@ import sys
 
 from tests.sim.cluster import checks
 from tests.sim.cluster.cluster import open_cluster
+from tests.sim.cluster.feature import NAMES, load_feature
 from tests.sim.cluster.play import Player
 from tests.sim.cluster.run import fix_hash_seed
 from tests.sim.node.trace import SimulationError
@@ -15,7 +16,7 @@ _DEPLOY = (
     'n1$ stack deploy -d --prune --resolve-image never shop <<< {"volumes": {"db": {}}, '
     '"services": {"%s": {"image": "web:1", "volumes": ["db:/data"]}}}'
 )
-PROCEDURES = {
+_BASIC = {
     "create": [f"{_CREATE} {_MOUNT} web:1"],
     "update": [f"{_CREATE} {_MOUNT} web:1", f"{_UPDATE} --image web:2 a"],
     "start-first": [f"{_CREATE} --update-order start-first web:1", f"{_UPDATE} --image web:2 a"],
@@ -33,6 +34,9 @@ PROCEDURES = {
     "demote": ["n1$ node update --role manager n2", "n1$ node update --role worker n1"],
     "rotate": ["n1$ ca --rotate -d"],
 }
+PROCEDURES = {name: ["cluster 1 1", *lines] for name, lines in _BASIC.items()} | {
+    name: lines for feature in NAMES for name, lines in load_feature(feature).procedures.items()
+}
 """The last line of each is the procedure, and the others prepare it."""
 
 
@@ -40,7 +44,7 @@ def run_procedure(lines, write=0):
     """Return the number of writes, and the state at the end."""
     with open_cluster(1) as cluster:
         player = Player(cluster)
-        for line in ("cluster 1 1", *lines[:-1], "wait 8", f"at write {write} kill for 1"):
+        for line in (*lines[:-1], "wait 8", f"at write {write} kill for 1"):
             player.perform(line)
         before = player.writes
         for line in (lines[-1], "wait 45"):
@@ -49,7 +53,8 @@ def run_procedure(lines, write=0):
         updates = [
             s.get("UpdateStatus", {}).get("State") for s in cluster.inspect(leader, "service")
         ]
-        state = checks.read_facts(cluster, leader), updates
+        summaries = [feature.summarize(leader) for feature in cluster.features.values()]
+        state = checks.read_facts(cluster, leader), updates, summaries
         player.finish()
         return writes, state
 

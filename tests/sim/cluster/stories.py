@@ -5,7 +5,7 @@ import random
 from functools import partial
 
 from .faults import FAULTS
-from .feature import NAMES, load_feature
+from .feature import NAMES, add_needs, load_feature
 
 _SHAPES = ((1, 0), (1, 1), (1, 2), (2, 1), (3, 0), (3, 1), (3, 2))
 _SERVICES = ("a", "b", "c")
@@ -28,9 +28,10 @@ class _Author:
         rare = (self._deploy, self._run_job, self._change_node, self._change_role, self._administer)
         weights = {self._change_service: 4} | {draw: rng.randint(0, 2) for draw in rare}
         self._commands = {partial(self._address, draw): weight for draw, weight in weights.items()}
-        self._features = sorted(
-            rng.sample(NAMES, rng.randint(0, 2)) if features is None else features
-        )
+        if features is None:
+            features = rng.sample(NAMES, rng.randint(0, 2))
+            features += [n for f in features for n in load_feature(f).likes if rng.random() < 0.5]
+        self._features = add_needs(sorted(features))
         for name in self._features:
             lines = load_feature(name).draw_lines(rng, self._managers, self._hosts)
             self._commands[lines.__next__] = 4

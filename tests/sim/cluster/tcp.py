@@ -32,6 +32,7 @@ class Network:
         hosts: the address of each program's host.
         cuts: how many faults cut each direction, by its source and target.
         off: the hosts without power.
+        names: the addresses in the DNS.
         readable: the sockets that the loop has to look at.
     """
 
@@ -39,7 +40,7 @@ class Network:
         self.loop, self.rng = loop, rng
         self.hosts = {0: "127.0.0.1"}
         self.cuts = Counter()
-        self.off = set()
+        self.off, self.names = set(), {}
         self.sockets, self.readable, self.listeners = {}, {}, {}
         self.numbers = itertools.count(1 << 20)
 

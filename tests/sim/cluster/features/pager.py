@@ -1,12 +1,12 @@
 """A webhook gets each alert and its end, although it fails or hangs at times."""
 
-import asyncio
 import socket
 from http import HTTPStatus
 
 from aiohttp import web
 
 from tests.sim.cluster.feature import Feature
+from tests.sim.cluster.outside import Outage
 
 _ADDRESS = "192.0.2.99"
 
@@ -19,10 +19,10 @@ class Pager(Feature):
         while True:
             yield f"after 0 {rng.choice(('unplug', 'isolate'))} {rng.choice(hosts)} for 60"
             yield "wait 30"
-            yield f"pager {rng.choice(('fails', 'hangs'))} {rng.choice((5, 40))}"
+            yield f"pager {Outage.draw_words(rng)}"
 
     def set_up(self):
-        self._messages, self._fault, self._until = {}, "", 0.0
+        self._messages, self._outage = {}, Outage(self.cluster.loop)
         self.cluster.start_server(_ADDRESS, self._serve)
         self.cluster.require("n1", "alert channel add ops --url-stdin", f"http://{_ADDRESS}/")
 
@@ -33,8 +33,7 @@ class Pager(Feature):
         await loop.create_server(web.Server(self._receive), sock=listener)
 
     async def _receive(self, request):
-        if (seconds := self._until - self.cluster.loop.time()) > 0:
-            await asyncio.sleep(seconds if self._fault == "hangs" else 0)
+        if await self._outage.refuses():
             return web.Response(status=HTTPStatus.SERVICE_UNAVAILABLE)
         try:
             message = await request.json()
@@ -45,7 +44,7 @@ class Pager(Feature):
         return web.Response()
 
     def perform(self, words):
-        self._fault, self._until = words[0], self.cluster.loop.time() + float(words[1])
+        self._outage.begin(*words)
 
     def check(self, manager):
         firing, seen = {}, set()
