@@ -30,6 +30,28 @@ class _Task(asyncio.Task):
         return self._number
 
 
+class _Handle:
+    """A callback or a timer, at a fraction of the cost of asyncio's."""
+
+    __slots__ = ("arguments", "callback", "context", "due")
+
+    def __init__(self, callback, arguments, context, due=0.0):
+        self.callback, self.arguments, self.due = callback, arguments, due
+        self.context = contextvars.copy_context() if context is None else context
+
+    def __repr__(self):
+        return repr(getattr(self.callback, "__self__", self.callback))
+
+    def cancel(self):
+        self.callback = self.arguments = None
+
+    def cancelled(self):
+        return self.callback is None
+
+    def when(self):
+        return self.due
+
+
 class ClusterLoop(VirtualLoop):
     """Runs all daemons.
 
@@ -50,9 +72,33 @@ class ClusterLoop(VirtualLoop):
         self._numbers = itertools.count()
         self._turns_at_once = 0
 
+    get_debug = bool
+
+    def call_soon(self, callback, *arguments, context=None):
+        """Queue a callback."""
+        self._ready.append(handle := _Handle(callback, arguments, context))
+        return handle
+
+    def call_at(self, when, callback, *arguments, context=None):
+        """Queue a timer."""
+        handle = _Handle(callback, arguments, context, when)
+        heapq.heappush(self._scheduled, (when, next(self._numbers), handle))
+        return handle
+
+    def call_later(self, delay, callback, *arguments, context=None):
+        """Queue a timer."""
+        handle = _Handle(callback, arguments, context, self._virtual.now + delay)
+        heapq.heappush(self._scheduled, (handle.due, next(self._numbers), handle))
+        return handle
+
+    def kill(self, program):
+        """Let nothing of the program run any more."""
+        self._graveyard += [task for task in self._tasks_of.pop(program, ()) if not task.done()]
+        self._dead.add(program)
+
     def after(self, seconds, callback, *arguments):
         """Call a function later, whatever becomes of the present program."""
-        return self.call_at(self.time() + seconds, callback, *arguments, context=self.outside)
+        return self.call_later(seconds, callback, *arguments, context=self.outside)
 
     def pause(self, program, seconds):
         """Hold a program's callbacks back, as SIGSTOP does."""
@@ -68,8 +114,8 @@ class ClusterLoop(VirtualLoop):
         self._ready.extend(self._held.pop(program).values())
         self.network.wake(program)
 
-    def _new_task(self, _loop, coroutine, context=None):
-        task = _Task(coroutine, next(self._numbers), loop=self, context=context)
+    def _new_task(self, _loop, coroutine, context=None, name=None, **_options):
+        task = _Task(coroutine, next(self._numbers), loop=self, context=context, name=name)
         program = PROGRAM.get() if context is None else context.get(PROGRAM, 0)
         tasks = self._tasks_of.setdefault(program, set())
         tasks.add(task)
@@ -77,35 +123,46 @@ class ClusterLoop(VirtualLoop):
         return task
 
     def _run_once(self):
-        ready, timers, clock = self._ready, self._scheduled, self._virtual
-        for descriptor, sock in list(self.network.readable.items()):
-            if sock.is_readable and descriptor in self._readers and sock.program not in self._held:
-                ready.append(self._readers[descriptor])
-            else:
-                del self.network.readable[descriptor]
-        while timers and timers[0]._cancelled:
-            heapq.heappop(timers)
-        if not ready and not self._stopping and timers[0]._when > clock.now:
-            clock.now, self._turns_at_once = timers[0]._when, 0
-        while timers and timers[0]._when <= clock.now:
-            ready.append(heapq.heappop(timers))
+        ready, timers, clock, held = self._ready, self._scheduled, self._virtual, self._held
+        if readable := self.network.readable:
+            for descriptor, sock in list(readable.items()):
+                if sock.is_readable and descriptor in self._readers and sock.program not in held:
+                    ready.append(self._readers[descriptor])
+                else:
+                    del readable[descriptor]
+        if not ready and not self._stopping:
+            self._advance()
+        while timers and timers[0][0] <= clock.now:
+            ready.append(heapq.heappop(timers)[2])
         self._turns_at_once += 1
         assert self._turns_at_once < _TURNS_AT_ONCE_MAX, f"a program spins: {list(ready)[:3]}"
-        for _ in range(len(ready)):
-            self._run(ready.popleft())
+        self._run_ready()
 
-    def _run(self, handle):
-        program = handle._context.get(PROGRAM, 0)
-        if handle._cancelled or program in self._dead:
-            return
-        if program in self._held:
-            self._held[program][id(handle)] = handle
-            return
-        handle._run()
-        if program in self.costs:
-            self._debts[program] = self._debts.get(program, 0.0) + self.costs[program]
-            if self._debts[program] > _DEBT_SECONDS_MAX:
-                self.pause(program, self._debts.pop(program))
+    def _advance(self):
+        timers, clock = self._scheduled, self._virtual
+        while timers[0][2].callback is None:
+            heapq.heappop(timers)
+        if timers[0][0] > clock.now:
+            clock.now, self._turns_at_once = timers[0][0], 0
+
+    def _run_ready(self):
+        ready, held = self._ready, self._held
+        for _ in range(len(ready)):
+            handle = ready.popleft()
+            program = handle.context.get(PROGRAM, 0)
+            if handle.callback is None or program in self._dead:
+                continue
+            if program in held:
+                held[program][handle] = handle
+                continue
+            try:
+                handle.context.run(handle.callback, *handle.arguments)
+            except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 -- fails the run
+                self.call_exception_handler({"message": "in a callback", "exception": error})
+            if program in self.costs:
+                self._debts[program] = self._debts.get(program, 0.0) + self.costs[program]
+                if self._debts[program] > _DEBT_SECONDS_MAX:
+                    self.pause(program, self._debts.pop(program))
 
     def _make_self_pipe(self):
         """Create nothing: no thread has to wake this loop."""
@@ -115,7 +172,7 @@ class ClusterLoop(VirtualLoop):
     def _add_reader(self, source, callback, *arguments):
         descriptor = source if isinstance(source, int) else source.fileno()
         self._remove_reader(descriptor)
-        handle = self._readers[descriptor] = asyncio.Handle(callback, arguments, self, None)
+        handle = self._readers[descriptor] = _Handle(callback, arguments, None)
         self.network.readable[descriptor] = self.network.sockets[descriptor]
         return handle
 

@@ -197,6 +197,9 @@ class Socket:
         self._transmit(bytes(data))
         return len(data)
 
+    def sendmsg(self, buffers):
+        return self.send(b"".join(buffers))
+
     def shutdown(self, how):
         if how != socket.SHUT_RD:
             self._transmit(_END)
