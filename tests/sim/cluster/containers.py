@@ -60,6 +60,9 @@ class _Network(machine.Network):
         super().__init__(owner)
         self._address = address
 
+    def confine(self, _container, _collection):
+        """Filter nothing: there are no packets."""
+
     async def ping_peers(self, peers, seconds):
         await asyncio.sleep(seconds)
         is_open = asyncio.get_running_loop().network.is_open
