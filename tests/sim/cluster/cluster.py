@@ -81,7 +81,7 @@ class Cluster(Trace):
 
     def is_of_feature(self, service):
         """Tell whether a feature checks the service with this name."""
-        return service.startswith(tuple(self.features))
+        return service.startswith((*self.features, "swarm-restore-"))
 
     def find_leader(self):
         """Return the host that leads in the newest term; n1 if none does."""
