@@ -27,7 +27,7 @@ from engine.interfaces.principal import PRINCIPAL_HEADER, Principal
 from engine.requests import container_backend_of
 from engine.transport.serverlog import SERVER_LOGGER
 from proto.aliases import module_getattr
-from proto.errors import DeniedError, NotFoundError
+from proto.errors import DeniedError, NotFoundError, UnavailableError
 
 SHUTDOWN_SECONDS_MAX = 1.0
 _HEADER_BYTES_MAX = 2 * 1024 * 1024  # A mandate has the caller's grants.
@@ -54,7 +54,9 @@ class RelayListener:
             if self._runner is None:
                 self._runner = await self._started()
         make_protocol = self._runner.server
-        assert make_protocol is not None
+        if make_protocol is None:
+            connected.close()
+            raise UnavailableError("this node's daemon is stopping")
         loop = asyncio.get_running_loop()
         _, protocol = await loop.connect_accepted_socket(make_protocol, connected)
 
