@@ -160,6 +160,8 @@ class TaskMachine:
         self.awaited = ""
         self.task_id = assignment.task.id
         self.ports = ports_of(assignment)
+        # A port that the service has just lost may still lead to the container.
+        self._has_had_ports = self.has_ports
         self._desired = assignment.task.desired_state
         self._failure = ""  # The reason why this node stops the task by itself.
         self._pid = self.status.pid
@@ -266,6 +268,7 @@ class TaskMachine:
             case Assigned():
                 self.assignment = event.assignment
                 self.ports = ports_of(event.assignment)
+                self._has_had_ports |= self.has_ports
                 self._desired = max(self._desired, event.assignment.task.desired_state)
                 if self.phase is Phase.DRAINING and self._timer is not None:
                     self._timer = min(self._timer, now + event.assignment.task.drain_seconds)
@@ -424,7 +427,7 @@ class TaskMachine:
         if self.phase not in PHASES_WITH_PROCESS:
             raise self._impossible("no process runs")
         is_open = self.phase in {Phase.PROBING, Phase.PUBLISHING, Phase.RUNNING}
-        if is_open and self.has_ports:
+        if is_open and self._has_had_ports:
             out: Instructions = [Withdraw(self.task_id)]
             return self._end_of_process(exit_status, Phase.RELEASING) + out
         is_withdrawing = self.phase is Phase.WITHDRAWING
@@ -574,7 +577,9 @@ class TaskMachine:
             case Phase.PREPARED if self._desired >= TaskState.RUNNING:
                 report = self._report(TaskState.STARTING)
                 return [*report, *self._enter(Phase.STARTING), Start(self.task_id)]
-            case Phase.PROBING | Phase.PUBLISHING | Phase.RUNNING if is_stop and self.has_ports:
+            case Phase.PROBING | Phase.PUBLISHING | Phase.RUNNING if (
+                is_stop and self._has_had_ports
+            ):
                 # This also applies to PROBING: an earlier daemon may have opened the ports just
                 # before it ended.
                 return [*self._enter(Phase.WITHDRAWING), Withdraw(self.task_id)]
