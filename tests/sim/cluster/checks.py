@@ -10,6 +10,7 @@ from pathlib import Path
 from proto.states import TaskState
 from tests.sim.node.machine import TASK_LABEL
 
+from .conformance import check_template
 from .containers import IMAGES
 
 _SERVICE = "com.docker.swarm.service.name"
@@ -24,14 +25,22 @@ class DataWatch:
     def __init__(self, cluster):
         self._cluster = cluster
         self._written = defaultdict(str)
+        self._homes, self._lost = defaultdict(set), set()
         for host in cluster.hosts.values():
             host.on_start.append(partial(self._write, host))
+
+    def give_up(self, host_name):
+        """Expect nothing more of the volumes on a node that the user removes."""
+        self._lost.add(host_name)
 
     def _write(self, host, config):
         self._cluster.note("container starts", on=host.name, name=config.name)
         if not (directory := _find_volume(config)):
             return
         name, file = directory.parent.name, directory / "lines"
+        self._homes[name].add(host.name)
+        if self._homes[name] & self._lost:
+            return
         found = file.read_text() if file.exists() else ""
         if not found.startswith(self._written[name]):
             if (task := self._find_task(config)) and task.desired_state > TaskState.RUNNING:
@@ -62,8 +71,7 @@ def _find_volume(config):
     return next((Path(mount.source) for mount in config.mounts if mount.target == "/data"), None)
 
 
-def read_facts(cluster, manager):
-    """Return the facts for a `Ledger`."""
+def _read_service_facts(cluster, manager):
     facts = {}
     for service in cluster.inspect(manager, "service"):
         spec = service["Spec"]
@@ -73,6 +81,12 @@ def read_facts(cluster, manager):
         replicas = mode.get("Replicas", mode.get("TotalCompletions", "global"))
         facts[spec["Name"], "replicas"] = str(replicas)
         facts[spec["Name"], "image"] = spec["TaskTemplate"]["ContainerSpec"]["Image"]
+    return facts
+
+
+def read_facts(cluster, manager):
+    """Return the facts for a `Ledger`."""
+    facts = _read_service_facts(cluster, manager)
     for node in cluster.inspect(manager, "node"):
         for field in ("Role", "Availability"):
             facts[node["Description"]["Hostname"], field.lower()] = node["Spec"][field]
@@ -98,7 +112,8 @@ def check_containers(cluster, manager):
     for host in cluster.hosts.values():
         for config in host.machine.runtime.running().values():
             running[config.labels[_SERVICE]].append(" ".join(config.argv))
-    facts = read_facts(cluster, manager)
+    facts = _read_service_facts(cluster, manager)
+    services = {service["Spec"]["Name"]: service for service in cluster.inspect(manager, "service")}
     for row in cluster.list(manager, "service ls"):
         if cluster.is_of_feature(name := row["Name"]):
             running.pop(name, None)
@@ -112,7 +127,9 @@ def check_containers(cluster, manager):
             yield f"a service does not run as specified: {name} has {found}, not {wanted}"
         if shown not in row["Replicas"]:
             yield f"service ls is wrong: {name} has {row['Replicas']}, not {shown}"
-    if running:
+        for container in cluster.list_running(f"{name}."):
+            yield from check_template(services[name], container)
+    if not all(map(cluster.is_of_feature, running)):
         yield f"containers run without a service: {dict(running)}"
 
 

@@ -4,10 +4,12 @@ import asyncio
 import contextlib
 import gc
 import json
+import math
 import random
 import tempfile
 import traceback
 import warnings
+from dataclasses import dataclass
 from pathlib import Path
 
 import structlog
@@ -16,9 +18,27 @@ from proto.world import get_world
 from tests.sim.node.trace import SimulationError, Trace
 
 from .client import run_command
+from .containers import Container
 from .host import Host
 from .kernel import replace_kernel
+from .ledger import Ledger
 from .loop import ClusterLoop
+from .rare import LOGGED
+
+SETTLE_SECONDS_MAX = 420.0
+CALM_SECONDS = 30.0
+"""So long after a fault, and as long again as it has lasted, everything has to work."""
+
+
+@dataclass
+class Fault:
+    """A fault that has begun; `managers` are the hosts that were managers then."""
+
+    kind: str
+    hosts: list
+    managers: list
+    began: float
+    ended: float = math.inf
 
 
 class Cluster(Trace):
@@ -28,6 +48,8 @@ class Cluster(Trace):
         super().__init__(ClusterLoop(random.Random(f"{seed}/network")), root)
         self.seed = seed
         self.hosts, self.features, self.reached = {}, {}, set()
+        self.faults, self.ledger, self.data = [], Ledger(), None
+        self._inspected = {}
         self.installed = contextlib.ExitStack()
         self.loop.set_exception_handler(self._report_exception)
 
@@ -41,6 +63,8 @@ class Cluster(Trace):
                 "".join(traceback.format_exception(error)) if is_given else traceback.format_exc()
             )
             self.violate(f"a daemon logged {event['event']}: {text}")
+        if state := LOGGED.get(event["event"]):
+            self.reach(state)
         super().log(logger, method, {"on": get_world().host.name, **event})
 
     def reach(self, state):
@@ -67,7 +91,8 @@ class Cluster(Trace):
             host.start()
             self.wait(0.1)
             if number == 1:
-                self.require("n1", "init")
+                options = " ".join(feature.init_options for feature in self.features.values())
+                self.require("n1", f"init {options}")
             else:
                 role = "manager" if number <= managers else "worker"
                 token = self.require("n1", f"join-token -q {role}").strip()
@@ -87,6 +112,60 @@ class Cluster(Trace):
         """Return the host that leads in the newest term; n1 if none does."""
         return max(self.hosts.values(), key=lambda host: host.store.term if host.store else 0)
 
+    def list_running(self, prefix=""):
+        """Return the containers that run, of those whose names begin with the prefix."""
+        return [
+            Container(host, config)
+            for host in self.hosts.values()
+            for config in host.machine.runtime.running().values()
+            if config.name.startswith(prefix)
+        ]
+
+    @contextlib.contextmanager
+    def disturb(self, kind, hosts=()):
+        """Record a fault that lasts as long as the block; without hosts, it concerns all."""
+        managers = [host for host in self.hosts.values() if host.store]
+        fault = Fault(kind, list(hosts or self.hosts.values()), managers, self.loop.time())
+        self.faults.append(fault)
+        self.note(f"{kind} begins", on=[host.name for host in hosts])
+        yield
+        fault.ended = self.loop.time()
+        self.note(f"{kind} ends", on=[host.name for host in hosts])
+
+    def is_calm(self):
+        """Tell whether all faults are long past, and no node is locked or has left."""
+        now = self.loop.time()
+        is_past = all(now > 2 * fault.ended - fault.began + CALM_SECONDS for fault in self.faults)
+        return is_past and all(host.node and host.node.agent for host in self.hosts.values())
+
+    def repeat(self, seconds, function):
+        """Call a function at this interval from now on."""
+        self.loop.after(seconds, self.repeat, seconds, function)
+        function()
+
+    def settle(self, *wanted):
+        """Wait until the checks, which get the cluster and the leader's name, find nothing."""
+        began = self.loop.time()
+        while True:
+            manager = self.find_leader().name
+            try:
+                finding = next((text for check in wanted for text in check(self, manager)), "")
+            except SimulationError as error:
+                finding = str(error)
+            self.raise_violations()
+            if not finding:
+                return
+            self.note("not settled", finding=finding)
+            if self.loop.time() - began > SETTLE_SECONDS_MAX:
+                self._describe(manager)
+                raise SimulationError(finding)
+            self.wait(4 + (self.loop.time() - began) / 3)
+
+    def _describe(self, manager):
+        services = " ".join(self.run(manager, "service ls -q").output.split())
+        for command in ("node ls", f"service ps --no-trunc {services}"):
+            self.note(f"{command}\n{self.run(manager, command).output}")
+
     def wait(self, seconds):
         """Let time pass."""
         self.loop.run_until_complete(asyncio.sleep(seconds))
@@ -97,6 +176,15 @@ class Cluster(Trace):
         outcome = run_command(self.loop, self.hosts[name], line, text=text)
         self.raise_violations()
         return outcome
+
+    def attempt(self, name, line, text=""):
+        """Tell whether a valid command has succeeded, as it must on a manager without faults."""
+        was_calm, count = self.is_calm() and self.hosts[name].store, len(self.faults)
+        outcome = self.run(name, line, text)
+        self.note(f"exit {outcome.code}", errors=outcome.errors.strip())
+        if outcome.code and was_calm and len(self.faults) == count:
+            raise SimulationError(f"a valid command failed: {line}: {outcome}")
+        return not outcome.code
 
     def require(self, name, line, text=""):
         """Return the output of a command that has to succeed."""
@@ -110,9 +198,18 @@ class Cluster(Trace):
         return list(map(json.loads, self.require(name, f"{line} --format json").splitlines()))
 
     def inspect(self, name, kind):
-        """Return all objects of a kind."""
-        ids = " ".join(self.require(name, f"{kind} ls -q").split())
-        return json.loads(self.require(name, f"{kind} inspect {ids}")) if ids else []
+        """Return all objects of a kind. Services are read again only after a write."""
+        store = self.hosts[name].store
+        state, (former, rows) = store and store.view(), self._inspected.get(kind, (None, None))
+        if state is None or state is not former or kind != "service":
+            ids = " ".join(self.require(name, f"{kind} ls -q").split())
+            rows = json.loads(self.require(name, f"{kind} inspect {ids}")) if ids else []
+            self._inspected[kind] = state, rows
+        return rows
+
+    def inspect_service(self, name, service):
+        """Return one service."""
+        return json.loads(self.require(name, f"service inspect {service}"))[0]
 
     def close(self):
         """Kill the daemons, and free what they have held."""

@@ -2,11 +2,14 @@
 
 import asyncio
 import tarfile
+from collections import Counter
 from types import SimpleNamespace
+from typing import Any, NamedTuple
 
 from overlay.instance import Instance
 from proto.errors import NotFoundError
 from tests.sim.node import machine
+from worker.runtime.api import ResourceUsage
 from worker.runtime.sim import SimScript
 from worker.standalone.networks import _bridge_at
 
@@ -17,6 +20,7 @@ IMAGES = {
     "web:2": "/web 2",
     "web:3": "/web 3",
     "crash:1": "/crash",
+    "sick:1": "/sick",
     "job:1": "/job",
 }
 JOB_SECONDS = 2.0
@@ -31,6 +35,42 @@ async def import_images(store, archive):
         await store.import_rootfs(archive, name, changes=[change])
 
 
+class Container(NamedTuple):
+    """A container as its machine has it."""
+
+    host: Any
+    config: Any
+
+    @property
+    def service(self):
+        return self.config.labels["com.docker.swarm.service.name"]
+
+    @property
+    def task(self):
+        return self.config.labels[machine.TASK_LABEL]
+
+    @property
+    def node(self):
+        return self.config.labels["com.docker.swarm.node.id"]
+
+    @property
+    def variables(self):
+        return dict(entry.split("=", 1) for entry in self.config.env)
+
+    @property
+    def files(self):
+        return {f.target: f.data.decode() for f in self.host.machine.runtime.files[self.config.id]}
+
+    @property
+    def places(self):
+        return self.host.machine.network.places[self.config.id]
+
+    @property
+    def is_serving(self):
+        is_stopping = self.host.machine.runtime.signals(self.config.id)
+        return self.config.argv[0] == "/web" and not is_stopping
+
+
 class Machine(machine.Machine):
     """A machine on which nothing fails unless the story says so."""
 
@@ -41,12 +81,37 @@ class Machine(machine.Machine):
 
 
 class _Runtime(machine.Runtime):
+    def __init__(self, owner):
+        super().__init__(owner)
+        self.on_signal, self.on_exit, self.cpu_seconds = [], [], Counter()
+
+    async def usage(self, container):
+        return ResourceUsage(cpu_ns=round(self.cpu_seconds[container] * 1e9), memory_bytes=64 << 20)
+
+    async def kill(self, container, signal):
+        if config := self.running().get(container):
+            for see in self.on_signal:
+                see(config)
+        await super().kill(container, signal)
+
+    def _end(self, container, exit_code):
+        has_run = container.pid and container.exit is None
+        super()._end(container, exit_code)
+        for see in self.on_exit if has_run else ():
+            see(container.config, exit_code)
+
     def containers_below(self, _cgroup):
         return []
 
     def _script(self, config):
         rng, program = self._machine.rng, config.argv[0]
+        chance = self._machine.chance
         return SimScript(
+            create_error="no space left on device" if chance(0.2) else "",
+            start_error="cannot allocate memory" if chance(0.2) else "",
+            remove_errors=2 * chance(0.3),
+            health=(int(program in {"/sick", "/crash"}),),
+            output=(f"{config.name}\n".encode(),),
             create_seconds=rng.choice((0.05, 0.05, 0.3, 1.5)),
             start_seconds=0.02,
             run_seconds={"/crash": 0.3, "/job": JOB_SECONDS}.get(program),
@@ -73,7 +138,7 @@ class NoNetworks:
     """The networks of standalone containers, of which the stories create none."""
 
     cluster = None
-    adopt = close = create_default = do_nothing
+    adopt = close = create_default = leave_cluster = do_nothing
 
     def __init__(self):
         self.bridges = SimpleNamespace()

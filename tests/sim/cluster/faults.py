@@ -97,6 +97,17 @@ async def fill_disk(_cluster, seconds, host):
     host.disk.limit(None)
 
 
+async def rough(_cluster, seconds, host):
+    """Kill some containers, and let the runtime and the kernel's network refuse calls."""
+    machine = host.machine
+    machine.is_rough = True
+    for container in machine.runtime.running():
+        if machine.chance(0.5):
+            machine.runtime.end(container, 137)
+    await asyncio.sleep(seconds)
+    machine.is_rough = False
+
+
 async def advance_clock(_cluster, seconds, host, offset=1800.0):
     """Set the time of day ahead by half an hour, and correct it later."""
     host.clock.offset += offset
@@ -113,6 +124,6 @@ FAULTS = {
     fault.__name__.replace("_", "-"): fault
     for fault in (
         *(cut, isolate, kill, unplug, black_out, restart, reboot, pause),
-        *(slow_cpu, slow_disk, fill_disk, advance_clock, rewind_clock),
+        *(slow_cpu, slow_disk, fill_disk, rough, advance_clock, rewind_clock),
     )
 }

@@ -18,12 +18,15 @@ class Feature(ABC):
     Attributes:
         needs: the features that a story with this one also has, and that are set up first.
         likes: those that it has half of the time.
+        is_alone: whether it has no others, because it gives up nodes with their data.
+        init_options: for `swarm init`.
         rare_states: what a long run must pass to `Cluster.reach` at least once.
         procedures: for `search_crashes.py`, by name. The first line of each is `cluster …`, the
             last is the procedure, and the others prepare it.
     """
 
     needs = likes = rare_states = ()
+    is_alone, init_options = False, ""
     procedures: ClassVar = {}
 
     def __init__(self, cluster):
@@ -46,19 +49,24 @@ class Feature(ABC):
         """Return models of programs by their names; see `programs.py`."""
         return {}
 
-    @abstractmethod
-    def set_up(self):
+    def set_up(self):  # noqa: B027 -- optional
         """Prepare the new cluster, before any fault."""
 
-    @abstractmethod
     def perform(self, words):
         """Carry out a line that begins with the feature's name."""
+        raise ValueError(f"{type(self).__name__} has no lines of its own: {words}")
+
+    def announce(self, words):  # noqa: B027 -- optional
+        """See any command of the story before it runs."""
 
     def record(self, words, outcome):  # noqa: B027 -- optional
         """See any command of the story."""
 
     def repair(self):  # noqa: B027 -- optional
         """Do what a user has to do after the faults, before the nodes can work."""
+
+    def repair_services(self, manager):  # noqa: B027 -- optional
+        """Do what a user has to do once all nodes work and are active."""
 
     def check(self, _manager):
         """Is called after the faults have ended, until it finds nothing."""

@@ -46,6 +46,8 @@ class Host:
         program: the running daemon's number in the loop; 0 while there is none.
         opened: what the daemon holds, and is closed when it ends.
         on_start: functions that get the configuration of each container that starts.
+        on_signal: the same for each that is sent a signal.
+        on_exit: the same for each that ends, with its exit code.
     """
 
     def __init__(self, cluster, number):
@@ -61,6 +63,7 @@ class Host:
         self.machine.violations = cluster.violations
         self.machine.runtime.on_start = lambda config: [see(config) for see in self.on_start]
         self.opened, self.on_start = [], []
+        self.on_signal, self.on_exit = self.machine.runtime.on_signal, self.machine.runtime.on_exit
         self.program = self._starts = 0
         self.node = self._signals = None
 

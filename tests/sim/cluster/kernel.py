@@ -1,9 +1,11 @@
 """What all hosts share: models of the machine that have no `external` function, and a guard."""
 
+import asyncio
 import contextlib
 import functools
 import os
 import socket
+import ssl
 import sys
 from types import SimpleNamespace
 from unittest import mock
@@ -15,6 +17,7 @@ from disk.files import RealFiles
 from proto.world import get_world
 from tests.sim.node.loop import PROGRAM
 from worker.execution.db import WorkerDB
+from worker.images.distribution.endpoints import RegistryRules
 
 _FORBIDDEN = frozenset(
     {"subprocess.Popen", "os.posix_spawn", "os.kill", "os.killpg", "_thread.start_new_thread"}
@@ -59,6 +62,10 @@ def _clear_log(config):
         files.sync_directory(directory)
 
 
+async def _look_up(name):
+    return [row[-1][0] for row in await asyncio.get_running_loop().getaddrinfo(name, 0)]
+
+
 def _read_monotonic():
     return get_world().clock.monotonic()
 
@@ -74,6 +81,7 @@ def replace_kernel():
     """Install the models, and keep daemons from real sockets, threads and programs."""
     _install_guard()
     firewall = SimpleNamespace(protect=do_nothing, remove=do_nothing)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     models = {
         "node.main.HostFirewall": lambda _instance: firewall,
         "node.main.give_back_for_ever": do_nothing,
@@ -87,9 +95,14 @@ def replace_kernel():
         "aiohttp.web_response.rfc822_formatted_time": lambda: format_date_time(
             get_world().clock.wall()
         ),
+        "worker.images.distribution.dns._lookup": _look_up,
+        "worker.images.distribution.hostconfig.read_rules": lambda: RegistryRules([]),
+        "worker.images.distribution.hostconfig.tls_context": lambda *_, **_options: tls,
+        "worker.images.sources._has_policy": lambda _reference: False,
         "os.statvfs": _measure_disk,
     }
     with contextlib.ExitStack() as stack:
+        stack.enter_context(mock.patch.dict(os.environ, no_proxy="*", NO_PROXY="*"))
         for name, model in models.items():
             stack.enter_context(mock.patch(name, model))
         # The length of a random signature would change where a power cut tears the log.

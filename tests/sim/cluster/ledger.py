@@ -21,7 +21,13 @@ class Ledger:
 
     def assume(self, facts):
         """Begin with these facts."""
-        self._possible.update({key: {value} for key, value in facts.items()})
+        for key, value in facts.items():
+            self._possible[key], self._past[key] = {value}, {value, ABSENT}
+
+    def forget(self, name):
+        """Expect anything of a node that may have joined again."""
+        self._possible[name, "role"] = {"worker", "manager"}
+        self._possible[name, "availability"] |= {"active"}
 
     def record(self, words, file, *, has_succeeded):
         """Take a command, and the compose file that it has read."""

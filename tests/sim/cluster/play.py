@@ -12,13 +12,11 @@ from proto.world import get_world
 from tests.sim.node.loop import START
 from tests.sim.node.trace import SimulationError
 
-from . import checks
+from . import checks, conformance, records
 from .cluster import open_cluster
 from .faults import FAULTS
 from .feature import load_feature
-from .ledger import Ledger
 
-SETTLE_SECONDS_MAX = 420.0
 QUIET_SECONDS = 20.0
 
 
@@ -28,6 +26,7 @@ class Result(NamedTuple):
     failure: str
     trace: list[str]
     seconds: float
+    reached: set[str]
 
     @property
     def kind(self):
@@ -44,7 +43,7 @@ class Player:
     """Acts out the lines of a story."""
 
     def __init__(self, cluster):
-        self._cluster, self._ledger, self._faults = cluster, Ledger(), []
+        self._cluster, self._faults = cluster, []
         self.writes, self._trap = 0, None
 
     def perform(self, line):
@@ -69,8 +68,11 @@ class Player:
     def _form(self, managers, workers, features):
         cluster, commit = self._cluster, Store._commit
 
+        watch = records.TransactionWatch(cluster)
+
         def count_write(store, proposed):
             commit(store, proposed)
+            watch.see(store.view(), proposed.changes)
             self._spring_trap(get_world().host)
 
         cluster.installed.enter_context(mock.patch.object(Store, "_commit", count_write))
@@ -78,10 +80,10 @@ class Player:
             cluster.features[name] = load_feature(name)(cluster)
             cluster.installed.enter_context(cluster.features[name].install())
         cluster.form(managers, workers)
-        checks.DataWatch(cluster)
+        cluster.data = checks.DataWatch(cluster)
         for feature in cluster.features.values():
             feature.set_up()
-        self._ledger.assume(checks.read_facts(cluster, "n1"))
+        self._cluster.ledger.assume(checks.read_facts(cluster, "n1"))
 
     def _spring_trap(self, leader):
         self.writes += 1
@@ -97,11 +99,19 @@ class Player:
         if file:
             (self._cluster.root / "compose.yml").write_text(file)
             command += f" -c {self._cluster.root}/compose.yml"
-        outcome = self._cluster.run(name, command)
+        for feature in self._cluster.features.values():
+            feature.announce(words)
+        if "--role" in words or words[0] == "ca":  # The leader may change, and connections end.
+            with self._cluster.disturb("reform"):
+                outcome = self._cluster.run(name, command)
+        else:
+            outcome = self._cluster.run(name, command)
         assert outcome.code != 125, outcome.errors
         self._cluster.note(f"exit {outcome.code}", errors=outcome.errors.strip())
         if not any(map(self._cluster.is_of_feature, words[2:])):
-            self._ledger.record(words, json.loads(file or "{}"), has_succeeded=not outcome.code)
+            self._cluster.ledger.record(
+                words, json.loads(file or "{}"), has_succeeded=not outcome.code
+            )
         for feature in self._cluster.features.values():
             feature.record(words, outcome)
 
@@ -109,9 +119,8 @@ class Player:
         cluster = self._cluster
         await asyncio.sleep(delay)
         hosts = [cluster.find_leader() if n == "leader" else cluster.hosts[n] for n in names]
-        cluster.note(f"{kind} begins", on=[host.name for host in hosts])
-        await FAULTS[kind](cluster, seconds, *hosts)
-        cluster.note(f"{kind} ends", on=[host.name for host in hosts])
+        with cluster.disturb(kind, hosts):
+            await FAULTS[kind](cluster, seconds, *hosts)
 
     def finish(self):
         """Wait for the faults to end, repair what the user has broken, and remove everything."""
@@ -121,24 +130,29 @@ class Player:
         cluster.wait(1)
         for feature in cluster.features.values():
             feature.repair()
-        self._settle(checks.check_nodes)
+        cluster.wait(2)
+        cluster.settle(checks.check_nodes)
         manager = cluster.find_leader().name
-        for finding in self._ledger.compare(facts := checks.read_facts(cluster, manager)):
+        for finding in self._cluster.ledger.compare(facts := checks.read_facts(cluster, manager)):
             cluster.violate(finding)
         for name in cluster.hosts:
             if facts[name, "availability"] != "active":
                 self.perform(f"{manager}$ node update --availability active {name}")
-        self._settle(
+        for feature in cluster.features.values():
+            feature.repair_services(manager)
+        cluster.wait(2)
+        cluster.settle(
             self._repair, checks.check_updates, checks.check_containers, checks.check_networks
         )
         for feature in cluster.features.values():
-            self._settle(lambda _cluster, leader, feature=feature: feature.check(leader))
+            cluster.settle(lambda _cluster, leader, feature=feature: feature.check(leader))
+        cluster.settle(conformance.check_addresses, conformance.check_tasks)
         for feature in reversed(cluster.features.values()):
             feature.tear_down(cluster.find_leader().name)
-        self._settle(checks.check_alerts, self._check_quiet)
+        cluster.settle(checks.check_alerts, self._check_quiet, records.check_replicas)
         if names := cluster.require(manager, "service ls -q").split():
             cluster.require(manager, f"service rm {' '.join(names)}")
-        self._settle(checks.check_leftovers, self._check_features_gone)
+        cluster.settle(checks.check_leftovers, records.check_leftovers, self._check_features_gone)
 
     def _check_features_gone(self, cluster, manager):
         for feature in cluster.features.values():
@@ -160,28 +174,6 @@ class Player:
         if store.view() is not before:
             yield "an idle cluster goes on writing"
 
-    def _settle(self, *wanted):
-        cluster, began = self._cluster, self._cluster.loop.time()
-        while True:
-            cluster.wait(2 + (cluster.loop.time() - began) / 3)
-            manager = cluster.find_leader().name
-            try:
-                finding = next((text for check in wanted for text in check(cluster, manager)), "")
-            except SimulationError as error:
-                cluster.raise_violations()
-                finding = str(error)
-            if not finding:
-                return
-            cluster.note("not settled", finding=finding)
-            if cluster.loop.time() - began > SETTLE_SECONDS_MAX:
-                self._describe(manager)
-                raise SimulationError(finding)
-
-    def _describe(self, manager):
-        services = " ".join(self._cluster.run(manager, "service ls -q").output.split())
-        for command in ("node ls", f"service ps --no-trunc {services}"):
-            self._cluster.note(f"{command}\n{self._cluster.run(manager, command).output}")
-
 
 def play(seed, story):
     """Play the lines of a story; the seed draws the timing, the IDs and the secrets."""
@@ -195,4 +187,4 @@ def play(seed, story):
             failure = str(error)
         except Exception:  # noqa: BLE001 -- reported with its seed, and shrunk like any failure
             failure = f"the client or a model has crashed: {traceback.format_exc()}"
-        return Result(failure, cluster.lines(), cluster.loop.time() - START)
+        return Result(failure, cluster.lines(), cluster.loop.time() - START, cluster.reached)

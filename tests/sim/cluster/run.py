@@ -4,12 +4,17 @@ import argparse
 import os
 import sys
 import time
+from collections import Counter
 from pathlib import Path
 
 from tests.sim.cluster.feature import NAMES
 from tests.sim.cluster.play import play
+from tests.sim.cluster.rare import list_rare_states
 from tests.sim.cluster.shrink import shrink_story
 from tests.sim.cluster.stories import draw_story
+
+_LONG_RUN_SEEDS = 2000
+"""A run of so many must reach every rare state."""
 
 
 def fix_hash_seed():
@@ -31,6 +36,11 @@ def report(seed, story, options):
         story = shrink_story(story, lambda lines: play(seed, lines).kind == result.kind)
         result = play(seed, story)
         print(f"# {result.kind}", f"seed {seed}", *story, "", sep="\n")
+    if result.failure and options.keep:
+        options.keep.mkdir(parents=True, exist_ok=True)
+        lines = [f"# {result.kind}", f"seed {seed}", *story, ""]
+        (options.keep / f"{seed}.story").write_text("\n".join(lines))
+        (options.keep / f"{seed}.trace").write_text("\n".join([*result.trace, result.failure, ""]))
     if options.trace:
         print(*result.trace, sep="\n")
     if result.failure:
@@ -49,6 +59,7 @@ def main():
     parser.add_argument("--features", nargs="*", choices=NAMES, help="instead of drawing them")
     parser.add_argument("--shrink", action="store_true", help="print a short story for a failure")
     parser.add_argument("--trace", action="store_true", help="print the logs of all daemons")
+    parser.add_argument("--keep", type=Path, help="a folder for the stories and traces that fail")
     options = parser.parse_args()
     fix_hash_seed()
     seeds = range(options.seed, options.seed + options.count)
@@ -59,6 +70,13 @@ def main():
     failed, seconds = sum(bool(r.failure) for r in results), sum(r.seconds for r in results)
     rate = seconds / time.process_time() / 60
     print(f"{failed} of {len(results)} failed; {rate:.1f} hours in a CPU minute", file=sys.stderr)
+    reached = Counter(state for result in results for state in result.reached)
+    print(
+        *(f"{count:6} {state}" for state, count in reached.most_common()), sep="\n", file=sys.stderr
+    )
+    missed = [state for state in list_rare_states() if state not in reached]
+    if missed and options.count >= _LONG_RUN_SEEDS and options.features is None:
+        sys.exit(f"no story has reached: {'; '.join(missed)}")
     sys.exit(bool(failed))
 
 

@@ -26,15 +26,17 @@ class _Author:
         self._managers = self._hosts[: self._shape[0]]
         self._created = []
         rare = (self._deploy, self._run_job, self._change_node, self._change_role, self._administer)
-        weights = {self._change_service: 4} | {draw: rng.randint(0, 2) for draw in rare}
+        weights = {draw: rng.choice((0, 0, 1, 2)) for draw in rare}
+        weights[self._change_service] = rng.choice((0, 2, 6))
         self._commands = {partial(self._address, draw): weight for draw, weight in weights.items()}
         if features is None:
-            features = rng.sample(NAMES, rng.randint(0, 2))
+            features = rng.sample(NAMES, rng.randint(1, 2))
+            features = [name for name in features if load_feature(name).is_alone][:1] or features
             features += [n for f in features for n in load_feature(f).likes if rng.random() < 0.5]
         self._features = add_needs(sorted(features))
         for name in self._features:
             lines = load_feature(name).draw_lines(rng, self._managers, self._hosts)
-            self._commands[lines.__next__] = 4
+            self._commands[lines.__next__] = 6
         self._faults = {name: rng.random() for name in rng.sample(list(FAULTS), rng.randint(1, 6))}
 
     def write(self):
@@ -43,11 +45,11 @@ class _Author:
             " ".join(["cluster", *map(str, self._shape), *self._features]),
             "n1$ network create -d overlay net",
         ]
-        fault_rate = rng.uniform(0.1, 0.7)
+        fault_rate = rng.choice((0, 0.1, 0.2, 0.4, 0.7))
         for _ in range(rng.randint(8, 24)):
             if rng.random() < fault_rate:
                 lines.append(self._draw_fault())
-            lines.append(self._choose(self._commands)())
+            lines += self._choose(self._commands)().splitlines()
             if seconds := rng.choice((0, 0, 0.1, 1, 4, 15)):
                 lines.append(f"wait {seconds}")
         return lines
@@ -95,6 +97,7 @@ class _Author:
                 f"update -d --no-resolve-image --image {rng.choice(_IMAGES)}": 4,
                 f"update -d --replicas {rng.randint(0, 4)}": 3,
                 "update -d --force": 1,
+                f"update -d --env-add N={rng.randint(1, 9)} --limit-memory {rng.randint(1, 3)}g": 1,
                 "rollback -d": 1,
                 "rebalance -d": 1,
                 "rm": 1,
@@ -135,7 +138,9 @@ class _Author:
 
     def _administer(self):
         commands = ("ca --rotate -d", "join-token --rotate worker", "volume ls --all-nodes")
-        return self._rng.choice((*commands, "service logs a", self._rng.choice(_WRONG)))
+        return self._rng.choice(
+            (*commands, "service logs a", "service history a", self._rng.choice(_WRONG))
+        )
 
 
 def draw_story(seed, features=None):

@@ -133,8 +133,12 @@ class Spy(Watch):
             self.ended[new.service_id, slot_of(new), new.spec_version] += 1
         if after is _S.COMPLETE and self.exit_code_of(container_id_of(new.id)) not in {0, None}:
             self._bad(new, "is COMPLETE, but its process failed")
-        if before < after and after >= _S.RUNNING and new.status.running_at > new.status.timestamp:
-            self._bad(new, "ran after it ended")
+        if before < after and after >= _S.RUNNING:
+            self._check_times(new)
+
+    def _check_times(self, task: Task) -> None:
+        if task.status.running_at > task.status.timestamp:
+            self._bad(task, "ran after it ended")
 
     def _check_change(self, old: Task, new: Task) -> None:
         """Compare a task with its former self."""

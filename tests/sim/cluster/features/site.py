@@ -1,0 +1,149 @@
+"""A site with start-first updates serves whenever it can, and bystanders are left alone."""
+
+from functools import partial
+from typing import ClassVar
+
+from tests.sim.cluster.conformance import check_template
+from tests.sim.cluster.feature import Feature
+
+_PORT = 8100
+_FAIL_OVER_SECONDS = 30.0
+_IMAGES = ("web:1", "web:2", "web:3", "web:2", "crash:1", "sick:1", "nowhere.test/web:1")
+_UPDATE = "service update -d --no-resolve-image"
+_OPTIONS = (
+    *("--update-failure-action rollback", "--update-failure-action pause", "--update-delay 2s"),
+    *("--update-parallelism 2", "--update-parallelism 0", "--update-steps 1,pause,50%,3s"),
+    *("--update-steps ''", "--drain-delay 2s", "--update-timeout 20s", "--update-canary=false"),
+)
+_STOPS = {"kill", "unplug", "restart", "reboot"}
+
+
+class Site(Feature):
+    """A visitor asks each node four times a second. `site-global` and `site-still` never change."""
+
+    rare_states = ("a site fails over", "a site serves beside a failed update")
+    procedures: ClassVar = {
+        "steps": ["cluster 1 1 site", f"n1$ {_UPDATE} --update-steps 1,2s --image web:2 site"]
+    }
+
+    @staticmethod
+    def draw_lines(rng, managers, hosts):
+        while True:
+            update = f"{_UPDATE} {rng.choice(_OPTIONS)} --image {rng.choice(_IMAGES)}"
+            steer = rng.choice(("--pause", "--resume", "--resume", "--cancel --back"))
+            others = (
+                *(f"service update -d {steer}", f"{_UPDATE} --replicas {rng.randint(1, 4)}"),
+                f"service {rng.choice(('rollback', 'restart', 'rebalance'))} -d",
+            )
+            yield f"{rng.choice(managers)}$ {rng.choice((update, update, *others))} site"
+            if rng.random() < 0.15:
+                kind = rng.choice(("unplug", "isolate", "reboot"))
+                yield f"after 0 {kind} {rng.choice(hosts)} for 35\nwait 32"
+
+    def set_up(self):
+        cluster, create = self.cluster, "service create -d --no-resolve-image --name"
+        cluster.require("n1", "network create site")
+        cluster.require("n1", f"{create} site-global --mode global --network site web:1")
+        cluster.require("n1", f"{create} site-still --replicas 2 web:1")
+        cluster.require(
+            "n1",
+            f"{create} site --replicas 2 --network site --publish {_PORT}:80 --health-cmd true "
+            "--health-interval 1s --update-order start-first --rollback-order start-first web:1",
+        )
+        cluster.wait(4)
+        self._served_at, self._withdrawn, self._is_open = None, set(), True
+        self._is_rebalanced = False
+        for host in cluster.hosts.values():
+            host.on_signal.append(partial(self._see_stop, host))
+        cluster.repeat(0.25, self._visit)
+
+    def announce(self, words):
+        if words[0] == "node" and {"drain", "pause"} & set(words):
+            self._withdrawn.add(words[-1])
+        self._is_rebalanced |= "--rebalance-joined" in words or "--all" in words
+
+    def _see_stop(self, host, config):
+        service = config.name.partition(".")[0]
+        if not self._is_open or host.name in self._withdrawn:
+            return
+        faults = self.cluster.faults
+        own = {fault.kind for fault in faults if host in fault.hosts}
+        if service == "site-global":
+            is_excused = own & {"reboot", "rough"}
+        elif service == "site-still":
+            is_restart = [fault.kind for fault in faults] == ["restart"]
+            is_hit = own or any(fault.kind not in _STOPS for fault in faults)
+            is_excused = self._is_rebalanced or (is_hit and not is_restart)
+        else:
+            return
+        if not is_excused:
+            self.cluster.violate(f"a task is stopped without a reason: {config.name}, {host.name}")
+
+    def _find_failure(self, hosts):
+        """Describe a request to one of the hosts that could fail."""
+        alive = [c for c in self.cluster.list_running("site.") if c.host in hosts and c.is_serving]
+        addresses = {c.places[0].addresses[0].partition("/")[0] for c in alive}
+        for host in hosts:
+            state = host.machine.network.networks
+            port = state.ports.get((_PORT, "tcp"))
+            nodes = {node for node, weight in port.weights if weight} if port else set()
+            if not nodes or not nodes <= {c.node for c in alive}:
+                return f"the port of {host.name} leads to {sorted(nodes)}"
+            if (network := alive[0].places[0].network_id) in state.networks:
+                endpoints = state.serving(network, port.service_id).values()
+                targets = {endpoint.addresses[0].partition("/")[0] for endpoint in endpoints}
+                if not targets or not targets <= addresses:
+                    return f"the VIP on {host.name} leads to {sorted(targets)}"
+        return ""
+
+    def _visit(self):
+        cluster, hosts = self.cluster, list(self.cluster.hosts.values())
+        if not self._is_open or self._withdrawn:
+            return
+        if cluster.is_calm() and not self._find_failure(hosts):
+            self._served_at = cluster.loop.time()
+            if any(c.config.argv[0] != "/web" for c in cluster.list_running("site.")):
+                cluster.reach("a site serves beside a failed update")
+        elif self._served_at and (failure := self._find_failure(self._list_able(hosts))):
+            cluster.violate(f"a site that could serve does not: {failure}")
+
+    def _list_able(self, hosts):
+        """Return the hosts that must serve, given the faults since all of them last did."""
+        cluster = self.cluster
+        faults = [fault for fault in cluster.faults if fault.began >= self._served_at]
+        if not faults:
+            return hosts
+        fault, others = faults[0], [host for host in hosts if host not in faults[0].hosts]
+        is_one_loss = len(faults) == 1 and fault.kind in {"unplug", "isolate", "reboot"}
+        is_due = fault.began + _FAIL_OVER_SECONDS < cluster.loop.time() < fault.ended
+        has_quorum = 2 * sum(host in others for host in fault.managers) > len(fault.managers)
+        if is_one_loss and len(fault.hosts) == 1 and is_due and has_quorum:
+            cluster.reach("a site fails over")
+            return others
+        return []
+
+    def repair_services(self, manager):
+        options = "--update-steps '' --update-delay 0s --force --image web:1"
+        self.cluster.require(manager, f"{_UPDATE} {options} site")
+
+    def check(self, manager):
+        cluster = self.cluster
+        service, running = cluster.inspect_service(manager, "site"), cluster.list_running("site.")
+        if "paused" in (state := service.get("UpdateStatus", {}).get("State", "")):
+            yield f"a good update has paused: {state}"
+        wanted = [("/web", "1")] * service["Spec"]["Mode"]["Replicated"]["Replicas"]
+        if (found := [container.config.argv for container in running]) != wanted:
+            yield f"a service does not run as specified: site has {found}"
+        for container in running:
+            yield from check_template(service, container)
+        if failure := self._find_failure(list(cluster.hosts.values())):
+            yield f"a site does not serve again: {failure}"
+
+    def summarize(self, _manager):
+        return [container.config.argv for container in self.cluster.list_running("site.")]
+
+    def tear_down(self, _manager):
+        self._is_open = False
+
+
+FEATURE = Site

@@ -1,0 +1,46 @@
+"""Limits are so small that a few nodes and tasks take the paths of a large cluster."""
+
+import contextlib
+from functools import partial
+from unittest import mock
+
+from raft.settings import Settings
+from tests.sim.cluster.feature import Feature
+
+_LIMITS = {
+    "manager.allocator.keeper.CHANGES_MAX": 2,
+    "manager.dispatcher.assignments.SENT_NODES_MAX": 1,
+    "manager.dispatcher.machine.SENT_NODES_MAX": 1,
+    "manager.dispatcher.hosting.host.SPREAD_NODES_MIN": 1,
+    "manager.dispatcher.hosting.rejoins.UNANSWERED_MAX": 1,
+    "manager.dispatcher.versioned_map.CHANGES_KEPT_MIN": 2,
+    "manager.orchestrator.kept.OPEN_MAX": 2,
+    "manager.orchestrator.loop.COUNTED_MAX": 3,
+    "manager.orchestrator.loop.KEPT_TASKS_MIN": 2,
+    "manager.orchestrator.standby.STANDBY_TASKS_MIN": 2,
+    "manager.store.snapshot.CHUNK_ROWS_MAX": 3,
+    "node.managers.managing.Settings": partial(Settings, entries_kept=2),
+    "proto.sessions.spread.SPREAD_NODES_MIN": 1,
+}
+
+
+class Small(Feature):
+    """Snapshots are frequent too, so that a manager which was away needs one."""
+
+    init_options = "--snapshot-interval 15"
+
+    @staticmethod
+    def draw_lines(rng, managers, _hosts):
+        while True:
+            yield f"{rng.choice(managers)}$ update --task-history-limit {rng.randint(0, 3)}"
+            yield f"after 0 kill {rng.choice(managers)} for 10"
+
+    @contextlib.contextmanager
+    def install(self):
+        with contextlib.ExitStack() as stack:
+            for name, value in _LIMITS.items():
+                stack.enter_context(mock.patch(name, value))
+            yield
+
+
+FEATURE = Small
