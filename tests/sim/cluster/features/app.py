@@ -213,7 +213,7 @@ class App(Feature):
         return sorted((c.service, str(c.files)) for c in self.cluster.list_running("app_"))
 
     def tear_down(self, manager):
-        self.cluster.require(manager, "stack rm app")
+        self.cluster.run(manager, "stack rm app")
         self.cluster.require(manager, "stack env rm app TITLE KEY")
 
     def check_leftovers(self, manager):
