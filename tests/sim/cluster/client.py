@@ -84,6 +84,9 @@ def run_command(loop, host, line, bundle=None, text=""):
     address = f"tcp://{host.address}:2377" if bundle else f"unix://{host.config.socket}"
     if bundle:
         variables |= {"DOCKER_CERT_PATH": str(bundle), "DOCKER_TLS_VERIFY": "1"}
+    if bundle and (bundle / "token").exists():
+        address = f"https://{host.address}:8443"
+        variables["SWARM_TOKEN"] = (bundle / "token").read_text()
 
     def connect(target):
         return _BlockingSocket(loop, target, wait)
