@@ -99,6 +99,7 @@ def replace_kernel():
         "worker.images.distribution.hostconfig.read_rules": lambda: RegistryRules([]),
         "worker.images.distribution.hostconfig.tls_context": lambda *_, **_options: tls,
         "worker.images.sources._has_policy": lambda _reference: False,
+        "nodeport.relay.line.is_closed": lambda own: own.peer.fileno() < 0,
         "os.statvfs": _measure_disk,
     }
     with contextlib.ExitStack() as stack:
