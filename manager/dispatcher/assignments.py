@@ -21,7 +21,7 @@ from manager.store.tables import View
 from manager.store.watch import Change
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.networking.ports import with_allocated_numbers
-from proto.objects import PortConfig, Service, ServiceSpec, Task, spec_version_id
+from proto.objects import PortConfig, PortMode, Service, ServiceSpec, Task, spec_version_id
 from proto.sessions.assignments import Assignment, AssignmentChanges, CompleteAssignments
 from proto.states import TaskState
 from proto.volumes.labellevels import limit_spec
@@ -202,9 +202,31 @@ def _assignment(view: View, task: Task) -> Assignment:
     allocated = service.endpoint.ports if service is not None else ()
     is_present = service is not None and service.spec_version == task.spec_version
     if service and is_present and not (service.spec.endpoint and service.spec.endpoint.ports):
-        return Assignment(task, spec, ())  # Most are so, and comparing specs takes long.
-    ports = _ports_for(row.spec, service)
-    return Assignment(task, spec, with_allocated_numbers(ports, allocated, is_kind_enough=True))
+        ports: tuple[PortConfig, ...] = ()  # Most are so, and comparing specs takes long.
+    else:
+        ports = with_allocated_numbers(
+            _ports_for(row.spec, service), allocated, is_kind_enough=True
+        )
+    # A node takes the spec's ports if it is given none.
+    ports = ports or (spec.endpoint.ports if spec.endpoint else ())
+    return Assignment(task, spec, ports and _drop_former_numbers(ports, allocated))
+
+
+def _drop_former_numbers(
+    ports: tuple[PortConfig, ...], allocated: tuple[PortConfig, ...]
+) -> tuple[PortConfig, ...]:
+    """Take the ingress numbers from a task that its service has given up, as others may get them.
+
+    Such a port gets the service's new number for the same target, or else 0, which leads nowhere.
+    """
+    kept = {(port.protocol, port.published_port) for port in allocated}
+    cleared = [
+        port
+        if port.publish_mode is PortMode.HOST or (port.protocol, port.published_port) in kept
+        else msgspec.structs.replace(port, published_port=0)
+        for port in ports
+    ]
+    return with_allocated_numbers(cleared, allocated)
 
 
 def _ports_for(spec: ServiceSpec, service: Service | None) -> tuple[PortConfig, ...]:

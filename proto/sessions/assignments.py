@@ -32,7 +32,7 @@ class Assignment(msgspec.Struct, frozen=True):
     """A task of this node with the version of its service's spec that it was made from.
 
     `ports` are the spec's with their published numbers as allocated by the manager; when empty,
-    those in the spec are taken.
+    those in the spec are taken. An ingress port with the number 0 is closed.
     """
 
     task: Task

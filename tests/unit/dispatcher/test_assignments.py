@@ -111,10 +111,13 @@ def test_touched_tasks_are_told_as_they_are_now():
 
 
 def test_a_task_has_the_newest_ports_of_its_template():
-    """Its container may not listen on those that came with another image."""
+    """Its container may not listen on those that came with another image.
+
+    It keeps no number that its service has given up, since another service may get that.
+    """
 
     def spec(image, *published):
-        ports = tuple(PortConfig(target_port=80, published_port=one) for one in published)
+        ports = tuple(PortConfig(target_port=one % 100, published_port=one) for one in published)
         template = TaskSpec(container=ContainerSpec(image=image))
         return ServiceSpec(name="web", task=template, endpoint=EndpointSpec(ports=ports))
 
@@ -129,8 +132,10 @@ def test_a_task_has_the_newest_ports_of_its_template():
         return [port.published_port for port in assignment.ports]
 
     assert ports_of(spec("web:1", 8080, 8090)) == [8080, 8090]
-    assert ports_of(spec("web:2", 9000), spec("web:1", 8080, 8090)) == [8080, 8090]
-    assert ports_of(spec("web:3", 9000), spec("web:2", 8080, 8090)) == [8080]
+    assert ports_of(spec("web:2", 8090, 9000), spec("web:1", 8080, 8090)) == [0, 8090]
+    assert ports_of(spec("web:3", 8080, 8090), spec("web:2", 8080, 8090)) == [8080]
+    assert ports_of(spec("web:2", 9080)) == [9080]
+    assert ports_of(spec("web:1")) == [0]
 
 
 def test_the_first_change_goes_at_once_and_the_next_gather():
