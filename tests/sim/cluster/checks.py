@@ -35,8 +35,11 @@ class DataWatch:
 
     def _write(self, host, config):
         self._cluster.note("container starts", on=host.name, name=config.name)
-        if not (directory := _find_volume(config)):
-            return
+        if directory := _find_volume(config):
+            self.append(host, config, directory)
+
+    def append(self, host, config, directory):
+        """Let a container that starts read and write a volume."""
         name, file = directory.parent.name, directory / "lines"
         self._homes[name].add(host.name)
         if self._homes[name] & self._lost:

@@ -8,7 +8,6 @@ from typing import Any
 
 import msgspec
 
-from manager.orchestrator.evicting import EVICTION_SECONDS_MAX
 from manager.store import Store, View
 from manager.store.history import history_of
 from manager.store.watch import Change, Watch
@@ -377,55 +376,6 @@ def _is_present(view: View, service: Service, task: Task) -> bool:
         and node is not None
         and meets_constraints(wanted.task, node)
     )
-
-
-def unplaced(view: View, now: float) -> list[str]:
-    """Tell which tasks are wanted where they may not be, or wait for what will not come."""
-    found = []
-    for task in view.tasks:
-        service = view.services.get(task.service_id)
-        if task.desired_state > _S.RUNNING:
-            continue
-        if service is None:
-            found.append(f"task {task.id} of a removed service is wanted")
-            continue
-        if task.node_id and not _may_stay(view, service, task, now):
-            found.append(f"task {task.id} is wanted on node {task.node_id}")
-        before = [
-            other
-            for other in view.tasks.find("slot", (task.service_id, task.slot))
-            if slot_of(other) == slot_of(task) and other.id != task.id
-        ]
-        may_go = task.not_before <= now and not any(_is_awaited(view, t) for t in before)
-        if task.desired_state is _S.READY and may_go:
-            found.append(f"task {task.id} is held though nothing is in its way")
-    return found
-
-
-def _may_stay(view: View, service: Service, task: Task, now: float) -> bool:
-    node = view.nodes.get(task.node_id)
-    if node is None or node.status.state is NodeState.DOWN:
-        return False
-    availability = node.spec.availability
-    if availability is not NodeAvailability.ACTIVE:
-        return availability is NodeAvailability.PAUSE
-    # Those of an older spec are the updater's.
-    is_older = task.spec_version != service.spec_version
-    if is_older or meets_constraints(service.spec.task, node):
-        return True
-    # A task without data stays for a while, until its successor runs on another node.
-    return task.status.state is _S.RUNNING and any(
-        other.moved_from == task.node_id
-        and other.desired_state is _S.RUNNING
-        and other.status.state < _S.RUNNING
-        and now < other.created_at + EVICTION_SECONDS_MAX
-        for other in view.tasks.find("slot", (task.service_id, task.slot))
-    )
-
-
-def _is_awaited(view: View, task: Task) -> bool:
-    node = view.nodes.get(task.node_id)
-    return is_given(task) and node is not None and node.status.state is not NodeState.DOWN
 
 
 def overbooked(view: View) -> list[str]:

@@ -6,25 +6,36 @@ from tests.sim.cluster.feature import Feature
 
 
 class Secret(Feature):
-    """`secret HOST VALUE` stores a new value."""
+    """`secret HOST VALUE` stores a new value; `secret HOST back` is a rollback."""
 
     @staticmethod
     def draw_lines(rng, managers, _hosts):
         for number in itertools.count(1):
             yield f"secret {rng.choice(managers)} password-{number}"
+            others = (
+                "secret %s back",
+                f"%s$ service update -d --file-update {rng.choice(('swap', 'roll'))} secret",
+                *("%s$ service restart -d secret", "%s$ secret rm key"),
+            )
+            yield rng.choice(others) % rng.choice(managers)
 
     def set_up(self):
-        self._file, self._possible = self.cluster.root / "secret", {"password-0"}
+        self._file, self._possible = self.cluster.root / "secret", {("password-0",)}
         self._file.write_text("password-0")
-        self.cluster.require("n1", f"secret create key {self._file}")
+        self.cluster.require("n1", f"secret create --keep-versions 20 key {self._file}")
         options = "-d --no-resolve-image --name secret --replicas 2 --secret key"
         self.cluster.require("n1", f"service create {options} web:1")
 
     def perform(self, words):
         host, value = words
         self._file.write_text(value)
-        has_failed = self.cluster.run(host, f"secret update key {self._file}").code
-        self._possible = {value, *(self._possible if has_failed else ())}
+        if value == "back":
+            is_done = not self.cluster.run(host, "secret rollback key").code
+            histories = {values[:-1] or values for values in self._possible}
+        else:
+            is_done = self.cluster.attempt(host, f"secret update key {self._file}")
+            histories = {(*values, value) for values in self._possible}
+        self._possible = histories if is_done else histories | self._possible
 
     def check(self, manager):
         if '"paused"' in self.cluster.require(manager, "service inspect secret"):
@@ -36,7 +47,7 @@ class Secret(Feature):
             for file in host.machine.runtime.files[container]
             if config.name.startswith("secret.") and file.target.endswith("/key")
         ]
-        if seen not in [[value] * 2 for value in self._possible]:
+        if seen not in [[values[-1]] * 2 for values in self._possible]:
             yield f"tasks have the wrong secret: {seen}, not {sorted(self._possible)}"
         for host in self.cluster.hosts.values():
             files, real = host.disk.files, host.config.worker_dir.glob("worker.db*")

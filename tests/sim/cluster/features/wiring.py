@@ -42,7 +42,7 @@ class Wiring(Feature):
     def set_up(self):
         for name, options in list(_NETWORKS.items())[:-1]:
             self.cluster.require("n1", f"network create {options} {name}")
-        options = "-d --no-resolve-image --name x --replicas 3 --network plain"
+        options = "-d --no-resolve-image --name x --replicas 3 --network plain --publish 7001:80"
         self.cluster.require("n1", f"service create {options} web:1")
 
     def check(self, _manager):

@@ -1,0 +1,65 @@
+"""What the manual says of nodes that are lost and return, with its times."""
+
+import pytest
+
+from .cluster import open_cluster
+from .play import Player
+
+_CREATE = "n1$ service create -d --no-resolve-image --name web"
+
+
+@pytest.fixture
+def cluster():
+    """A manager and two workers; `tell` plays lines of a story."""
+    with open_cluster(1) as cluster:
+        player = Player(cluster)
+        cluster.tell = lambda *lines: [player.perform(line) for line in lines]
+        cluster.tell("cluster 1 2", "wait 10")
+        yield cluster
+
+
+def list_hosts(cluster):
+    """Return the host of each running container."""
+    return [container.host.name for container in cluster.list_running()]
+
+
+def test_a_node_that_is_lost_for_a_second_keeps_everything(cluster):
+    """Not one task is stopped or moved."""
+    cluster.tell(f"{_CREATE} --replicas 6 web:1", "wait 4")
+    before = cluster.list_running()
+    cluster.tell(*["after 0 kill n2 for 1", "wait 6"] * 3, "after 0 isolate n2 for 1", "wait 30")
+    assert len(before) == 6
+    assert cluster.list_running() == before
+
+
+def test_tasks_of_a_dead_daemon_run_elsewhere_within_seconds(cluster):
+    """When it is back, it stops what it had, and nothing moves back."""
+    cluster.tell(f"{_CREATE} --replicas 6 web:1", "wait 4", "after 0 kill n3 for 8", "wait 6")
+    assert list_hosts(cluster) == ["n1"] * 3 + ["n2"] * 3 + ["n3"] * 2
+    replaced = cluster.list_running()[:6]
+    cluster.wait(30)
+    assert cluster.list_running() == replaced
+
+
+def test_a_global_service_follows_the_nodes(cluster):
+    """A dead node's task is not replaced, and starts at once when the node is back."""
+    cluster.tell(f"{_CREATE} --mode global web:1", "wait 4", "after 0 unplug n2 for 60", "wait 59")
+    assert list_hosts(cluster) == ["n1", "n3"]
+    cluster.wait(4)
+    assert list_hosts(cluster) == ["n1", "n2", "n3"]
+
+
+@pytest.mark.parametrize("fault", ["kill", "unplug"])
+def test_a_new_leader_goes_on_in_the_middle_of_a_step(cluster, fault):
+    """It neither repeats a step nor leaves one out, however often leaders die."""
+    cluster.tell(f"{_CREATE} --replicas 6 --constraint node.role==worker web:1", "wait 4")
+    started = []
+    for host in cluster.hosts.values():
+        host.on_start.append(started.append)
+    update = (
+        "--no-resolve-image --image web:2 --update-parallelism 2 --update-steps 1,pause,3,pause"
+    )
+    for options, count in ((update, 1), ("--resume", 3), ("--resume", 6)):
+        cluster.require("n1", f"service update -d {options} web")
+        cluster.tell(*[f"after 1.7 {fault} n1 for 0.2", "wait 2"] * 3, "wait 30")
+        assert len(started) == count
