@@ -72,6 +72,8 @@ def _with_certificates(flags: Flags) -> Flags:
 def _join_token_of(console: Console, role: str) -> str:
     """Return a join token, and warn if a node that joins with it would evict tasks."""
     cluster = console.engine.get("/swarm")
+    if "JoinTokens" not in cluster:
+        raise CommandError("access denied: only administrators can read join tokens")
     for warning in cluster.get("JoinWarnings", ()) if role == "worker" else ():
         console.warn(warning)
     return str(cluster["JoinTokens"][role.title()])
