@@ -11,6 +11,7 @@ from worker.agent import Agent
 from worker.replication.fences import Fences
 from worker.replication.image import Moment
 from worker.replication.peers import Security
+from worker.runtime.procfs import boot_id
 from worker.standalone.containers import StandaloneContainers
 from worker.volume.store import VolumeStore
 
@@ -53,7 +54,7 @@ class ReplicationHost:
         self.leaving_seconds = 0.0
         self.is_shutting_down = False
         self.changed: Callable[[], None] = lambda: None
-        self.boot_id = Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+        self.boot_id = boot_id()
 
     def now(self) -> Moment:
         """Return the present time."""
