@@ -1,0 +1,93 @@
+"""The backup target of a story: a directory, an SFTP server or a bucket."""
+
+import contextlib
+import errno
+import re
+from collections import UserDict, defaultdict
+from functools import partial
+from types import SimpleNamespace
+from unittest import mock
+
+from disk import jobthread
+from manager.controllers.storage.s3client import S3Client
+from proto.world import get_world
+from tests.sim.cluster.models.files import read_tree
+from tests.sim.cluster.models.s3 import ENDPOINT, get_s3
+from tests.sim.cluster.models.sftp import HOST_KEY, serve_sftp
+from tests.sim.cluster.outside import Outage
+from tests.support.buckets import ACCESS_KEY, SECRET_KEY
+
+_SSH_KEY = "-----BEGIN EC PRIVATE KEY-----\nAAAA\n-----END EC PRIVATE KEY-----\n"
+ADDRESSES = {
+    # The path is stored and backed up, so it must not differ from run to run.
+    "directory": "/proc/self/cwd/backups",
+    "sftp": "sftp://user@nas.example.com/backups --ssh-key nas.key --known-hosts nas.hosts",
+    "s3": f"s3://backups --endpoint {ENDPOINT} --access-key {ACCESS_KEY} --secret-key-file s3.key",
+}
+
+
+class _DaemonDict(UserDict):
+    """Stands for a module's dictionary, of which each daemon has its own."""
+
+    def __init__(self):
+        self._by_world = defaultdict(dict)
+
+    @property
+    def data(self):
+        return self._by_world[get_world()]
+
+
+class Target:
+    """`address` has the URL and the flags for it, with files in the working directory."""
+
+    def __init__(self, cluster, kind):
+        self._root, self._s3 = cluster.root, get_s3(cluster)
+        self._directory, self._bucket = self._root / "backups", {}
+        self._s3.buckets["backups"], self.address = self._bucket, ADDRESSES[kind]
+        self.outage = self._s3.outage if kind == "s3" else Outage(cluster.loop)
+        self.programs = self._s3.programs | {"ssh": partial(serve_sftp, self._root, self.outage)}
+
+    @contextlib.contextmanager
+    def install(self):
+        self._directory.mkdir()
+        texts = {"nas.key": _SSH_KEY, "nas.hosts": HOST_KEY, "s3.key": SECRET_KEY}
+        for name, text in texts.items():
+            (self._root / name).write_text(text)
+        clients = defaultdict(S3Client)
+        models = {
+            "rclone.shutil": SimpleNamespace(which=str),
+            "backends.durability._written_at": _DaemonDict(),
+            "backends.files._uploading": set(),
+            "backends.local.jobthread": SimpleNamespace(
+                begin=self._use_mount, afterwards=jobthread.afterwards
+            ),
+            "backends.s3._get_client": lambda _loop: clients[get_world()],
+            "backends.ssh._connections": _DaemonDict(),
+        }
+        with contextlib.chdir(self._root), contextlib.ExitStack() as stack:
+            for name, model in models.items():
+                stack.enter_context(mock.patch(f"manager.controllers.backups.{name}", model))
+            yield
+
+    async def _use_mount(self, job):
+        if await self.outage.refuses():
+            raise OSError(errno.EIO, "Input/output error")
+        return await jobthread.begin(job)
+
+    def read_files(self, pattern):
+        files = self._bucket or read_tree(self._directory)
+        return {name: files[name] for name in sorted(files) if re.search(pattern, name)}
+
+    def delete(self, name):
+        if self._bucket:
+            del self._bucket[name]
+        else:
+            (self._directory / name).unlink()
+
+    def corrupt(self, name):
+        (data,) = self.read_files(f"^{re.escape(name)}$").values()
+        data = data[:20] + bytes(4) + data[24:]
+        if self._bucket:
+            self._bucket[name] = data
+        else:
+            (self._directory / name).write_bytes(data)
