@@ -25,12 +25,12 @@ class Visitors:
         changed_at: when the proxies' settings were last changed, or a proxy was killed.
     """
 
-    def __init__(self, cluster, edge, weather):
-        self._cluster, self._edge, self._weather = cluster, edge, weather
+    def __init__(self, cluster, edge):
+        self._cluster, self._edge, self.is_node_drained = cluster, edge, False
         self.written, self.changed_at = set(), -math.inf
         self._serving, self._given_up, self._tasks = {}, set(), []
         edge.on_change = self._check_destinations
-        self._watch()
+        cluster.repeat(0.25, self._watch)
 
     def _check_destinations(self, host):
         proxy = self._edge.get_processes(host).find_listener()
@@ -55,12 +55,11 @@ class Visitors:
             is_changing = cluster.loop.time() < self.changed_at + 10
             if reached and not self._serving.get(host) and not is_changing:
                 self._judge_outage(host, reached)
-        cluster.loop.after(0.25, self._watch)
 
     def _judge_outage(self, host, reached):
         cluster = self._cluster
         cluster.note("the site is down", on=host.name)
-        if self._weather.is_calm():
+        if cluster.is_calm() and not self.is_node_drained:
             cluster.violate(f"a site goes down without a fault: on {host.name}")
         elif self.changed_at == -math.inf and any(
             found.config.id in found.host.machine.runtime.running().keys() - self._given_up
@@ -74,9 +73,9 @@ class Visitors:
 
         async def request(number):
             await asyncio.sleep(number / 8)
-            began = self._cluster.loop.time()
+            began, was_calm = self._cluster.loop.time(), self._cluster.is_calm()
             ended = await self._edge.send_request(SITE, 0.05 if number % 4 else 3.0)
-            if ended and self._weather.is_calm(began) and began > self.changed_at + 10:
+            if ended and was_calm and self._cluster.is_calm() and began > self.changed_at + 10:
                 self._cluster.violate(f"a task is stopped during a request: {ended.config.name}")
 
         self._tasks += map(self._cluster.loop.create_task, map(request, range(8 * seconds)))

@@ -20,7 +20,6 @@ from tests.sim.cluster.models.edge import Edge
 from tests.sim.cluster.outside import Outage
 from tests.sim.cluster.routing import Written
 from tests.sim.cluster.visitors import SITE, URLS, Visitors
-from tests.sim.cluster.weather import Weather
 from tests.sim.node.loop import EPOCH, LoopClock
 
 _CREATE = "service create -d --no-resolve-image --name"
@@ -33,7 +32,7 @@ _OPTIONS = (
     *("weight=10", "weight=50", "weight=0", "maintenance-page=route-page", f"redirect={SITE}"),
 )
 _SETTINGS = (
-    *("--access-log", "--https-port 8443", "--node-label edge", "--node-label ''"),
+    *("--access-log", "--https-port 4443", "--node-label edge", "--node-label ''"),
     *("--issuer cluster", "--issuer acme", "--acme-challenge dns", "--forwarded-from 10.1.0.0/16"),
     *("--acme-email ops@example.com", "--dns-hook FILES/hook --dns-wait 1s"),
     *(f"--acme-directory {acme.DIRECTORY}2", "--acme-eab-file FILES/eab"),
@@ -153,8 +152,8 @@ class Route(Feature):
 
     def set_up(self):
         cluster = self.cluster
-        self._weather, self._files = Weather(cluster), cluster.root / "routes"
-        self._visitors = Visitors(cluster, self.edge, self._weather)
+        self._files = cluster.root / "routes"
+        self._visitors = Visitors(cluster, self.edge)
         self._possible, self._versions = defaultdict(lambda: {None}), {n: {1} for n in _FILES}
         # How often the certificates of a host, or with "" of any, had a cause to be replaced.
         self._causes, self._requested = Counter(), {}
@@ -182,6 +181,9 @@ class Route(Feature):
         texts = {"route-tls": pem + key_to_pem(key), "route-users": f"u{version}:$5$s${'x' * 43}"}
         (self._files / name).write_text(texts.get(name, f"page {version}"))
         return self._files / name
+
+    def announce(self, words):
+        self._visitors.is_node_drained |= "drain" in words
 
     def perform(self, words):
         authority = self._authority
@@ -233,7 +235,7 @@ class Route(Feature):
 
     def _predict_success(self, host, words, changes):
         """Tell whether a healthy cluster accepts a command; None if that is not known."""
-        if not self._weather.is_calm() or not self.cluster.hosts[host].store:
+        if not self.cluster.is_calm() or not self.cluster.hosts[host].store:
             return None
         if words[0] != "service":
             return None if words[0] == "certificate" or words[1] == "enable" else True
@@ -251,6 +253,7 @@ class Route(Feature):
     def _run(self, host, line):
         """Run a command, note what it may have changed, and return its exit code."""
         cluster, words, began = self.cluster, shlex.split(line), self._clock.monotonic()
+        faults = len(cluster.faults)
         changes = {} if line in _WRONG else self._list_changes(words)
         is_valid = line not in _WRONG and self._predict_success(host, words, changes)
         self._visitors.written.update(filter(None, changes.values()))
@@ -260,7 +263,7 @@ class Route(Feature):
             self._visitors.changed_at = began
         outcome = cluster.run(host, line.replace("FILES", str(self._files)))
         cluster.note(f"exit {outcome.code}", errors=outcome.errors.strip())
-        if is_valid == bool(outcome.code) and (line in _WRONG or self._weather.is_calm(began)):
+        if is_valid == bool(outcome.code) and (line in _WRONG or faults == len(cluster.faults)):
             what = "a valid command fails" if is_valid else "a wrong command succeeds"
             cluster.violate(f"{what}: {line}: {outcome.errors}")
         for key, route in changes.items():
