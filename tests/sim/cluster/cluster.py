@@ -106,7 +106,8 @@ class Cluster(Trace):
 
     def is_of_feature(self, service):
         """Tell whether a feature checks the service with this name."""
-        return service.startswith((*self.features, "swarm-restore-"))
+        prefixes = (*self.features, "swarm-restore-")
+        return service.startswith(prefixes) and not service.startswith("replicated")  # A mode.
 
     def find_leader(self):
         """Return the host that leads in the newest term; n1 if none does."""
