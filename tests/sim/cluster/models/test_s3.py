@@ -36,6 +36,7 @@ def _serve_http():
 
 @pytest.mark.parametrize("serve", [_serve_model, _serve_http])
 async def test_objects_are_stored_listed_and_deleted(serve, tmp_path):
+    """A listing has several pages."""
     (source := tmp_path / "source").write_bytes(b"data")
     (target := tmp_path / "target").touch()
     download = calls.Download("a/0", str(target), ImageBlob(digest=digest(b"data"), size=4))
