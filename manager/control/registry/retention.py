@@ -62,7 +62,11 @@ def select_expired(
     newest = sorted(past, key=lambda tag: (pushed_at(tag), tag.version, tag.id), reverse=True)
     matched, kept = set(), set()
     for rule in rules:
-        matching = (tag for tag in newest if fnmatchcase(text_of(tag), rule.pattern))
+        matching = [tag for tag in newest if fnmatchcase(text_of(tag), rule.pattern)]
+        # A leader whose clock is behind gives the last tags early times. Versions alone would not
+        # do, since moving a repository changes them.
+        last_written = sorted(matching, key=lambda tag: -tag.version)[: rule.keep_last]
+        kept.update(tag.id for tag in last_written)
         for rank, tag in enumerate(matching):
             matched.add(tag.id)
             if rank < rule.keep_last or now - pushed_at(tag) < rule.keep_seconds:
