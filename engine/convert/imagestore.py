@@ -11,6 +11,7 @@ from engine.gate.policy import Resource
 from engine.gate.targets import resource_of
 from gotext.timestamps import rfc3339
 from manager.control.images.access import collections_of
+from manager.control.registry.releases import is_deployed
 from manager.store import View
 from manager.store.imagecopies import managers_of
 from proto.access.collections import ROOT
@@ -63,7 +64,7 @@ def stored_images(view: View, shows: Callable[[Resource], bool]) -> list[WireSto
     found = []
     for image in sorted(view.images, key=lambda image: (-image.created_at, image.id)):
         tags = sorted(view.image_tags.find("image", image.id), key=lambda tag: tag.id)
-        if image.kind == DATA or (image.kind and not tags):
+        if image.kind == DATA or (image.kind and not tags and not is_deployed(view, image.id)):
             continue
         visible = [tag for tag in tags if shows(_named(image, tag.id, tag.collection))]
         are_shown = [shows(_named(image, image.name, path)) for path in collections_of(image)]
