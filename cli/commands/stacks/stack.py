@@ -5,7 +5,7 @@ Reading takes 80 ms to load, which neither `stack ls` nor the completion of a na
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from http import HTTPStatus
 from typing import Any
 
@@ -105,19 +105,46 @@ def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
         }
         if not any(found.values()) and not was_followed:
             raise CommandError(f"nothing found in stack: {stack}")
-        errors: list[SwarmError] = []
-        for noun, objects in found.items():
-            for one in sorted(objects, key=lambda one: str(_name_of(one))):
-                try:
-                    remove_one(console, noun, _name_of(one), one.get("ID") or one["Id"])
-                except SwarmError as error:
-                    errors.append(error)
-        if errors:
-            raise CommandError("\n".join(error.message for error in errors))
+        *waiting, found["service"] = _order_removal(stack, found["service"])
+        for services in waiting:
+            _remove_objects(console, {"service": services})
+        _remove_objects(console, found)
         if flags.is_on("wait") or not flags.get("detach", True):
             common.await_end(console, stack_filter(stack), f"its containers of {stack}")
 
     common.each(arguments, remove)
+
+
+def _order_removal(stack: str, services: list[Any]) -> Iterator[list[Any]]:
+    """Yield the services in rounds. A version that waits for a migration would start without it."""
+    from proto.services.dependencies import Condition, dependencies_of  # noqa: PLC0415 -- only here
+
+    while True:
+        names = {
+            full
+            for service in services
+            for name, condition in dependencies_of(service["Spec"].get("Labels") or {}).items()
+            for full in (name, f"{stack}_{name}")
+            if condition is Condition.COMPLETED
+        }
+        awaited = [service for service in services if _name_of(service) in names]
+        if len(awaited) in {0, len(services)}:
+            break
+        yield [service for service in services if _name_of(service) not in names]
+        services = awaited
+    yield services
+
+
+def _remove_objects(console: Console, found: Mapping[str, list[Any]]) -> None:
+    errors: list[SwarmError] = []
+    for noun, objects in found.items():
+        for one in sorted(objects, key=_name_of):
+            try:
+                remove_one(console, noun, _name_of(one), one.get("ID") or one["Id"])
+            except SwarmError as error:
+                errors.append(error)
+    if errors:
+        raise CommandError("\n".join(error.message for error in errors))
 
 
 def _unfollow(console: Console, stack: str) -> bool:

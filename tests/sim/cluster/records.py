@@ -38,7 +38,7 @@ class TransactionWatch(checks.Spy):
     def _check_change(self, old, new):
         if new.desired_state < old.desired_state:
             self._cluster.reach("a task is taken back")
-        if old.node_id not in {"", new.node_id}:
+        if old.node_id != new.node_id and checks.is_given(old):
             self._bad(new, "moved to another node")
 
 

@@ -88,6 +88,7 @@ class App(Feature):
         cluster = self.cluster
         self._releases, self._possible, self._proven = {}, [None], []
         self._migrated, self._is_withdrawn, self._is_rolled_back = set(), False, False
+        self._is_half_removed = False
         cluster.require("n1", "stack env set app TITLE=Shop")
         cluster.require("n1", "stack env set app KEY --secret", "sesame")
         for host in cluster.hosts.values():
@@ -123,7 +124,8 @@ class App(Feature):
     def perform(self, words):
         cluster, (host, verb, *fields) = self.cluster, words
         if verb == "removes":
-            self._expect([None], cluster.run(host, "stack rm app").code == 0)
+            self._is_half_removed = bool(cluster.run(host, "stack rm app").code)
+            self._expect([None], not self._is_half_removed)
             self._proven = []
         elif verb == "rolls-back":
             self._roll_back(host)
@@ -149,6 +151,7 @@ class App(Feature):
         elif not (is_done := cluster.attempt(host, line)):
             cluster.reach("a deployment's outcome is unknown")
         self._expect([release], is_done)
+        self._is_half_removed &= not is_done
         if is_done and waits and not cluster.faults:
             self._proven = [*proven, release]
             for finding in self._compare_web(release):
@@ -189,6 +192,9 @@ class App(Feature):
         return None
 
     def repair_services(self, manager):
+        if self._is_half_removed:
+            self._deploy_fix(manager)
+            return
         self._final = self._find_release(manager)
         self._may_have_failed = bool(self.cluster.faults) or self._is_withdrawn
         if self._final and not self._final.is_good:
