@@ -155,6 +155,7 @@ class Draft:
         self.update_waits = ""
         # What all tasks of the present version wait for (`oneoff.py`); None if nothing.
         self.gate: Obstacle | None = None
+        self.placed_versions: set[int] | None = None
         # The tasks of a removed service that are not stopped yet (`retiring.py`).
         self.serving_on: set[TaskID] = set()
         # What tasks wait for before they are placed or restarted; None if nothing.

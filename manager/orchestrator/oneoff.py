@@ -87,3 +87,15 @@ def find_gate(draft: Draft, obstacle: Obstacle | None) -> Obstacle | None:
     placed = filter(has_had_node, draft.state.tasks)
     newest = max(placed, key=lambda task: (task.created_at, task.id), default=None)
     return obstacle if newest is None or draft.versions.is_stale(newest.spec_version) else None
+
+
+def is_gated(draft: Draft, task: Task) -> bool:
+    """Tell whether a gate holds a task: one of the new version, or of one that never started."""
+    assert draft.service is not None
+    if draft.is_present(task):
+        return True
+    if not draft.keeps_serving or task.spec_version <= draft.service.served_version:
+        return False
+    if draft.placed_versions is None:
+        draft.placed_versions = {t.spec_version for t in draft.state.tasks if has_had_node(t)}
+    return task.spec_version not in draft.placed_versions

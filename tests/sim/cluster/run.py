@@ -1,6 +1,8 @@
 """Plays seeds or a story's file; see README.md."""
 
 import argparse
+import itertools
+import math
 import os
 import sys
 import time
@@ -56,6 +58,7 @@ def main():
     parser.add_argument("files", nargs="*", type=Path, help="stories, instead of seeds")
     parser.add_argument("--seed", type=int, default=0, help="the first")
     parser.add_argument("--count", type=int, default=1)
+    parser.add_argument("--minutes", type=float, default=math.inf, help="of CPU time, at most")
     parser.add_argument("--features", nargs="*", choices=NAMES, help="instead of drawing them")
     parser.add_argument("--shrink", action="store_true", help="print a short story for a failure")
     parser.add_argument("--trace", action="store_true", help="print the logs of all daemons")
@@ -63,10 +66,11 @@ def main():
     options = parser.parse_args()
     fix_hash_seed()
     seeds = range(options.seed, options.seed + options.count)
-    stories = list(map(read_story, options.files)) or [
+    stories = list(map(read_story, options.files)) or (
         (s, draw_story(s, options.features)) for s in seeds
-    ]
-    results = [report(seed, story, options)._replace(trace=[]) for seed, story in stories]
+    )
+    in_time = itertools.takewhile(lambda _: time.process_time() < 60 * options.minutes, stories)
+    results = [report(seed, story, options)._replace(trace=[]) for seed, story in in_time]
     failed, seconds = sum(bool(r.failure) for r in results), sum(r.seconds for r in results)
     rate = seconds / time.process_time() / 60
     print(f"{failed} of {len(results)} failed; {rate:.1f} hours in a CPU minute", file=sys.stderr)
@@ -75,7 +79,7 @@ def main():
         *(f"{count:6} {state}" for state, count in reached.most_common()), sep="\n", file=sys.stderr
     )
     missed = [state for state in list_rare_states() if state not in reached]
-    if missed and options.count >= _LONG_RUN_SEEDS and options.features is None:
+    if missed and len(results) >= _LONG_RUN_SEEDS and options.features is None:
         sys.exit(f"no story has reached: {'; '.join(missed)}")
     sys.exit(bool(failed))
 

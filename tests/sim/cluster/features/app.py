@@ -102,7 +102,8 @@ class App(Feature):
         container = Container(host, config)
         if container.service in {"app_web", "app_front"}:
             release = self._releases[container.variables["VERSION"]]
-            if release.migration != "none" and release.version not in self._migrated:
+            later = itertools.dropwhile(release.version.__ne__, self._releases)
+            if release.migration != "none" and self._migrated.isdisjoint(later):
                 self.cluster.violate(f"a version starts before its migration: {release}")
 
     def _see_exit(self, host, config, code):
