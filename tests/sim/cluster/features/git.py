@@ -135,7 +135,7 @@ class Git(Feature):
         # Versions that a change by hand may have displaced, and commits that may have no preview.
         self._displaced, self._closed = set(), set()
         self._held, self._expires_at = None, cluster.hosts["n1"].clock.wall() + 6 * _DAY_SECONDS
-        self._registry.add_image("good", "/git")
+        self._registry.add_image("good", "/web git")
         self._registry.add_image("crashing", "/crash")
         for host in cluster.hosts.values():
             host.on_start.append(self._check_start)
