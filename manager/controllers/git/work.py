@@ -88,8 +88,8 @@ async def deploy(context: Context, source: StackSource, row: GitDeployment) -> N
         is_retried = is_temporary or deployments.is_disturbed(tx, row)
         deployments.finish(tx, row.id, outcome, is_temporary=is_retried)
 
-    await store.update(finish)
     log.info("git_deployment_ended", stack=row.stack, number=row.number, ok=not outcome.error)
+    await store.update(finish)  # The loop cancels this task as soon as the row is finished.
 
 
 async def _fetch_and_run(
