@@ -339,10 +339,12 @@ class Git(Feature):
         cluster, deployed = self.cluster, self._read_deployed(manager, stack)
         if deployed.get("VERSION") != str(version.number):
             yield f"a stack does not have its commit: {stack} has {deployed}, not {version}"
+        if version.kind == "crashing":
+            return  # The tasks of a removed service stay until the others work.
         if len(cluster.list_running(f"{stack}_db.")) != version.has_database:
             yield f"a stack does not have the services of its commit: {stack}, {version}"
         running = [_read_environment(c.config.env) for c in cluster.list_running(f"{stack}_web.")]
-        if version.kind != "crashing" and [e["VERSION"] for e in running] != [deployed["VERSION"]]:
+        if [e["VERSION"] for e in running] != [deployed["VERSION"]]:
             resume_update(cluster, manager, f"{stack}_web")
             yield f"a stack does not run its commit: {stack} has {running}, not {version}"
 
