@@ -120,6 +120,11 @@ def order_time(row: ManagedCertificate, settings: IssuerSettings, account: AcmeA
 
 
 def is_obsolete(row: ManagedCertificate, now: float) -> bool:
-    """Tell whether an ACME certificate without a route is to be deleted. Its backoff keeps it."""
-    kept_until = min(row.not_after, (row.unused_since or now) + UNUSED_SECONDS)
+    """Tell whether an ACME certificate without a route is to be deleted.
+
+    Its backoff keeps it. So does an open order, whose certificate is useless without the row's key.
+    """
+    kept_until = (row.unused_since or now) + UNUSED_SECONDS
+    if row.order is None:
+        kept_until = min(row.not_after, kept_until)
     return now >= max(kept_until, row.retry.retry_at, row.retry.blocked_until)
