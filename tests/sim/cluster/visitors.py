@@ -9,7 +9,7 @@ from tests.sim.node.machine import TASK_LABEL
 
 from .routing import predict_refusal
 
-SITE = "site.example.com"
+SITE, SHOP = "site.example.com", "shop.example.com"
 URLS = (
     *(("a.example.com", path) for path in ("/", "/api/x", "/apis")),
     *((f"{name}.example.com", "/") for name in ("b", "own", "site", "shop", "x.w", "y.w")),
@@ -22,12 +22,13 @@ class Visitors:
 
     Attributes:
         written: the routes that a proxy may know.
+        sites: the host names that are to serve without a break.
         changed_at: when the proxies' settings were last changed, or a proxy was killed.
     """
 
     def __init__(self, cluster, edge):
         self._cluster, self._edge, self.is_node_drained = cluster, edge, False
-        self.written, self.changed_at = set(), -math.inf
+        self.written, self.changed_at, self.sites = set(), -math.inf, (SITE, SHOP)
         self._serving, self._given_up, self._tasks = {}, set(), []
         edge.on_change = self._check_destinations
         cluster.repeat(0.25, self._watch)
@@ -47,18 +48,19 @@ class Visitors:
         views = [host.store.view() for host in cluster.hosts.values() if host.store]
         for host, proxy in edge.list_proxies().items():
             self._check_destinations(host)
-            self._serving[host] = edge.list_reached(host, proxy.answer(SITE))
-            if self._serving[host] and not views:
+            for site in self.sites:
+                self._serving[host, site] = edge.list_reached(host, proxy.answer(site))
+            if self._serving[host, SITE] and not views:
                 cluster.reach("a proxy serves without managers")
-        for host, reached in former.items():
+        for (host, site), reached in former.items():
             self._given_up |= {r.config.id for r in reached if _is_given_up(views, r.config)}
-            is_changing = cluster.loop.time() < self.changed_at + 10
-            if reached and not self._serving.get(host) and not is_changing:
+            is_changing = cluster.loop.time() < self.changed_at + 10 or site not in self.sites
+            if reached and not self._serving.get((host, site)) and not is_changing:
                 self._judge_outage(host, reached)
 
     def _judge_outage(self, host, reached):
         cluster = self._cluster
-        cluster.note("the site is down", on=host.name)
+        cluster.note("the site is down", on=host.name, service=reached[0].service)
         if cluster.is_calm() and not self.is_node_drained:
             cluster.violate(f"a site goes down without a fault: on {host.name}")
         elif self.changed_at == -math.inf and any(
@@ -68,14 +70,20 @@ class Visitors:
         ):
             cluster.violate(f"a proxy drops a task that could serve: on {host.name}")
 
-    def visit(self, seconds):
+    def visit(self, seconds, site=SITE):
         """Send requests to the site for a while, some of which are slow."""
 
         async def request(number):
             await asyncio.sleep(number / 8)
             began, was_calm = self._cluster.loop.time(), self._cluster.is_calm()
-            ended = await self._edge.send_request(SITE, 0.05 if number % 4 else 3.0)
-            if ended and was_calm and self._cluster.is_calm() and began > self.changed_at + 10:
+            ended = await self._edge.send_request(site, 0.05 if number % 4 else 3.0)
+            if (
+                ended
+                and site in self.sites
+                and was_calm
+                and self._cluster.is_calm()
+                and began > self.changed_at + 10
+            ):
                 self._cluster.violate(f"a task is stopped during a request: {ended.config.name}")
 
         self._tasks += map(self._cluster.loop.create_task, map(request, range(8 * seconds)))

@@ -74,6 +74,20 @@ _USES = {
     ),
     "binds": (f"{_THERE} --mount type=bind,src=/srv,dst=/srv {_IMAGE}", "host.access"),
     "tunes": (f"{_THERE} --cap-add SYS_ADMIN --sysctl kernel.msgmax=1 {_IMAGE}", "host.access"),
+    "limits": (
+        f"{_THERE} --limit-cpu 1 --limit-memory 1g --publish 80 --log-driver local {_IMAGE}",
+        "service.create",
+    ),
+    "prioritizes": (f"{_THERE} --label swarm.priority=99 {_IMAGE}", "host.access"),
+    "borrows-page": (
+        f"{_THERE} --route {{new}}.{{place}}.test:80,maintenance-page=grant-root_web {_IMAGE}",
+        "never",
+    ),
+    "borrows-users": (
+        f"{_THERE} --route {{new}}.{{place}}.test:80,issuer=cluster,auth=grant-root_web {_IMAGE}",
+        "never",
+    ),
+    "adds-chat": ("alert channel add --collection {path} --url-stdin {new}-chat", "never"),
     "takes-domain": (f"{_THERE} --route {{new}}.example.com:80 {_IMAGE}", "never"),
     "exceeds-quota": (f"{_CREATE} --collection /Shared/shop --replicas 99 {_IMAGE}", "never"),
     "lifts-quota": ("collection update --quota-tasks none /Shared", "never"),
@@ -164,7 +178,11 @@ class Grant(Feature):
                 for name in ("alice", "bob", "robot")
             ),
             f"image tag --collection /Shared/base web:1 {_IMAGE}",
-            *("access update --schedule-on-managers", f"alert allow {_HOOKS}", "web enable"),
+            *(
+                "access update --schedule-on-managers",
+                f"alert allow {_HOOKS} ntfys://ntfy.test",
+                "web enable",
+            ),
         ):
             cluster.require("n1", line)
         for line in (
@@ -282,7 +300,8 @@ class Grant(Feature):
         """Return the outcome of a command, and whether only its rights can have made it fail."""
         cluster, host, faults = self.cluster, self.cluster.hosts[name], len(self.cluster.faults)
         was_calm = cluster.is_calm() and host.store and self._are_credentials_current
-        outcome = run_command(cluster.loop, host, line, caller and self._folder / caller, _HOOKS)
+        text = "ntfys://elsewhere.test/topic" if line.endswith("-chat") else _HOOKS
+        outcome = run_command(cluster.loop, host, line, caller and self._folder / caller, text)
         cluster.note(f"exit {outcome.code}", errors=outcome.errors.strip())
         assert outcome.code != 125, outcome.errors
         return outcome, was_calm and faults == len(cluster.faults)
@@ -360,6 +379,20 @@ class Grant(Feature):
         for place in _PLACES:
             if len(self.cluster.list_running(f"grant-{place}_web.")) != 1:
                 yield f"a team's service does not run: {place}"
+
+    def tear_down(self, manager):
+        """A new user and a new collection get nothing of their removed namesakes."""
+        for line in (
+            *("collection create /Shared/old", "user rm alice", "user create alice"),
+            "grant create --subject alice --role full-control --collection /Shared/old",
+            *("collection rm /Shared/old", "collection create /Shared/old"),
+        ):
+            self.cluster.require(manager, line)
+        self._rights.record(("valid", "alice"), False)
+        self._list(manager, "alice", "services")
+        for path in ("/Shared/old", "/Shared/shop"):
+            if not self.cluster.run(manager, f"access check alice service.list {path}").code:
+                self.cluster.violate(f"a grant outlives its user or collection: {path}")
 
 
 FEATURE = Grant

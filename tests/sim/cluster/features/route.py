@@ -19,14 +19,14 @@ from tests.sim.cluster.models import acme
 from tests.sim.cluster.models.edge import Edge
 from tests.sim.cluster.outside import Outage
 from tests.sim.cluster.routing import Written
-from tests.sim.cluster.visitors import SITE, URLS, Visitors
+from tests.sim.cluster.visitors import SHOP, SITE, URLS, Visitors
 from tests.sim.node.loop import EPOCH, LoopClock
 
 _CREATE = "service create -d --no-resolve-image --name"
 _UPDATE = "service update -d --no-resolve-image"
 _SERVICES = ("route-a", "route-b")
 _OWN = "own.example.com"
-_NAMES = ("a.example.com", "a.example.com/api", "b.example.com", "*.w.example.com")
+_NAMES = ("a.example.com", "a.example.com/api", "b.example.com", *["*.w.example.com"] * 2)
 _OPTIONS = (
     *("auth=route-users", "allow=10.0.0.0/8", "http", "hsts", "sticky", "issuer=cluster"),
     *("weight=10", "weight=50", "weight=0", "maintenance-page=route-page", f"redirect={SITE}"),
@@ -37,7 +37,14 @@ _SETTINGS = (
     *("--acme-email ops@example.com", "--dns-hook FILES/hook --dns-wait 1s"),
     *(f"--acme-directory {acme.DIRECTORY}2", "--acme-eab-file FILES/eab"),
 )
-_VERSIONS = ("--force", "--image web:2", "--image crash:1", "--env-add BROKEN=1", "--replicas 2")
+_VERSIONS = (
+    "--force",
+    "--image web:2",
+    "--image crash:1",
+    "--env-add BROKEN=1",
+    "--replicas 2",
+    "--replicas 1",
+)
 _WRONG = (
     *(
         f"{_UPDATE} --route-add wrong.example.com:80,{option} route-a"
@@ -82,14 +89,33 @@ def _draw_commands(rng, hosts, version):
         (
             *(_draw_route_changes(rng) for _ in range(3)),
             *([f"{_UPDATE} {rng.choice(_VERSIONS)} route-site"] for _ in range(2)),
-            [f"deploy {name}" for name in rng.sample(("old", "new", "sso"), 2)],
+            [f"deploy {name}" for name in rng.sample(("old", "new", "next", "sso"), 2)],
             [f"proxy enable {rng.choice(_SETTINGS)}"],
-            rng.choice((["proxy disable", "proxy enable"], ["route stats"], ["proxy status"])),
+            rng.choice(
+                (
+                    ["proxy disable", "proxy enable"],
+                    ["route stats"],
+                    [f"certificate renew -d {_NAMES[0]}"],
+                )
+            ),
             [f"node update --label-add edge {rng.choice(hosts)}", "proxy enable --node-label edge"],
             [f"replace {rng.choice(list(_FILES))} {version}"],
             [rng.choice(_WRONG)],
         )
     )
+
+
+class _TrueClock(LoopClock):
+    """The time outside, which moves with the clocks of all hosts but not with their faults."""
+
+    def __init__(self, cluster):
+        super().__init__(cluster.loop)
+        self._cluster, self.offset = cluster, 0.0
+
+    def wall(self):
+        if all(f.ended < math.inf for f in self._cluster.faults if "clock" in f.kind):
+            self.offset = min(host.clock.offset for host in self._cluster.hosts.values())
+        return super().wall() + self.offset
 
 
 class Route(Feature):
@@ -98,8 +124,9 @@ class Route(Feature):
     - `route HOST COMMAND` is a command of `swarm`, in which FILES is a directory of the user.
     - `route HOST deploy NAME` deploys a stack whose routed service has this name.
     - `route HOST replace NAME VERSION` gives a secret or config a new content.
-    - `route acme|dns fails|hangs SECONDS`, `route acme limits|shortens SECONDS`, and
+    - `route acme|dns fails|hangs SECONDS`, `route acme limits|shortens|misses SECONDS`, and
       `route acme revokes|forgets` are faults of the outside services.
+    - `route ages` lets two months pass.
     - `route haproxy HOST SECONDS` kills HAProxy, and another program takes its port for a while.
     """
 
@@ -126,18 +153,21 @@ class Route(Feature):
     def draw_lines(rng, managers, hosts):
         for version in count(2):
             if rng.random() < 0.25:
-                faults = ("limits 20", "limits 40", "shortens 60", "revokes", "forgets")
+                faults = ("limits 20", "limits 40", "shortens 60", "revokes", "forgets", "misses 5")
                 outages = (f"{name} {Outage.draw_words(rng)}" for name in ("acme", "acme", "dns"))
-                yield f"route {rng.choice((*outages, *(f'acme {fault}' for fault in faults)))}"
-                yield f"route {rng.choice(managers)} certificate renew -d {SITE}"
+                fault = rng.choice((*outages, *(f"acme {fault}" for fault in faults)))
+                yield f"route {fault}\nroute {rng.choice(managers)} certificate renew -d {SITE}"
             if rng.random() < 0.15:
                 yield f"route haproxy {rng.choice(hosts)} {rng.choice((0, 0, 5, 40))}"
-            for command in _draw_commands(rng, hosts, version):
-                yield f"route {rng.choice(managers)} {command}"
+            if rng.random() < 0.05:
+                yield "route ages"
+            commands = [c for _ in range(2) for c in _draw_commands(rng, hosts, version)]
+            pause = f"\nwait {rng.choice((0, 0.3, 3))}\n"
+            yield pause.join(f"route {rng.choice(managers)} {command}" for command in commands)
 
     @contextlib.contextmanager
     def install(self):
-        self.edge, self._clock = Edge(self.cluster), LoopClock(self.cluster.loop)
+        self.edge, self._clock = Edge(self.cluster), _TrueClock(self.cluster)
         self._authority = acme.Authority(self.cluster.loop, self._clock, self._fetch_proof)
         with self.edge.install(), self._authority.install():
             yield
@@ -148,7 +178,7 @@ class Route(Feature):
     def _fetch_proof(self, name, path):
         proxies = self.edge.list_proxies().values()
         texts = {proxy.answer(name, path, is_tls=False).text for proxy in proxies}
-        return min(texts, default="")
+        return min(texts, default="") * (self._clock.monotonic() > self._misses_until)
 
     def set_up(self):
         cluster = self.cluster
@@ -156,7 +186,7 @@ class Route(Feature):
         self._visitors = Visitors(cluster, self.edge)
         self._possible, self._versions = defaultdict(lambda: {None}), {n: {1} for n in _FILES}
         # How often the certificates of a host, or with "" of any, had a cause to be replaced.
-        self._causes, self._requested = Counter(), {}
+        self._causes, self._requested, self._misses_until = Counter(), {}, 0
         self._files.mkdir()
         (self._files / "hook").touch(0o700)
         (self._files / "eab").write_text("swarm:c2VjcmV0")
@@ -185,7 +215,7 @@ class Route(Feature):
     def announce(self, words):
         self._visitors.is_node_drained |= "drain" in words
 
-    def perform(self, words):
+    def _disturb_outside(self, words):
         authority = self._authority
         match words:
             case [name, "fails" | "hangs" as kind, seconds]:
@@ -202,6 +232,15 @@ class Route(Feature):
             case ["acme", "forgets"]:
                 authority.accounts.clear()
                 self._causes[""] += 1
+            case ["acme", "misses", seconds]:
+                self._misses_until = self._clock.monotonic() + float(seconds)
+
+    def perform(self, words):
+        match words:
+            case ["acme" | "dns", *_]:
+                self._disturb_outside(words)
+            case ["ages"]:
+                self._age_certificates()
             case ["haproxy", name, seconds]:
                 processes = self.edge.get_processes(self.cluster.hosts[name])
                 processes.kill_all()
@@ -217,10 +256,22 @@ class Route(Feature):
             case [host, *command]:
                 self._run(host, " ".join(command))
 
+    def _age_certificates(self):
+        """Let two thirds of their lifetime pass, unless other features' credentials would end."""
+        is_young = self._clock.wall() < EPOCH + acme.LIFE_SECONDS / 2
+        if len(self.cluster.features) == 1 and self.cluster.is_calm() and is_young:
+            with self.cluster.disturb("aging"):
+                for host in self.cluster.hosts.values():
+                    host.clock.offset += 0.68 * acme.LIFE_SECONDS
+            self._causes[""] += 1
+
     def _deploy(self, host, name):
-        text = "shop.example.com:80" + ",forward-auth=route-site:80" * (name == "sso")
+        text = f"{SHOP}:80" + ",forward-auth=route-site:80" * (name == "sso")
         service = {"image": "web:1", "deploy": {"labels": {"swarm.route": text}}}
         (self._files / "stack").write_text(json.dumps({"services": {name: service}}))
+        if name == "sso":  # It loses its route at once to a successor without a login.
+            self._visitors.sites = (SITE,)
+        self._visitors.visit(4, SHOP)
         self._visitors.written.add(Written(f"routes_{name}", text))
         self._run(host, "stack deploy -d --prune --resolve-image never -c FILES/stack routes")
 
@@ -302,12 +353,19 @@ class Route(Feature):
                 yield from self._check_request(host, proxy, url, routes)
         if proxies:
             yield from self._check_certificates(manager, routes, settings["Issuer"]["Default"])
-            for row in cluster.list(manager, "route ls"):
-                tasks = len(self._list_containers({row["Service"]}))
-                is_healthy = (row["Tasks"], row["Error"]) == (f"{tasks}/{tasks}", "")
-                if row["Service"].startswith("route") and not is_healthy:
-                    yield f"route ls is wrong: {row}"
-        yield from self._check_orders()
+            yield from self._check_list(manager, routes)
+        for finding in self._check_orders():
+            cluster.violate(finding)
+
+    def _check_list(self, manager, routes):
+        answered = {
+            r.name for r in routes if r.options.get("weight") != "0" or "redirect" in r.options
+        }
+        for row in self.cluster.list(manager, "route ls"):
+            tasks = len(self._list_containers({row["Service"]}))
+            wanted = f"{tasks}/{tasks}", row["Route"] in answered
+            if row["Service"].startswith("route") and (row["Tasks"], not row["Error"]) != wanted:
+                yield f"route ls is wrong: {row}"
 
     def _repair_services(self, manager, services):
         for service in services:
@@ -380,7 +438,7 @@ class Route(Feature):
             and signer in leaf.issuer.rfc4514_string()
             and leaf.serial_number in serials
             and leaf.not_valid_before_utc.timestamp() <= now
-            and now + 3600 < leaf.not_valid_after_utc.timestamp()
+            and now + acme.LIFE_SECONDS * 0.33 < leaf.not_valid_after_utc.timestamp()
         )
 
     def _check_orders(self):
