@@ -207,8 +207,17 @@ def _find_dark_routes(view: View, service: Service) -> tuple[str, ...]:
     return tuple(
         route.name
         for route in routes
-        if not route.options.redirect
-        and not _is_served(view, route, view.services.find_ids("route", route.name))
+        if not route.options.redirect and route.weight != 0 and not _has_server(view, route.name)
+    )
+
+
+def _has_server(view: View, name: str) -> bool:
+    """Tell whether a service that has a share of a route's requests serves it, on its own port."""
+    return any(
+        _is_served(view, route, [service.id])
+        for service in view.services.find("route", name)
+        for route in read_routes(service.spec.labels)[0]
+        if route.name == name and route.weight != 0
     )
 
 
