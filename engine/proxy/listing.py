@@ -59,7 +59,7 @@ def _is_closed(view: View, task: Task, port: int, recent: Traffic) -> bool:
 def _fault(view: View, route: Route, table: RouteTable, *, are_all_closed: bool) -> str:
     """Return why an accepted route gets no answers although its tasks run; "" if it does."""
     served = table.routes[route.name]
-    if not any(backend.weight for backend in served.backends):
+    if not served.options.redirect and not any(backend.weight for backend in served.backends):
         return "no service of the route can take requests: all have weight 0 or an error"
     if are_all_closed:
         return f"its tasks do not listen on port {route.port} at 0.0.0.0"
