@@ -25,7 +25,8 @@ from .ledger import Ledger
 from .loop import ClusterLoop
 from .rare import LOGGED
 
-SETTLE_SECONDS_MAX = 420.0
+SETTLE_SECONDS_MAX = 660.0
+"""An alert that has flapped ends after ten minutes."""
 CALM_SECONDS = 30.0
 """So long after a fault, and as long again as it has lasted, everything has to work."""
 
