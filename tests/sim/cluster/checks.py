@@ -149,7 +149,7 @@ def check_networks(cluster, _manager):
         (place.network_id, place.addresses[0].partition("/")[0])
         for host in cluster.hosts.values()
         for container in host.machine.runtime.running()
-        for place in host.machine.network.places[container]
+        for place in host.machine.network.places.get(container, ())
     ]
     for host in cluster.hosts.values():
         state = host.machine.network.networks

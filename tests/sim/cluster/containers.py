@@ -63,7 +63,7 @@ class Container(NamedTuple):
 
     @property
     def places(self):
-        return self.host.machine.network.places[self.config.id]
+        return self.host.machine.network.places.get(self.config.id, ())
 
     @property
     def is_serving(self):

@@ -29,6 +29,10 @@ class TransactionWatch(checks.Spy):
         self._view = view
         self.publish(changes)
 
+    def _has_node(self, task):
+        """A restore on another node gives up the tasks of one that is down."""
+        return super()._has_node(task) and not self._view.nodes.get(task.node_id).is_lost
+
     def _check_times(self, _task):
         """Accept any: clocks jump."""
 
