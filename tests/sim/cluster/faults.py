@@ -97,6 +97,16 @@ async def fill_disk(_cluster, seconds, host):
     host.disk.limit(None)
 
 
+async def fail_disk(cluster, seconds, host):
+    """Let some syncs of the Raft log and the certificates fail."""
+    rng, files, end = host.machine.rng, host.disk.files, cluster.loop.time() + seconds
+    share = rng.choice((0.2, 0.5, 1))
+    while cluster.loop.time() < end:
+        files.fail_sync, files.fail_directory_sync = (rng.random() < share for _ in range(2))
+        await asyncio.sleep(rng.uniform(0, 0.03))
+    files.fail_sync = files.fail_directory_sync = False
+
+
 async def rough(_cluster, seconds, host):
     """Kill some containers, and let the runtime and the kernel's network refuse calls."""
     machine = host.machine
@@ -124,6 +134,6 @@ FAULTS = {
     fault.__name__.replace("_", "-"): fault
     for fault in (
         *(cut, isolate, kill, unplug, black_out, restart, reboot, pause),
-        *(slow_cpu, slow_disk, fill_disk, rough, advance_clock, rewind_clock),
+        *(slow_cpu, slow_disk, fill_disk, fail_disk, rough, advance_clock, rewind_clock),
     )
 }

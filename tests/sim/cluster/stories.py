@@ -24,7 +24,7 @@ class _Author:
         self._shape = rng.choice(_SHAPES)
         self._hosts = [f"n{i + 1}" for i in range(sum(self._shape))]
         self._managers = self._hosts[: self._shape[0]]
-        self._created = []
+        self._created, self._victim = [], rng.choice(self._hosts)
         rare = (self._deploy, self._run_job, self._change_node, self._change_role, self._administer)
         weights = {draw: rng.choice((0, 0, 1, 2)) for draw in rare}
         weights[self._change_service] = rng.choice((0, 2, 6))
@@ -65,7 +65,10 @@ class _Author:
         if name in {"kill", "unplug"} and rng.random() < 0.4:
             return f"at write {rng.randint(1, 8)} {name} for {rng.choice((0.3, 5))}"
         count = {"cut": 2, "isolate": rng.randint(1, 2), "black-out": 0}.get(name, 1)
-        words = " ".join([name, *rng.sample([*self._hosts, "leader"], count)])
+        hosts = rng.sample([*self._hosts, "leader"], count)
+        if count == 1 and rng.random() < 0.5:  # Faults of one host overlap more often.
+            hosts = [self._victim]
+        words = " ".join([name, *hosts])
         delay = round(rng.choice((0.01, 0.1, 2)) * rng.random(), 4)
         return f"after {delay} {words} for {rng.choice((0.3, 0.3, 2, 2, 5, 5, 12, 45))}"
 

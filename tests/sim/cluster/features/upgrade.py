@@ -1,0 +1,63 @@
+"""The cluster begins at the feature level of version 0.2, and its nodes are upgraded one by one."""
+
+import contextlib
+from unittest import mock
+
+from node.host import machine
+from proto.levels import FEATURE_LEVEL
+from proto.world import get_world
+from tests.sim.cluster.feature import Feature
+
+_RELEASED_LEVEL = 13
+
+
+class Upgrade(Feature):
+    """After `upgrade HOST`, its next daemon reports today's level. All run today's code."""
+
+    is_alone = True
+    likes = ("secret", "wiring")
+
+    @staticmethod
+    def draw_lines(rng, managers, hosts):
+        options = (
+            "-d --no-resolve-image --replicas 2 --mount source=old-{{.Task.Slot}},target=/data"
+        )
+        yield f"n1$ service create {options} --name old web:1\nwait 4"
+        for host in rng.sample(hosts, len(hosts)):
+            yield f"upgrade {host}\nafter 0 restart {host} for 1"
+        while True:
+            yield f"{rng.choice(managers)}$ service update -d --replicas {rng.randint(0, 3)} old"
+
+    @contextlib.contextmanager
+    def install(self):
+        self._upgraded, self._levels, describe = set(), {}, machine.EngineDescription
+
+        def describe_engine(**fields):
+            return describe(**fields | {"feature_level": self._levels[get_world().host.name]})
+
+        with (
+            mock.patch("node.managers.membership.FEATURE_LEVEL", _RELEASED_LEVEL),
+            mock.patch.object(machine, "EngineDescription", describe_engine),
+        ):
+            yield
+
+    def list_models(self, host):
+        self._levels[host.name] = FEATURE_LEVEL if host.name in self._upgraded else _RELEASED_LEVEL
+        return {}
+
+    def perform(self, words):
+        self._upgraded.update(words)
+
+    def repair(self):
+        self._upgraded.update(self.cluster.hosts)
+        for host in self.cluster.hosts.values():
+            if self._levels[host.name] != FEATURE_LEVEL:
+                host.kill()
+                host.start()
+
+    def check(self, manager):
+        if (level := self.cluster.hosts[manager].store.view().feature_level) != FEATURE_LEVEL:
+            yield f"an upgrade does not end: the level is {level}"
+
+
+FEATURE = Upgrade
