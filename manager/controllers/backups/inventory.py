@@ -1,24 +1,32 @@
-"""Asks nodes for their volumes, and updates the sets."""
+"""Asks nodes for their volumes, updates the sets, and removes what restores have left."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from typing import TYPE_CHECKING
+
+import structlog
 
 from manager.backups.sets import mark_missing, record_volume
 from manager.controllers.backups.orders import send_order
 from manager.store import Store, Transaction
 from manager.store.backups import get_target
-from proto.errors import SwarmError, UnavailableError
+from proto.channel.messages import Text
+from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.names import is_volume_name
-from proto.objects import Node
+from proto.objects import BackupJob, Node
 from proto.world import get_world
+from worker.backups.messages import DiscardStaging, name_staging_volume
 from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
 
 if TYPE_CHECKING:
     from manager.controllers.host import BackupLinks
 
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+_DISCARD_SECONDS_MAX = 2.0
+"""A deletion that takes longer goes on without the leader."""
 NODE_SECONDS_MAX = 8.0
 NODES_AT_ONCE_MAX = 32
 
@@ -52,7 +60,21 @@ async def update_sets(
 
     await store.update(forget)
     await store.batch(volumes.values(), record)
+    await _discard_leftovers(store, links, node, volumes)
     return inventory
+
+
+async def _discard_leftovers(
+    store: Store, links: BackupLinks, node: Node, names: Container[str]
+) -> None:
+    """Clean up after the restores that have ended while their node could not be reached."""
+    for job in store.view().table(BackupJob):
+        if not job.is_open and (name := name_staging_volume(job.id)) in names:
+            try:
+                async with asyncio.timeout(_DISCARD_SECONDS_MAX):
+                    await send_order(links, node, DiscardStaging(job.id), Text)
+            except (SwarmError, TimeoutError) as error:
+                log.warning("staging_volume_left", volume=name, error=reason_of(error))
 
 
 async def update_all_sets(
