@@ -173,7 +173,9 @@ class Verification:
         """
         repository, row = self._repository, self._repository.row
         is_unrepaired = bool(row.verify_error) and not row.is_repaired
-        if is_unrepaired or (row.entries and await repository.measure_size() < row.stored_bytes):
+        if is_unrepaired or (
+            row.stored_bytes and await repository.measure_size() < row.stored_bytes
+        ):
             await self.run(is_full=is_unrepaired)
             if self._is_closed:
                 await repository.start_over()
