@@ -100,11 +100,12 @@ class Backup(VolumeUser):
                 f"delete {name} {rng.choice((number, 'all'))}": 1,
                 f"cancel {name} {rng.choice(('backup', 'restore', 'all'))}": 2,
                 f"deploy {rng.choice(list(_METHODS))}": 2,
+                "hurry": 1,
                 f"try backup-target {job} {rng.choice(('', '-d'))}": 3,
                 f"set {rng.choice(_SETTINGS)}": 2,
                 f"outage target {Outage.draw_words(rng)}": 2,
                 f"outage commands {Outage.draw_words(rng)}": 1,
-                f"damage {rng.choice(('delete', 'corrupt'))} {rng.choice(_FILES)} {number}": 2,
+                f"damage {rng.choice(('delete', 'corrupt'))} {rng.choice(_FILES)} {number}": 4,
                 f"skip {rng.choice((1, 1, 25, 170))}": 1,
                 f"wrong {rng.choice(_WRONG)}": 2,
                 f"relocate {rng.choice(hosts)}": 1,
@@ -119,7 +120,7 @@ class Backup(VolumeUser):
         self._restic = Restic(self.cluster.loop.network.sockets.get, file_seconds=0.55)
         self._promised, self._deleted, self._copies = {}, set(), itertools.count(1)
         self._skipped_hours, self._rehearsal = 0, ""
-        self._is_damaged = self._is_relocated = False
+        self._is_damaged = self._is_corrupt = self._is_relocated = False
         with (
             super().install(),
             self.target.install(),
@@ -180,6 +181,12 @@ class Backup(VolumeUser):
         }
         return self.deploy("backup", volumes)
 
+    def do_hurry(self):
+        """Allow a pause that is too short for a backup."""
+        self.do_deploy("hurried")
+        self.do_rest()
+        self.do_take(_DATA)
+
     def do_set(self, *flags):
         return self.run(f"backup-target set {self.target.address} {' '.join(flags)}")
 
@@ -199,6 +206,9 @@ class Backup(VolumeUser):
             self.cluster.note(how, file=(name := names[int(number) % len(names)]))
             getattr(self.target, how)(name)
             self._is_damaged = True
+            self._is_corrupt |= how == "corrupt"
+            if int(number) % 2:
+                self.run("backup-target verify")
 
     def do_skip(self, hours):
         self._skipped_hours += int(hours)
@@ -309,6 +319,8 @@ class Backup(VolumeUser):
         if self._is_damaged:
             self.run("backup-target verify")
         self._check_lists()
+        if self._is_corrupt:  # Nothing verifies a repository without backups before one fails.
+            self.run("backup-target run")
         self.insist(self.run("backup-target run"))
         outcome = self.run("backup-target verify")
         if not self._is_damaged:
@@ -322,8 +334,21 @@ class Backup(VolumeUser):
                 self.insist(self.do_copy(_LOG, 0, self.rng.choice(list(self.cluster.hosts))))
             case 2:
                 self.insist(self.run("backup-target drill --identity first.key"))
+            case 3 if not self._is_relocated:
+                self._restore_removed()
         if self._rehearsal:
             rehearse_recovery(self, self._rehearsal)
+
+    def _restore_removed(self):
+        """Backups outlive their stack and their volume."""
+        self.await_writer(_LOG)
+        node = self.databases.writers[_LOG]
+        self.insist(self.run("stack rm --detach=false backup"))
+        self.cluster.wait(2)
+        self.insist(self.run(f"volume rm --node {node} {_LOG}"))
+        self.insist(self.do_restore(_LOG, "last"))
+        self.insist(self.do_deploy("pause"))
+        self.await_writer(_LOG, [node])
 
     def _check_lists(self):
         violate, moments = self.cluster.violate, {}

@@ -7,8 +7,11 @@ import math
 from typing import ClassVar
 from unittest import mock
 
+from msgspec.structs import replace
+
 from manager.store import Store
 from proto.objects import ReplicatedVolume, VolumeOperation
+from proto.world import get_world
 from tests.sim.cluster.data.database import read_writes
 from tests.sim.cluster.data.kernels import Kernels
 from tests.sim.cluster.data.rehearsal import rehearse_adoption
@@ -52,6 +55,7 @@ class Replica(VolumeUser):
         "a former owner keeps its unsent writes",
         "a running task is fenced",
         "a volume returns to a snapshot",
+        "a volume moves back",
     )
     refusals = ("is busy", "may not run there", "have a local volume", "is only on", '"missing"')
     procedures: ClassVar = {
@@ -71,6 +75,7 @@ class Replica(VolumeUser):
                 f"migrate {name} {node}": 4,
                 f"fail owner {fault} {rng.choice((12, 25))} {rng.choice(_PROMOTIONS)}": 5,
                 f"fail standby {fault} {rng.choice((12, 80))}": 1,
+                f"migrate-in-vain {name} {node}": 1,
                 "fail-twice": 1,
                 f"update {name} {rng.choice(_CHANGES)}": 3,
                 f"deploy {rng.choice(('', '', 'away'))}": 2,
@@ -100,7 +105,8 @@ class Replica(VolumeUser):
 
         def watch(store, proposed):
             commit(store, proposed)
-            self._note_state(store.view())
+            if get_world().host.name in self.cluster.hosts:
+                self._note_state(store.view())
 
         with (
             super().install(),
@@ -193,6 +199,28 @@ class Replica(VolumeUser):
 
     def do_migrate(self, name, node):
         return self.attempt(f"volume migrate {name} {node}")
+
+    def do_migrate_in_vain(self, name, node):
+        """The tasks do not start at the destination, so the volume has to go back."""
+        runtime = self.cluster.hosts[node].machine.runtime
+        usual, was_calm = runtime.script_of, self.cluster.is_calm() and not self.is_hindered()
+        source, count = self.databases.writers.get(name, node), len(self.cluster.faults)
+
+        def refuse(config):
+            script, is_own = usual(config), config.name.startswith("replica_")
+            return replace(script, start_error="exec format error") if is_own else script
+
+        with mock.patch.object(runtime, "script_of", refuse), self.cluster.disturb("rough"):
+            outcome = self.run(f"volume migrate {name} {node}")
+        if "going back" in outcome.errors:
+            self.cluster.reach("a volume moves back")
+        if (
+            was_calm
+            and len(self.cluster.faults) == count + 1
+            and source != node
+            and not outcome.code
+        ):
+            self.cluster.violate(f"a move succeeds although no task starts: {outcome.output}")
 
     def do_update(self, name, option):
         has_failed = self.run(f"volume update --opt {option} {name}").code
@@ -300,6 +328,11 @@ class Replica(VolumeUser):
             self.run(f"volume rm {clone}")
         return outcome
 
+    def repair_services(self, manager):
+        self.host = manager
+        if "!=none" not in str(self.cluster.inspect_service(manager, "replica_db")["Spec"]):
+            self.insist(self.do_deploy())
+
     def check(self, manager):
         self.host = manager
         self.do_convert()
@@ -311,7 +344,7 @@ class Replica(VolumeUser):
             self.insist(self.run(f"volume update {options} {name}"))
         service = self.cluster.inspect_service(manager, "replica_db")
         state = service.get("UpdateStatus", {}).get("State", "completed")
-        if "paused" in state or "!=none" not in str(service["Spec"]):
+        if "paused" in state:
             self.insist(self.do_deploy())
             yield "the update of a service with replicated volumes has paused"
         if "completed" not in state:
