@@ -87,7 +87,8 @@ class SharedChannels:
         self._opener: Opener = opener or (
             lambda peer: open_channel(peer, cluster_id, credentials(), limits)
         )
-        self._channels: dict[ManagerPeer, _Shared] = {}
+        self._credentials = credentials
+        self._channels: dict[tuple[ManagerPeer, Credentials], _Shared] = {}
 
     def __len__(self) -> int:
         return len(self._channels)
@@ -95,7 +96,10 @@ class SharedChannels:
     @contextlib.asynccontextmanager
     async def to(self, peer: ManagerPeer) -> AsyncGenerator[aio.Channel]:
         """Return the channel to a manager; the last stream that uses it closes it."""
-        shared = self._channels.setdefault(peer, _Shared())
+        # A channel reconnects with the credentials that it was opened with, and a long stream can
+        # keep it open until they have expired or the CA has changed.
+        key = peer, self._credentials()
+        shared = self._channels.setdefault(key, _Shared())
         shared.users += 1
         try:
             async with shared.opening:
@@ -105,5 +109,5 @@ class SharedChannels:
         finally:
             shared.users -= 1
             if not shared.users:
-                del self._channels[peer]
+                del self._channels[key]
                 await shared.closing.aclose()
