@@ -28,6 +28,7 @@ from proto.errors import UnavailableError
 from proto.images.references import registry_of
 from proto.objects import RegistryAuth
 from worker.images.api import Image, ProgressMessage
+from worker.images.work import await_shielded
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -91,10 +92,12 @@ class SharedPulls:
         if shared is None:
             shared = self._pulls[ref, auth, is_check] = _Pull(registry_of(ref))
             shared.work = asyncio.create_task(self._work(ref, auth, shared, is_check=is_check))
+            # The error is for the callers that still wait, of which there may be none.
+            shared.work.add_done_callback(lambda work: work.cancelled() or work.exception())
         assert shared.work is not None
         shared.waiters += 1
         try:
-            return await asyncio.shield(shared.work)
+            return await await_shielded(shared.work)
         finally:
             shared.waiters -= 1
             if not shared.waiters:

@@ -133,18 +133,27 @@ async def in_thread(
     loop = asyncio.get_running_loop()
     future = loop.run_in_executor(threads, _translated, function, stop, where)
     try:
-        return await asyncio.shield(future)
+        return await await_shielded(future)
     except asyncio.CancelledError:
         stop.set()
         await _settled(future)
         raise
 
 
+async def await_shielded(future: asyncio.Future[T]) -> T:
+    """Wait for work that a cancellation does not stop; the caller then has to collect its error.
+
+    In Python 3.14, `asyncio.shield` would log that error with a traceback, as if it were a bug.
+    """
+    await asyncio.wait({future})
+    return future.result()
+
+
 async def to_the_end(steps: Coroutine[object, object, T]) -> T:
     """Run steps that must not be interrupted; a cancellation takes effect when they are done."""
     task = asyncio.ensure_future(steps)
     try:
-        return await asyncio.shield(task)
+        return await await_shielded(task)
     except asyncio.CancelledError:
         await _settled(task)
         raise

@@ -41,7 +41,7 @@ from proto.objects import ImageBlob
 from proto.text import printable
 from worker.images.blobs.encoding import decoding
 from worker.images.blobs.verify import Consume, in_blob_thread, read_verified
-from worker.images.work import Reader, Watched
+from worker.images.work import Reader, Watched, await_shielded
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -200,7 +200,7 @@ async def request(
 
         work = asyncio.ensure_future(in_blob_thread(exchange, Path("the image store")))
         try:
-            return await asyncio.shield(work)
+            return await await_shielded(work)
         except asyncio.CancelledError:
             with contextlib.suppress(OSError):  # The other node may have closed it.
                 connected.shutdown(socket.SHUT_RDWR)  # This wakes the thread.
