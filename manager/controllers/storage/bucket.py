@@ -169,7 +169,7 @@ class BucketBlobs:
                 generations[blob.digest] = await self._upload(manager, view, settings, image, blob)
 
         with self._copies.directory.lease(blob.digest for blob in image.blobs):
-            await all_of(map(upload, set(image.blobs)))
+            await all_of(map(upload, dict.fromkeys(image.blobs)))
         found = tuple(generations[blob.digest] for blob in image.blobs)
         await self.report(
             manager, ImageStored(image.id, image.created_at, settings.generation, found)
