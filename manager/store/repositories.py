@@ -1,7 +1,8 @@
 """What the registry's repositories contain. Pure; nothing here checks a caller's rights.
 
 A repository has the manifests that were pushed to it, and those that its tags name. So a built
-image, which has only a tag, is in the repository of its name, even if that has no row.
+image, which has only a tag, is in the repository of its name, even if that has no row. So are
+the images of a tagged index, whose own tags may have moved or expired.
 """
 
 from __future__ import annotations
@@ -70,7 +71,11 @@ def collections_with(view: View, repository: str, image: ClusterImage) -> set[st
     row = view.repositories.get(repository)
     if row is not None and content_id(repository, image.id) in view.manifests:
         return {row.collection}
-    return {tag.collection for tag in tags_of(view, repository, image.id)}
+    indexes = view.images.find_ids("image", image.id)
+    listing = {tag.collection for index in indexes for tag in tags_of(view, repository, index)}
+    # An index must not give access to the image of another collection.
+    listing.intersection_update(image.collections or (ROOT,))
+    return listing | {tag.collection for tag in tags_of(view, repository, image.id)}
 
 
 def find_manifest(view: View, repository: str, reference: str) -> ClusterImage | None:
@@ -86,7 +91,9 @@ def manifests_of(view: View, repository: str) -> list[ClusterImage]:
     """Return all manifests of a repository, in no order."""
     digests = {row.digest for row in view.manifests.find("repository", repository)}
     digests.update(tag.digest for tag in view.image_tags.find("repository", repository))
-    return [image for image in map(view.images.get, digests) if image is not None]
+    images = [image for image in map(view.images.get, digests) if image is not None]
+    listed = {child for image in images for child in image.children} - digests
+    return [*images, *filter(None, (find_manifest(view, repository, child) for child in listed))]
 
 
 def images_with_blob(view: View, repository: str, digest: str) -> Iterable[ClusterImage]:

@@ -37,8 +37,8 @@ def delete_manifest(tx: Transaction, name: str, digest: str, actor: str) -> None
     """
     tx.allow_parts()
     repository, tags = tx.repositories.get(name), tags_of(tx, name, digest)
-    if repository is not None:
-        _check_not_protected(tx, repository, digest)
+    if repository is not None or not tags:
+        _check_not_protected(tx, repository or Repository(name), digest)
     for tag in tags:
         delete_tag(tx, tag, actor)
     if repository is not None and (row_id := content_id(name, digest)) in tx.manifests:

@@ -14,7 +14,7 @@ from manager.control.registry.deletion import delete_manifest
 from manager.control.registry.repositories import update_repository
 from manager.control.registry.targets import check_allowed
 from manager.store import Transaction, View
-from manager.store.repositories import find_manifest, is_own_registry
+from manager.store.repositories import find_manifest, is_own_registry, manifests_of
 from proto.access.imageaccess import FULL_ACCESS
 from proto.errors import ConflictError, DeniedError, InvalidError
 from proto.images.registry import Destination, RecordBlob
@@ -303,3 +303,18 @@ def test_pushing_may_add_a_signature_but_not_drop_one(state, tag, layers, is_all
     record_manifest(state.later(), to, state.tx.images.get(first.id), tag)
     with nullcontext() if is_allowed else pytest.raises(DeniedError, match="replacing it"):
         check_manifest(state.tx, to, artifact(2, *layers), tag)
+
+
+def test_a_built_index_provides_its_untagged_images_of_the_same_collection(state):
+    """Retention, or the next build, takes their own tags."""
+    own = ClusterImage(digest(1), collections=(SHOP,))
+    foreign = ClusterImage(digest(2), collections=("/Shared/bank",))
+    index = ClusterImage(digest(3), children=(own.id, foreign.id))
+    state.add(shop(), own, foreign, index, ImageTag(f"{NAME}:1", digest=index.id, collection=SHOP))
+    assert state.settle() == [1, 3]
+    assert {image.id for image in manifests_of(state.tx, NAME)} == {own.id, index.id}
+    state.later().delete(Repository, NAME)
+    with pytest.raises(ConflictError, match="a part of the tag"):
+        delete_manifest(state.later(), NAME, own.id, "alice")
+    delete_manifest(state.later(), NAME, index.id, "alice")
+    assert state.settle() == []
