@@ -107,13 +107,14 @@ class Git(Feature):
                     ),
                     [f"push {branch} good {host}", f"delete {branch}"],
                     [f"push {branch} good {host}", f"close {host}"],
-                    [push, f"rollback {host}"],
+                    [f"push main good {host}", f"rollback {host}", "push main same"],
                     [f"env {host} {rng.randint(1, 99)}", f"redeploy {host}"],
                     [f"{rng.choice(('unfollow', 'rm', 'stop'))} {host}", follow],
                     *([follow], [f"wrong {host} {rng.choice(_WRONG)}"]),
                     [push, f"server {Outage.draw_words(rng)}"],
                 )
             )
+            lines += ["verify"] * (rng.random() < 0.3)
             pause = rng.choice(("", "", "wait 0.5\n", "wait 3\n"))
             yield f"\n{pause}".join(f"git {line}" for line in lines)
 
@@ -154,6 +155,22 @@ class Git(Feature):
             self._held = None
         getattr(self, f"_do_{words[0]}")(*words[1:])
 
+    def _do_verify(self):
+        """Check a state that later lines would hide."""
+        cluster = self.cluster
+        if (
+            not cluster.faults
+            and self._user.is_calm(cluster.loop.time())
+            and self._states == {"following"}
+        ):
+            cluster.wait(6)
+            head = self._get_version(self._repository.refs[MAIN])
+            found = self._read_deployed(cluster.find_leader().name).get("VERSION")
+            is_due = head.is_valid(is_preview=False) and head.number not in self._displaced
+            wanted = self._held["VERSION"] if self._held else str(head.number) if is_due else found
+            if found != wanted and not cluster.faults:
+                cluster.violate(f"a stack has the wrong commit after a poll: {found}, not {wanted}")
+
     def _get_version(self, commit):
         return self._versions[int(self._repository.files[commit]["version"])]
 
@@ -178,15 +195,21 @@ class Git(Feature):
         repository.commit(files, branch)
         repository.refs["refs/tags/stable"] = repository.refs[MAIN]
         if webhook_host and (source := self._read_source(webhook_host)):
-            url = (
-                f"https://{self.cluster.hosts[webhook_host].address}:2377/.well-known/swarm/git/git"
-            )
-            for secret in ("forged", source["WebhookSecret"]):
-                began = self.cluster.loop.time()
-                headers = {"X-Gitea-Signature": hmac.digest(secret.encode(), b"{}", "sha256").hex()}
-                status = send_request(self.cluster, "POST", url, b"{}", headers).status
-                error = "" if status == HTTPStatus.NO_CONTENT else f"status {status}"
-                self._user.judge(webhook_host, "webhook", began, error, secret != "forged")
+            self._notify(webhook_host, "forged", is_valid=False)
+            began, polls = self.cluster.loop.time(), repository.polls
+            self._notify(webhook_host, source["WebhookSecret"], is_valid=True)
+            self.cluster.wait(0.2)
+            is_due = source["State"] == "following" and self._user.is_calm(began)
+            if is_due and repository.polls == polls:
+                self.cluster.violate("a webhook has started no poll")
+
+    def _notify(self, host, secret, *, is_valid):
+        url = f"https://{self.cluster.hosts[host].address}:2377/.well-known/swarm/git/git"
+        headers = {"X-Gitea-Signature": hmac.digest(secret.encode(), b"{}", "sha256").hex()}
+        began = self.cluster.loop.time()
+        status = send_request(self.cluster, "POST", url, b"{}", headers).status
+        error = "" if status == HTTPStatus.NO_CONTENT else f"status {status}"
+        self._user.judge(host, "webhook", began, error, is_valid)
 
     def _do_reset(self):
         refs = self._repository.refs
@@ -341,11 +364,11 @@ class Git(Feature):
             yield f"a stack does not have its commit: {stack} has {deployed}, not {version}"
         if version.kind == "crashing":
             return  # The tasks of a removed service stay until the others work.
+        resume_update(cluster, manager, f"{stack}_web")
         if len(cluster.list_running(f"{stack}_db.")) != version.has_database:
             yield f"a stack does not have the services of its commit: {stack}, {version}"
         running = [_read_environment(c.config.env) for c in cluster.list_running(f"{stack}_web.")]
         if [e["VERSION"] for e in running] != [deployed["VERSION"]]:
-            resume_update(cluster, manager, f"{stack}_web")
             yield f"a stack does not run its commit: {stack} has {running}, not {version}"
 
     def _check_gone(self, manager, previews):

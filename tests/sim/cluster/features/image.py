@@ -66,7 +66,9 @@ class Image(Feature):
                 (
                     *([*use, f"rm {host} {name}"], [*use, f"prune {host}"]),
                     *([*use, f"rollback {host}"], [*use, f"{add} {tag}"]),
-                    [f"{add} {tag}", f"rm {host} {name}", f"{add} {tag} again"],
+                    [use[0], f"rm {host} {name}", f"idle {rng.randint(0, 30)}", f"{use[0]} again"],
+                    [f"publish {host} {host} {tag} {rng.choice(('index', 'repo'))}", use[1]],
+                    [f"retract {host}", f"exceed {host}"],
                     [f"{add} {tag} large", f"damage {host}", use[1]],
                     [f"{add} pr-{number}", f"{add} pr-{number + 1}"],
                     [f"push {host} live", f"damage {host}"],
@@ -84,10 +86,12 @@ class Image(Feature):
     def set_up(self):
         cluster, self._user = self.cluster, StoreUser(self.cluster)
         self._names, self._count = defaultdict(lambda: {_ABSENT}), 0
+        self._named, self._current = set(), ""
         self._events, self._acknowledged = {}, []
         self._receiver = serve_http(cluster, _RECEIVER, self._receive)
         rules = "--immutable-tags v* --keep tags=pr-*,last=1 --keep-untagged 20s"
         cluster.require("n1", f"repo create image-repo {rules}")
+        cluster.require("n1", "repo create image-small --quota 15k")
         cluster.require("n1", "image retention set --keep names=image:pr-*,last=1")
         cluster.require("n1", f"repo webhook allow http://{_RECEIVER}")
         line = f"repo webhook add --secret-stdin image-repo http://{_RECEIVER}/hook"
@@ -143,13 +147,30 @@ class Image(Feature):
             self._do_push(host, tag, "again")
 
     def _do_publish(self, host, node, tag, variant=""):
-        name, command = f"image:{tag}", self._choose_command(variant)
+        name = f"image-repo:{tag}" if variant == "repo" else f"image:{tag}"
+        command = self._choose_command(variant)
         files = {"command": command.encode(), "zeros": bytes(_LARGE_BYTES * (variant == "large"))}
         (archive := self.cluster.root / "image.tar").write_bytes(layer(files))
         line = f"image import -c 'CMD {json.dumps(command.split())}' {archive} {name}"
         if not self._user.run(node, line).code:
             outcome = self._user.run(host, f"image publish --node {node} {name}")
             self._record(name, command, outcome.code)
+            if variant == "index" and not outcome.code:
+                self._user.combine(host, name)
+
+    def _do_idle(self, seconds):
+        self.cluster.wait(float(seconds))
+
+    def _do_retract(self, host):
+        """Push an image, and delete it by its digest."""
+        if not self._do_push(host, "retracted"):
+            image = digest(self._user.registry.manifests["image"][1])
+            outcome = self._user.run(host, f"repo rmi image-repo@{image}")
+            self._record("image-repo:retracted", _ABSENT, outcome.code)
+
+    def _do_exceed(self, host):
+        image = self._user.registry.add_image("image", "/large")
+        self._user.push(host, "image-small:1", image, is_valid=False)
 
     def _exists(self, name):
         return agree(map(bool, self._names[name]))
@@ -163,8 +184,10 @@ class Image(Feature):
 
     def _do_deploy(self, host, name):
         if self._exists(name):
+            self._named.add(name)
+            self._current = ""
             if not self._user.run(host, f"service update -d --image {name} image").code:
-                self._running.clear()
+                self._running, self._current = set(), name
             self._running |= self._names[name]
             self._deployed |= self._running
 
@@ -172,13 +195,15 @@ class Image(Feature):
         outcome = self._user.run(host, "service rollback -d image", is_valid=None)
         if "is missing from" in outcome.errors:
             self.cluster.violate(f"an image in use was collected: {outcome.errors}")
-        self._running |= self._deployed
+        self._running, self._current = set(self._deployed), ""
 
     def _do_prune(self, host):
         outcome = self._user.run(host, "image prune --cluster -af --filter reference=image:?")
-        for possible in (self._names["image:a"], self._names["image:b"]):
-            # An import of the same command gives another image.
-            update_possible(possible, _ABSENT, has_failed=outcome.code or possible & self._deployed)
+        for name in ("image:a", "image:b"):
+            possible = self._names[name]
+            may_stay = outcome.code or name in self._named or possible & self._deployed
+            if name != self._current:
+                update_possible(possible, _ABSENT, has_failed=may_stay)
 
     def _do_move(self, host, tag):
         name = f"image:{tag}"
@@ -263,7 +288,10 @@ class Image(Feature):
         webhook = self.cluster.require(manager, "repo webhook ls -q image-repo").strip()
         for line in (
             *("service rm image image-live", f"repo webhook rm image-repo {webhook}"),
-            *("repo update image-repo --immutable-tags none", "repo rm --force image-repo"),
+            *(
+                "repo update image-repo --immutable-tags none",
+                "repo rm --force image-repo image-small",
+            ),
         ):
             self.cluster.require(manager, line)
 

@@ -21,12 +21,13 @@ class Repository:
     Attributes:
         refs: the commits by the full names of branches and tags.
         files: the texts of each commit, by path.
+        polls: how often the refs were listed.
         programs: for `Feature.list_programs`. The daemon starts git through prlimit.
     """
 
     def __init__(self, loop, token):
         self.refs, self.files, self.parents = {}, {}, {}
-        self.outage, self._token = Outage(loop), token
+        self.outage, self._token, self.polls = Outage(loop), token, 0
         self.programs = {"prlimit": self._run_git}
 
     def commit(self, files, branch="main"):
@@ -62,6 +63,7 @@ class Repository:
         origin, fetched = tree / ".git/origin", tree / ".git/FETCH_HEAD"
         match words:
             case ["ls-remote", *_]:
+                self.polls += 1
                 url, *patterns = words[words.index("--") + 1 :]
                 refs = await self._fetch_refs(process, url)
                 names = [name for name in refs if any(fnmatchcase(name, p) for p in patterns)]

@@ -107,6 +107,16 @@ class StoreUser(User):
         self.judge(host, f"push {name}", began, error, is_valid)
         return error
 
+    def combine(self, host, name):
+        """Replace the image of a name by an index of it, as a build for several platforms does."""
+        began, body = self._cluster.loop.time(), json.dumps({"Images": [name]})
+        url = f"http://{host}/imagestore/v1/indexes?name={name}"
+        status, text, _ = send_request(
+            self._cluster, "POST", url, body, {"Content-Type": "application/json"}
+        )
+        error = "" if status == HTTPStatus.OK else f"{status} {text.decode()}"
+        self.judge(host, f"combine {name}", began, error, is_valid=True)
+
     def pull(self, host, repository, reference):
         """Verify all blobs of an image, and return its command; raises `RegistryError`."""
         base = f"/v2/{repository}"
