@@ -297,10 +297,10 @@ class Members(Shipping):
             ConflictError: no other voter can be reached, or the chosen one cannot take over.
             UnavailableError: the voter did not take over in time, and this member still leads.
         """
+        self._catch_up()  # The time that has passed may end the leadership.
         if not self._core.is_leader:
             raise self._refusal()
         to = self._required(node_id).id if node_id else self._successor()
-        self._catch_up()
         outcome = self._core.transfer_leader(to)
         if isinstance(outcome, Refused):
             raise ConflictError(f"cannot transfer leadership: {outcome.reason}")

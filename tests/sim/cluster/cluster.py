@@ -80,6 +80,8 @@ class Cluster(Trace):
             raise SimulationError(self.violations[0])
 
     def _report_exception(self, _loop, context):
+        if context["message"].endswith("in shielded future"):
+            return  # Python 3.14 reports this also if the error is handled later.
         error = context.get("exception")
         text = "".join(traceback.format_exception(error)) if error else ""
         self.violate(f"an error reached the event loop: {context['message']}\n{text}")
