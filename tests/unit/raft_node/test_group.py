@@ -357,6 +357,18 @@ def test_leadership_is_handed_over_on_close(play):
     play(story)
 
 
+def test_a_leader_that_was_paused_too_long_has_nothing_to_hand_over(play):
+    """It steps down when it counts the ticks that it has missed."""
+
+    async def story(group):
+        old = await group.form("abc")
+        old.node._tick_at -= 60
+        with pytest.raises(NotLeaderError):
+            await old.node.transfer_leadership("c")
+
+    play(story)
+
+
 def test_leadership_is_handed_over_to_whom_one_wants(play):
     """The named member leads, and the former leader knows it."""
 

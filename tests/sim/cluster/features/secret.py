@@ -20,7 +20,7 @@ class Secret(Feature):
             yield rng.choice(others) % rng.choice(managers)
 
     def set_up(self):
-        self._file, self._possible = self.cluster.root / "secret", {("password-0",)}
+        self._file, self._possible = self.cluster.root / "secret", {(("password-0",), 0)}
         self._file.write_text("password-0")
         self.cluster.require("n1", f"secret create --keep-versions 20 key {self._file}")
         options = "-d --no-resolve-image --name secret --replicas 2 --secret key"
@@ -31,10 +31,10 @@ class Secret(Feature):
         self._file.write_text(value)
         if value == "back":
             is_done = not self.cluster.run(host, "secret rollback key").code
-            histories = {values[:-1] or values for values in self._possible}
+            histories = {(values, max(index - 1, 0)) for values, index in self._possible}
         else:
             is_done = self.cluster.attempt(host, f"secret update key {self._file}")
-            histories = {(*values, value) for values in self._possible}
+            histories = {((*values, value), len(values)) for values, _ in self._possible}
         self._possible = histories if is_done else histories | self._possible
 
     def check(self, manager):
@@ -47,7 +47,7 @@ class Secret(Feature):
             for file in host.machine.runtime.files[container]
             if config.name.startswith("secret.") and file.target.endswith("/key")
         ]
-        if seen not in [[values[-1]] * 2 for values in self._possible]:
+        if seen not in [[values[index]] * 2 for values, index in self._possible]:
             yield f"tasks have the wrong secret: {seen}, not {sorted(self._possible)}"
         for host in self.cluster.hosts.values():
             files, real = host.disk.files, host.config.worker_dir.glob("worker.db*")
