@@ -15,6 +15,7 @@ import structlog
 
 from disk import jobthread
 from overlay.hostfirewall.notes import note_replication_port
+from overlay.netns import uncancelled
 from proto.channel.messages import Failed, Message, Progress, Text
 from proto.channel.sockets import Channel
 from proto.errors import ConflictError, InvalidError, SwarmError, UnavailableError, reason_of
@@ -275,6 +276,11 @@ class Replication:
             if self._port_error:
                 await self._update_port()
             return
+        # The connection may end at any moment, and a row that is stored is never taken again.
+        await uncancelled(self._apply_rows(directions))
+
+    async def _apply_rows(self, directions: m.Directions) -> None:
+        assert directions.rows is not None
         async with self._directing:
             self._listed = frozenset(row.id for row in directions.rows)
             self._refusals = {}

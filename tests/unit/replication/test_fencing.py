@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+from functools import partial
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -9,7 +10,9 @@ from msgspec.structs import replace
 
 from proto.objects import ReplicatedVolume, VolumeStandby
 from worker.replication import replica as module
+from worker.replication.messages import Directions
 from worker.replication.owning import Owner
+from worker.replication.service import Replication
 
 ALONE = ReplicatedVolume(id="v", owner="w1", serial=1)
 SHARED = replace(ALONE, serial=2, standbys=(VolumeStandby("w2"),))
@@ -47,3 +50,20 @@ async def test_missing_fence_is_added(replica):
     replica.copy.row = SHARED
     await replica._own(replica.owner, SHARED)
     assert replica.owner.lease_seconds < math.inf
+
+
+async def test_row_takes_effect_although_the_leader_is_lost(replica):
+    """The next leader's copy of a stored row is ignored, so the first has to be carried out."""
+    service = Mock(_directing=asyncio.Lock(), _take_row=replica.take_row, _update_port=AsyncMock())
+    service._apply_rows = partial(Replication._apply_rows, service)
+
+    async def save(row):
+        replica.copy.row = row
+        taking.cancel()
+        await asyncio.sleep(0)
+
+    replica.copy.save = save
+    directions = Directions(clock=0.0, rows=(replace(SHARED, is_revoked=True),))
+    await asyncio.wait([taking := asyncio.create_task(Replication._take_rows(service, directions))])
+    assert taking.cancelled()
+    assert replica.owner is None
