@@ -10,6 +10,7 @@ import stat
 from functools import partial
 from pathlib import Path
 
+from overlay.netns import uncancelled
 from proto.access.collections import is_within_any
 from proto.errors import ConflictError, RuntimeFailedError
 from proto.ids import TaskID, container_id_of
@@ -120,9 +121,13 @@ async def _install_in_replica(
             state = host.agent.gate().stage_state(volume.replica_id, Path(staging.path))
             install = await stack.enter_async_context(state)
         await stack.enter_async_context(session.stop_tasks(volume.name))
-        with assume_progress():
+
+        async def switch() -> None:
             await install()
-        swapping.write_receipt(volume, job_id)
+            swapping.write_receipt(volume, job_id)
+
+        with assume_progress():  # Without the receipt, the next leader would restore it again.
+            await uncancelled(switch())
     await discard_staging(host, job_id)
 
 
