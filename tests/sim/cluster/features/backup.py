@@ -121,7 +121,14 @@ class Backup(VolumeUser):
         self._promised, self._deleted, self._copies = {}, set(), itertools.count(1)
         self._skipped_hours, self._rehearsal = 0, ""
         self._is_damaged = self._is_corrupt = self._is_relocated = False
+        run = self.cluster.run
+
+        def run_with_relative_path(name, line, *arguments):
+            """A revision stores its file's path, and the IDs of backups follow from the state."""
+            return run(name, line.replace(f"-c {self.cluster.root}/", "-c "), *arguments)
+
         with (
+            mock.patch.object(self.cluster, "run", run_with_relative_path),
             super().install(),
             self.target.install(),
             mock.patch("worker.backups.restic.shutil", SimpleNamespace(which=str)),
