@@ -13,7 +13,7 @@ from tests.sim.cluster.models.advisories import FLAWS, KINDS, build_archive, bui
 from tests.sim.cluster.models.imagestore import StoreUser, install_store
 from tests.sim.cluster.models.registry import DOMAIN
 from tests.sim.cluster.models.scanner import run_scanner
-from tests.sim.cluster.models.user import agree, check_commands, update_possible
+from tests.sim.cluster.models.user import agree, check_commands, has_clock_jumped, update_possible
 from tests.sim.cluster.models.web import serve_http
 from tests.sim.cluster.outside import Outage
 
@@ -182,7 +182,8 @@ class Scan(Feature):
             self.cluster.require(manager, line)
 
     def check_leftovers(self, manager):
-        if rows := self.cluster.list(manager, "image ls --cluster scan"):
+        rows = self.cluster.list(manager, "image ls --cluster scan")
+        if rows and not has_clock_jumped(self.cluster):
             yield f"a scanned image is not collected: {rows[0]}"
 
 
