@@ -78,11 +78,16 @@ class Outages:
             longest = max(longest, ended - began)
         return longest
 
+    def has_right_clocks(self):
+        """Tell whether no time of day has jumped, which shortens holds and silences."""
+        hosts, faults = self._cluster.hosts.values(), self._cluster.faults
+        return not any(h.clock.offset for h in hosts) and all("clock" not in f.kind for f in faults)
+
     def has_cause(self, rule, subject):
         """Tell whether anything has happened that justifies an alert."""
         cluster, (kind, _, name) = self._cluster, subject.partition("/")
         faults, host = cluster.faults, cluster.hosts.get(name)
-        if faults and ("autolock" in cluster.features or any("clock" in f.kind for f in faults)):
+        if faults and ("autolock" in cluster.features or not self.has_right_clocks()):
             return True
         if rule in {"node-down", "quorum-lost", "quorum-at-risk"}:
             faults = [f for f in faults if not {host, *f.managers}.isdisjoint(f.hosts)]

@@ -173,12 +173,13 @@ class Pager(Feature):
         if not self._outages.has_cause(*key):
             cluster.violate(f"an alert has no cause: {key}: {alert['Summary']}")
         start, end = self._silences.get(subject, (0, 0))
-        if start < now < end and self._is_listening() and self._has_right_clocks() and not is_local:
+        if (
+            start < now < end
+            and self._is_listening()
+            and self._outages.has_right_clocks()
+            and not is_local
+        ):
             cluster.violate(f"a silenced alert is sent: {key}")
-
-    def _has_right_clocks(self):
-        hosts, faults = self.cluster.hosts.values(), self.cluster.faults
-        return not any(h.clock.offset for h in hosts) and all("clock" not in f.kind for f in faults)
 
     def _is_listening(self):
         is_up = self.cluster.loop.time() > self._outage.until + _RETRY_SECONDS
@@ -301,7 +302,11 @@ class Pager(Feature):
             if row["Name"] in {"ops", *messengers.URLS} and int(row["Pending"]):
                 yield f"messages wait for a channel that works: {row}"
         for name, position in self._channels.items():
-            if self._has_right_clocks() and not self._silenced_until and not self._outage.until:
+            if (
+                self._outages.has_right_clocks()
+                and not self._silenced_until
+                and not self._outage.until
+            ):
                 yield from self._check_chat(name, list(self._messages.values())[position:])
 
     def _check_chat(self, name, messages):
