@@ -257,6 +257,8 @@ class Replica(VolumeUser):
         self.run(f"volume promote {flags} {_DATA}")
 
     def do_fail(self, role, kind, seconds, *flags):
+        if flags and self.rng.random() < 0.7:  # Otherwise the cluster is usually quicker.
+            self.do_update(_DATA, "max-loss=none")
         if host := self._find_host(role):
             fault = self.cluster.loop.create_task(FAULTS[kind](self.cluster, float(seconds), host))
             with self.cluster.disturb(kind, [host]):
