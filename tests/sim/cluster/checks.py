@@ -176,8 +176,12 @@ def check_alerts(cluster, manager):
             yield f"an alert does not end: {row['Rule']}: {row['Summary']}"
 
 
-def check_leftovers(cluster, _manager):
-    """Without services, the machines have no container, interface or published port."""
+def check_leftovers(cluster, manager):
+    """Without services, the machines have no container, interface or port, and lists no trace."""
+    for line in ("alert silence", "route ls", "stack ls"):
+        rows = cluster.require(manager, line).splitlines()[1:]
+        if left := [row for row in rows if not row.startswith("node/")]:
+            yield f"something is left over: {line} has {left}"
     for host in cluster.hosts.values():
         network = host.machine.network
         if left := [*host.machine.runtime.all_ids(), *network.attachments, *network.mesh_ports()]:

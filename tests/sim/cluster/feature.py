@@ -18,7 +18,7 @@ class Feature(ABC):
     Attributes:
         needs: the features that a story with this one also has, and that are set up first.
         likes: those that it has half of the time.
-        is_alone: whether it has no others, because it gives up nodes with their data.
+        is_alone: whether it goes only with those that it likes, as it breaks what others expect.
         init_options: for `swarm init`.
         rare_states: what a long run must pass to `Cluster.reach` at least once.
         procedures: for `search_crashes.py`, by name. The first line of each is `cluster …`, the

@@ -7,6 +7,7 @@ import os
 import socket
 import ssl
 import sys
+import traceback
 from types import SimpleNamespace
 from unittest import mock
 from wsgiref.handlers import format_date_time
@@ -21,6 +22,7 @@ from worker.images.distribution.endpoints import RegistryRules
 
 _FORBIDDEN = frozenset(
     {"subprocess.Popen", "os.posix_spawn", "os.kill", "os.killpg", "_thread.start_new_thread"}
+    | {"_thread.start_joinable_thread"}
     | {"socket.connect", "socket.bind", "socket.sendto", "socket.sendmsg", "socket.getaddrinfo"}
 )
 
@@ -28,7 +30,10 @@ _FORBIDDEN = frozenset(
 def _refuse_escape(event, arguments):
     is_netlink = event == "socket.__new__" and arguments[1] == socket.AF_NETLINK
     if (is_netlink or event in _FORBIDDEN) and PROGRAM.get() and hasattr(get_world(), "host"):
-        raise AssertionError(f"a simulated daemon has reached the real machine: {event}")
+        text = f"a simulated daemon has reached the real machine: {event}"
+        # A library may swallow the error.
+        get_world().host.machine.violations.append("\n".join([text, *traceback.format_stack()]))
+        raise AssertionError(text)
 
 
 _install_guard = functools.cache(lambda: sys.addaudithook(_refuse_escape))
@@ -71,8 +76,8 @@ def _read_monotonic():
 
 
 def _measure_disk(_path):
-    blocks = 25 << 20
-    free = blocks // 2 if get_world().host.disk.files.room_bytes is None else 0
+    blocks, host = 25 << 20, get_world().host
+    free = int(blocks * host.free_share) if host.disk.files.room_bytes is None else 0
     return os.statvfs_result((4096, 4096, blocks, free, free, blocks, blocks, blocks, 0, 255))
 
 

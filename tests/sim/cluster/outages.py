@@ -87,7 +87,8 @@ class Outages:
         """Tell whether anything has happened that justifies an alert."""
         cluster, (kind, _, name) = self._cluster, subject.partition("/")
         faults, host = cluster.faults, cluster.hosts.get(name)
-        if faults and ("autolock" in cluster.features or not self.has_right_clocks()):
+        may_be_locked = "autolock" in cluster.features and (rule != "node-down" or len(faults) > 1)
+        if faults and (may_be_locked or not self.has_right_clocks()):
             return True
         if rule in {"node-down", "quorum-lost", "quorum-at-risk"}:
             faults = [f for f in faults if not {host, *f.managers}.isdisjoint(f.hosts)]

@@ -8,7 +8,7 @@ from .faults import FAULTS
 from .feature import NAMES, add_needs, load_feature
 
 _SHAPES = ((1, 0), (1, 1), (1, 2), (2, 1), (3, 0), (3, 1), (3, 2))
-_SERVICES = ("a", "b", "c")
+_SERVICES = ("blog", "chat", "wiki")  # A shorter name could be the beginning of an ID.
 _IMAGES = ("web:1", "web:2", "web:3", "web:1", "web:2", "crash:1")
 _WRONG = (
     "service update -d --replicas 2 missing",
@@ -142,7 +142,7 @@ class _Author:
     def _administer(self):
         commands = ("ca --rotate -d", "join-token --rotate worker", "volume ls --all-nodes")
         return self._rng.choice(
-            (*commands, "service logs a", "service history a", self._rng.choice(_WRONG))
+            (*commands, "service logs blog", "service history blog", self._rng.choice(_WRONG))
         )
 
 

@@ -9,11 +9,15 @@ from tests.sim.cluster.feature import Feature
 class Autolock(Feature):
     """`autolock unlock` tries the keys on each locked manager, the newest first."""
 
+    likes = ("pager",)
+
     @staticmethod
     def draw_lines(rng, managers, _hosts):
         changes = ("unlock-key --rotate -q", "update --autolock=false", "update --autolock=true")
         while True:
             yield f"{rng.choice(managers)}$ {rng.choice(changes)}"
+            if rng.random() < 0.2:
+                yield f"after 0 kill {rng.choice(managers)} for 1\nwait {rng.uniform(5, 60):.2f}"
             yield "autolock unlock"
 
     def install(self):

@@ -38,6 +38,15 @@ _REPORTS = {
 _CREATE = "service create -d --no-resolve-image --name {new}"
 _THERE = f"{_CREATE} --collection {{path}} --replicas 0"
 _AT_HOME = f"{_CREATE} --collection {{home}} --constraint node.hostname==n1"
+_SETTINGS = " ".join(
+    f"--label swarm.{setting}"
+    for setting in (
+        *("drain.delay=1s", "drain.timeout=2s", "endpoint.affinity=source", "file.update=swap"),
+        *("file.signal=HUP", "placement.strategy=binpack", "publish.source=local"),
+        *("update.canary=false", "update.on-push=true", "update.steps=1", "update.timeout=1m"),
+        *("versions.kept=3", "depends.on=db"),
+    )
+)
 _USES = {
     **{
         f"inspects-{kind}": (f"{kind} inspect {{stack}}_web", f"{kind}.inspect")
@@ -78,6 +87,7 @@ _USES = {
         f"{_THERE} --limit-cpu 1 --limit-memory 1g --publish 80 --log-driver local {_IMAGE}",
         "service.create",
     ),
+    "configures": (f"{_THERE} {_SETTINGS} {_IMAGE}", "service.create"),
     "prioritizes": (f"{_THERE} --label swarm.priority=99 {_IMAGE}", "host.access"),
     "borrows-page": (
         f"{_THERE} --route {{new}}.{{place}}.test:80,maintenance-page=grant-root_web {_IMAGE}",

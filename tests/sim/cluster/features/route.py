@@ -32,7 +32,13 @@ _OPTIONS = (
     *("weight=10", "weight=50", "weight=0", "maintenance-page=route-page", f"redirect={SITE}"),
 )
 _SETTINGS = (
-    *("--access-log", "--https-port 4443", "--node-label edge", "--node-label ''"),
+    *(
+        "--access-log",
+        "--https-port 4443",
+        "--node-label edge",
+        "--node-label none",
+        "--node-label ''",
+    ),
     *("--issuer cluster", "--issuer acme", "--acme-challenge dns", "--forwarded-from 10.1.0.0/16"),
     *("--acme-email ops@example.com", "--dns-hook FILES/hook --dns-wait 1s"),
     *(f"--acme-directory {acme.DIRECTORY}2", "--acme-eab-file FILES/eab"),
@@ -177,6 +183,11 @@ class Route(Feature):
 
     def _fetch_proof(self, name, path):
         proxies = self.edge.list_proxies().values()
+        is_known = (
+            self._clock.monotonic() > self._visitors.changed_at + 10 and not self.cluster.faults
+        )
+        if is_known and not proxies and not self._authority.outage.until:
+            self.cluster.violate(f"a challenge is attempted without a proxy: {name}")
         texts = {proxy.answer(name, path, is_tls=False).text for proxy in proxies}
         return min(texts, default="") * (self._clock.monotonic() > self._misses_until)
 

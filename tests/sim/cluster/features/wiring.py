@@ -22,7 +22,10 @@ class Wiring(Feature):
     def draw_lines(rng, managers, _hosts):
         create = "service create -d --no-resolve-image --replicas 2 --name"
         while True:
-            name, (network, options) = rng.choice("xy"), rng.choice(list(_NETWORKS.items()))
+            name, (network, options) = (
+                rng.choice(("east", "west")),
+                rng.choice(list(_NETWORKS.items())),
+            )
             changes = (
                 *(f"--network-add name={network},alias=www", f"--network-rm {network}"),
                 *(f"--publish-add {rng.choice(_PORTS)}", f"--publish-rm {rng.choice((80, 82))}"),
@@ -32,7 +35,7 @@ class Wiring(Feature):
             commands = (
                 *[f"service update -d {rng.choice(changes)} {name}"] * 6,
                 f"{create} {name} --network {network} --publish {rng.choice(_PORTS)} web:1",
-                f"{create} y --network name=fixed,ip=10.50.0.10 web:1",
+                f"{create} west --network name=fixed,ip=10.50.0.10 web:1",
                 *(f"service rollback -d {name}", f"service rm {name}"),
                 *(f"network create {options} {network}", f"network rm {network}"),
                 f"network {rng.choice(('doctor', 'inspect --verbose'))} {network}",
@@ -42,7 +45,7 @@ class Wiring(Feature):
     def set_up(self):
         for name, options in list(_NETWORKS.items())[:-1]:
             self.cluster.require("n1", f"network create {options} {name}")
-        options = "-d --no-resolve-image --name x --replicas 3 --network plain --publish 7001:80"
+        options = "-d --no-resolve-image --name east --replicas 3 --network plain --publish 7001:80"
         self.cluster.require("n1", f"service create {options} web:1")
 
     def check(self, _manager):

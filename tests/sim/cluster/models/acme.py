@@ -24,7 +24,8 @@ from josepy.b64 import b64decode, b64encode
 from manager.controllers.certificates import acmeclient, dns01, program
 from manager.controllers.certificates.messages import Job, Ordered
 from pki.chain import to_pem
-from tests.sim.cluster import blocking
+from tests.sim.cluster.models import requesting
+from tests.sim.cluster.models.threads import run_blocking, wait_for
 from tests.sim.cluster.outside import Outage
 
 NAME = "acme.test"
@@ -60,11 +61,11 @@ async def _run_client(process):
     def report(message):
         process.write(msgspec.json.encode(message) + b"\n")
         if isinstance(message, Ordered):
-            blocking.wait(stored.get())
+            wait_for(stored.get)
 
     job, stored = msgspec.json.decode(await process.input.readline(), type=Job), asyncio.Queue()
     async with asyncio.TaskGroup() as group:
-        work = blocking.run_blocking(lambda: report(acmeclient.do_job(job, report)))
+        work = run_blocking(lambda: report(acmeclient.do_job(job, report)))
         task = group.create_task(work)
         async for line in process.input:
             stored.put_nowait(line)
@@ -81,7 +82,7 @@ class Zone:
         self.records, self.outage = set(), Outage(loop)
 
     async def _change(self, name, value, *, is_added):
-        await asyncio.sleep(blocking.LINK_SECONDS)
+        await asyncio.sleep(requesting.LINK_SECONDS)
         if await self.outage.refuses():
             return False
         (self.records.add if is_added else self.records.discard)((name, value))
@@ -89,7 +90,7 @@ class Zone:
 
     def run_hook(self, command, **_options):
         _, verb, name, value = command
-        return int(not blocking.wait(self._change(name, value, is_added=verb == "present")))
+        return int(not wait_for(lambda: self._change(name, value, is_added=verb == "present")))
 
     def answer(self, _settings, message):
         response = dns.message.make_response(message)
@@ -99,7 +100,7 @@ class Zone:
             return response
         (change,) = message.update
         name, value = str(change.name), change[0].strings[0].decode()
-        if not blocking.wait(self._change(name, value, is_added=not change.deleting)):
+        if not wait_for(lambda: self._change(name, value, is_added=not change.deleting)):
             response.set_rcode(dns.rcode.SERVFAIL)
         return response
 
@@ -128,8 +129,8 @@ class Authority:
         """Lead the client's requests, pauses and DNS updates here."""
         programs = SimpleNamespace(**vars(subprocess) | {"call": self.zone.run_hook})
         with (
-            blocking.serve_requests({NAME}, self._handle),
-            mock.patch.multiple(acmeclient, time=blocking, _clock=self._clock),
+            requesting.serve_requests({NAME}, self._handle),
+            mock.patch.multiple(acmeclient, time=requesting, _clock=self._clock),
             mock.patch.multiple(dns01, _ask=self.zone.answer, subprocess=programs),
         ):
             yield

@@ -15,7 +15,8 @@ import msgspec
 
 from manager.controllers.alerts import program, sending
 from manager.controllers.alerts.jobs import Job
-from tests.sim.cluster import blocking
+from tests.sim.cluster.models import requesting
+from tests.sim.cluster.models.threads import run_blocking, wait_for
 from tests.sim.cluster.outside import Outage
 from tests.sim.node.loop import PROGRAM
 
@@ -29,7 +30,7 @@ URLS = {
 
 async def _run_sender(process):
     job = msgspec.json.decode(await process.input.readline(), type=Job)
-    process.write(f"{await blocking.run_blocking(program.send_job, job)}\n".encode())
+    process.write(f"{await run_blocking(lambda: program.send_job(job))}\n".encode())
 
 
 PROGRAMS = {program.__name__: _run_sender}
@@ -52,7 +53,7 @@ class Messengers:
     def install(self):
         session = mock.Mock(["login", "quit", "sendmail"], sendmail=self._receive_mail)
         with (
-            blocking.serve_requests({"ntfy.test", "mattermost.test"}, self._receive_post),
+            requesting.serve_requests({"ntfy.test", "mattermost.test"}, self._receive_post),
             # With a timeout, Apprise would send from a thread.
             mock.patch("apprise.AppriseAsset", partial(apprise.AppriseAsset, service_timeout=0)),
             mock.patch.object(smtplib, "SMTP_SSL", return_value=session),
@@ -61,11 +62,11 @@ class Messengers:
             yield
 
     def _receive_mail(self, _sender, _recipients, text):
-        if blocking.wait(self.outage.refuses()):
+        if wait_for(self.outage.refuses):
             raise smtplib.SMTPDataError(451, b"Later")
         mail = email.message_from_string(text, policy=email.policy.default)
         self.texts["mail"].append(f"{mail['Subject']}\n{mail.get_body(('plain',)).get_content()}")
-        blocking.sleep(blocking.LINK_SECONDS)
+        requesting.sleep(requesting.LINK_SECONDS)
         return {}
 
     async def _receive_post(self, request):

@@ -1,0 +1,36 @@
+"""Users' files fill the disks and are deleted again, and the alerts follow."""
+
+from tests.sim.cluster.feature import Feature
+
+_LEVELS = {"roomy": (0.5, None), "low": (0.05, "warning"), "full": (0.005, "critical")}
+_FOLLOW_SECONDS = 40
+
+
+class Space(Feature):
+    """`space HOST roomy|low|full` sets the free space, and waits for the alert."""
+
+    is_alone = True
+    likes = ("pager", "site")
+
+    @staticmethod
+    def draw_lines(rng, managers, hosts):
+        host = rng.choice(hosts)
+        yield from (f"space {host} {level}" for level in rng.sample(list(_LEVELS), 2))
+        while True:
+            yield f"{rng.choice(managers)}$ system df"
+
+    def perform(self, words):
+        cluster, (name, level) = self.cluster, words
+        cluster.hosts[name].free_share, wanted = _LEVELS[level]
+        cluster.wait(_FOLLOW_SECONDS)
+        if not cluster.faults:
+            rows = [row for row in cluster.list("n1", "alert ls") if row["Rule"] == "disk"]
+            if [row["Severity"] for row in rows] != [wanted] * bool(wanted):
+                cluster.violate(f"an alert does not follow its disk: {level}: {rows}")
+
+    def repair(self):
+        for host in self.cluster.hosts.values():
+            host.free_share = _LEVELS["roomy"][0]
+
+
+FEATURE = Space
