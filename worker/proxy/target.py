@@ -180,7 +180,10 @@ def _target_route(route: ProxyRoute, source: tuple[tuple[Server, ...], ...]) -> 
     for network in route.options.allowed:
         parse_network(network)
     key = f"{route.name} {digest_of(route.users)}" if needs_login(route) else route.name
-    if (options := route.options).shapes_responses:
+    if (options := route.options).allowed:
+        # Another backend, so that the servers and the list change in one step.
+        key += f" {digest_of(options.allowed)}"
+    if options.shapes_responses:
         redirect = options.redirect and parse_host(options.redirect)
         headers = [parse_header(header) for header in options.headers]
         address = options.forward_auth and parse_auth_address(options.forward_auth)

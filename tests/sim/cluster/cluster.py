@@ -177,6 +177,8 @@ class Cluster(Trace):
 
     def run(self, name, line, text=""):
         """Run a command of `swarm` on a host, with a text as its input."""
+        # A revision stores its file's path, which would differ from run to run.
+        line = line.replace(f"-c {self.root}/", "-c ")
         outcome = run_command(self.loop, self.hosts[name], line, text=text)
         self.raise_violations()
         return outcome
@@ -236,6 +238,7 @@ def open_cluster(seed):
     logging = structlog.get_config()
     with (
         tempfile.TemporaryDirectory(dir="/dev/shm") as root,
+        contextlib.chdir(root),
         replace_kernel(),
         warnings.catch_warnings(),
     ):

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import contextvars
 import functools
 import os
 import socket
@@ -71,6 +72,13 @@ async def _look_up(name):
     return [row[-1][0] for row in await asyncio.get_running_loop().getaddrinfo(name, 0)]
 
 
+def _create_context():
+    """Let work that outlives its caller still die with its daemon."""
+    context = contextvars.Context()
+    context.run(PROGRAM.set, PROGRAM.get())
+    return context
+
+
 def _read_monotonic():
     return get_world().clock.monotonic()
 
@@ -105,6 +113,7 @@ def replace_kernel():
         "worker.images.distribution.hostconfig.tls_context": lambda *_, **_options: tls,
         "worker.images.sources._has_policy": lambda _reference: False,
         "nodeport.relay.line.is_closed": lambda own: own.peer.fileno() < 0,
+        "proto.world.contextvars": SimpleNamespace(Context=_create_context),
         "os.statvfs": _measure_disk,
     }
     with contextlib.ExitStack() as stack:

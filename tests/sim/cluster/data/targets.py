@@ -64,7 +64,7 @@ class Target:
             "backends.s3._get_client": lambda _loop: clients[get_world()],
             "backends.ssh._connections": _DaemonDict(),
         }
-        with contextlib.chdir(self._root), contextlib.ExitStack() as stack:
+        with contextlib.ExitStack() as stack:
             for name, model in models.items():
                 stack.enter_context(mock.patch(f"manager.controllers.backups.{name}", model))
             yield

@@ -9,7 +9,6 @@ from unittest import mock
 
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
-from proto.world import create_context
 from tests.sim.cluster.data.database import read_writes
 from tests.sim.cluster.data.history import is_one_moment
 from tests.sim.cluster.data.rehearsal import rehearse_recovery
@@ -17,7 +16,6 @@ from tests.sim.cluster.data.targets import ADDRESSES, Target
 from tests.sim.cluster.data.user import VolumeUser
 from tests.sim.cluster.models.restic import Restic
 from tests.sim.cluster.outside import Outage
-from tests.sim.node.loop import PROGRAM
 
 _DATA, _LOG = _VOLUMES = "backup_data", "backup_log"
 _METHODS = {
@@ -51,13 +49,6 @@ _WRONG = (
     f"backup-target set {ADDRESSES['s3']} --access-key wrong",
     f"backup-target set {ADDRESSES['sftp'].replace('/backups', '/empty')}",
 )
-
-
-def _create_context():
-    """Let work that outlives its caller still die with its daemon."""
-    context = create_context()
-    context.run(PROGRAM.set, PROGRAM.get())
-    return context
 
 
 def _prepare(*lines):
@@ -121,20 +112,11 @@ class Backup(VolumeUser):
         self._promised, self._deleted, self._copies = {}, set(), itertools.count(1)
         self._skipped_hours, self._rehearsal = 0, ""
         self._is_damaged = self._is_corrupt = self._is_relocated = False
-        run = self.cluster.run
-
-        def run_with_relative_path(name, line, *arguments):
-            """A revision stores its file's path, and the IDs of backups follow from the state."""
-            return run(name, line.replace(f"-c {self.cluster.root}/", "-c "), *arguments)
-
         with (
-            mock.patch.object(self.cluster, "run", run_with_relative_path),
             super().install(),
             self.target.install(),
             mock.patch("worker.backups.restic.shutil", SimpleNamespace(which=str)),
             mock.patch("worker.backups.commands.kill_family"),
-            mock.patch("worker.backups.drilling.create_context", _create_context),
-            mock.patch("manager.controllers.backups.backends.ssh.create_context", _create_context),
         ):
             yield
 
