@@ -121,8 +121,11 @@ async def _in_store(request: web.Request, name: str, access: ImageAccess) -> Jso
     backend = backend_of(request)
     if not backend.is_manager or split_name(backend.control().cluster.state(), name) is None:
         return None
-    await request.app[FRESHNESS].is_fresh(backend)
+    is_fresh = await request.app[FRESHNESS].is_fresh(backend)
     view = backend.control().cluster.state()
+    if not is_fresh and len(view.images) and "@" not in name:
+        # The client then sends the name alone, and the leader adds the digest.
+        raise UnavailableError("this manager is behind the leader, so the tag may have moved")
     image = find_image(view, name, access)
     if image is None and has_host(name):
         message = f"{printable(name, 300)} is not in the cluster's registry, or you may not use it"
