@@ -47,7 +47,7 @@ class DataWatch:
             return
         found = file.read_text() if file.exists() else ""
         if not found.startswith(self._written[name]):
-            if (task := self._find_task(config)) and task.desired_state > TaskState.RUNNING:
+            if not (task := self._find_task(config)) or task.desired_state > TaskState.RUNNING:
                 return  # Its node has not heard yet that it was replaced. It gets no client.
             self._cluster.violate(f"a task sees the wrong data: {name} on {host.name}")
         running = host.machine.runtime.running().values()
@@ -60,12 +60,11 @@ class DataWatch:
             self._await_report(host, config, name, content)
 
     def _find_task(self, config):
-        store = self._cluster.find_leader().store
-        return store and store.view().tasks.get(config.labels[TASK_LABEL])
+        return self._cluster.committed.tasks.get(config.labels[TASK_LABEL])
 
     def _has_started(self, task):
         """A cluster that is not upgraded yet knows only the volumes of tasks that were healthy."""
-        level = self._cluster.find_leader().store.view().feature_level
+        level = self._cluster.committed.feature_level
         return task.status.pid if level == FEATURE_LEVEL else task.status.running_at
 
     def _await_report(self, host, config, name, content):

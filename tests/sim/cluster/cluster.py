@@ -43,14 +43,14 @@ class Fault:
 
 
 class Cluster(Trace):
-    """Time passes only inside its methods."""
+    """Time passes only inside its methods. `committed` is the state after the last write."""
 
     def __init__(self, seed, root):
         super().__init__(ClusterLoop(random.Random(f"{seed}/network")), root)
         self.seed = seed
         self.hosts, self.features, self.reached = {}, {}, set()
         self.faults, self.ledger, self.data = [], Ledger(), None
-        self._inspected = {}
+        self._inspected, self.committed = {}, None
         self.installed = contextlib.ExitStack()
         self.loop.set_exception_handler(self._report_exception)
 

@@ -72,6 +72,8 @@ class Player:
 
         def count_write(store, proposed):
             commit(store, proposed)
+            if get_world().host.name in cluster.hosts:
+                cluster.committed = store.view()
             watch.see(store.view(), proposed.changes)
             self._spring_trap(get_world().host)
 

@@ -6,6 +6,7 @@ import math
 import os
 import sys
 import time
+import warnings
 from collections import Counter
 from pathlib import Path
 
@@ -66,6 +67,8 @@ def main():
     options = parser.parse_args()
     fix_hash_seed()
     seeds = range(options.seed, options.seed + options.count)
+    # Killed daemons leave generators behind.
+    warnings.filterwarnings("ignore", "coroutine .* was never awaited")
     stories = list(map(read_story, options.files)) or (
         (s, draw_story(s, options.features)) for s in seeds
     )
