@@ -95,15 +95,19 @@ ui-test: browser
 	$(PY) -m pytest -rs tests/ui -m '$(M)'
 
 ##@ More seeds and inputs
-.PHONY: sim clusters properties repetitions specs mutants
+.PHONY: sim clusters searches properties repetitions specs mutants
 
 ## Simulated nodes and clusters with crashes and restarts, for SEEDS seeds
 sim: setup
 	PYTHONHASHSEED=0 SWARM_SIM_SEEDS=$(SEEDS) $(PY) -m pytest tests/sim tests/unit/serving/test_stories.py tests/unit/raft_node/test_chaos.py tests/unit/raft/test_crash.py
 
-## Whole clusters in the simulator: COUNT stories from SEED on, and two searches
+## Whole clusters in the simulator: COUNT stories from SEED on; COVERAGE=1 measures `manager`
 clusters: setup
-	$(PY) -m tests.sim.cluster.run --seed $(or $(SEED),0) --count $(or $(COUNT),200) --shrink
+	PYTHONHASHSEED=0 $(PY) $(if $(COVERAGE),-m coverage run --source=manager) -m tests.sim.cluster.run --seed $(or $(SEED),0) --count $(or $(COUNT),200) --shrink
+	$(if $(COVERAGE),$(PY) -m coverage report --skip-covered --fail-under=80)
+
+## In the simulator, a crash after each write of the leader, and a change of each field of a spec
+searches: setup
 	$(PY) -m tests.sim.cluster.search_crashes
 	$(PY) -m tests.sim.cluster.search_fields
 

@@ -45,6 +45,7 @@ SUITES = (
     Suite("application"),
     Suite("sim"),
     Suite("clusters", uses_pytest=False),
+    Suite("searches", uses_pytest=False),
     Suite("properties", "FACTOR=3"),
     Suite("repetitions"),
     Suite("torture", "MINUTES=2", uses_pytest=False),

@@ -53,7 +53,7 @@ class Ledger:
             case ["service", "create"]:
                 if "update-failure-action" in flags:
                     self._rolling_back.add(name)
-                values = words[-1], flags.get("replicas", "global")
+                values = words[-1], flags.get("replicas", "global" if "global" in words else "1")
                 changes = {(name, f): {v} for f, v in zip(_FIELDS, values, strict=True)}
             case ["service" | "node", "update"]:
                 fields = flags.keys() & {*_FIELDS, "role", "availability"}

@@ -10,6 +10,8 @@ from tests.support.packages import ROOT
 
 from .shrink import shrink_story
 
+_PARTS = 5
+
 
 def simulate(*arguments):
     """Return the output of a run in which every story has passed."""
@@ -19,15 +21,16 @@ def simulate(*arguments):
     return done
 
 
-@pytest.mark.parametrize("first", ["0", "4", "8"])
+@pytest.mark.parametrize("first", range(_PARTS))
 def test_drawn_stories_pass(first):
-    """`make clusters` plays more."""
-    assert "0 of 4 failed" in simulate("--seed", first, "--count", "4").stderr
+    """These take about two minutes together; `make clusters` plays more."""
+    assert "0 of 6 failed" in simulate("--seed", str(6 * first), "--count", "6").stderr
 
 
-def test_stories_that_once_failed_pass():
+@pytest.mark.parametrize("first", range(_PARTS))
+def test_stories_that_once_failed_pass(first):
     """Each file says what it has found."""
-    files = sorted(Path(__file__).with_name("found").glob("*.story"))
+    files = sorted(Path(__file__).with_name("found").glob("*.story"))[first::_PARTS]
     assert f"0 of {len(files)} failed" in simulate(*files).stderr
 
 

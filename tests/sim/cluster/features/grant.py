@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.sim.cluster.client import run_command
 from tests.sim.cluster.feature import Feature
-from tests.sim.cluster.rights import ACCOUNTS, Rights
+from tests.sim.cluster.oracles.rights import ACCOUNTS, Rights
 
 _PLACES = {"shop": "/Shared/shop", "bank": "/Shared/bank", "root": "/"}
 _TEAMS = {"ops/web": "alice", "money/pay": "bob"}

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from tests.sim.cluster.feature import Feature
 from tests.sim.cluster.models import messengers
-from tests.sim.cluster.outages import SERVICE_SECONDS, Outages
+from tests.sim.cluster.oracles.outages import SERVICE_SECONDS, Outages
 from tests.sim.cluster.outside import Outage
 
 _ADDRESS = "192.0.2.99"

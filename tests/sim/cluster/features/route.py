@@ -13,13 +13,13 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from pki.chain import key_to_pem
-from tests.sim.cluster import routing
 from tests.sim.cluster.feature import Feature
 from tests.sim.cluster.models import acme
 from tests.sim.cluster.models.edge import Edge
+from tests.sim.cluster.oracles import routing
+from tests.sim.cluster.oracles.routing import Written
+from tests.sim.cluster.oracles.visitors import SHOP, SITE, URLS, Visitors
 from tests.sim.cluster.outside import Outage
-from tests.sim.cluster.routing import Written
-from tests.sim.cluster.visitors import SHOP, SITE, URLS, Visitors
 from tests.sim.node.loop import EPOCH, LoopClock
 
 _CREATE = "service create -d --no-resolve-image --name"
