@@ -79,6 +79,8 @@ class Cron(Feature):
         cluster = self.cluster
         wanted = {"cron": self._runs_before + 1, "cron-batch": 4, "cron-once": 1}
         wanted["cron-global"] = len(cluster.hosts)
+        if any(fault.kind == "advance-clock" for fault in cluster.faults):
+            del wanted["cron"]  # Its next runs may have been made early.
         for name in self._list_names(manager):
             if self._completions[name] < wanted.get(name, 0):
                 yield f"a job does not complete: {name}"
