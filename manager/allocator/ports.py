@@ -76,6 +76,14 @@ def allocate_ports(
     return tuple(ports)
 
 
+def find_taken_ports(
+    view: View, service_id: ServiceID, ports: tuple[PortConfig, ...]
+) -> set[PortConfig]:
+    """Return those of some ports that other services publish."""
+    owners = _Owners(view, service_id, len(ports))
+    return {port for port in ports if owners.of((port.protocol, port.published_port))}
+
+
 def _needed_ports(view: View) -> dict[_Key, str]:
     """Return the ports by which the cluster's nodes reach each other, each with its purpose."""
     data_path_port = DATA_PATH_PORT if view.cluster is None else view.cluster.data_path_port

@@ -16,8 +16,9 @@ from collections.abc import Set as AbstractSet
 
 import msgspec
 
+from manager.allocator.ports import find_taken_ports
 from manager.store.retiring import find_reachable
-from manager.store.tables import View
+from manager.store.tables import UPDATING, View
 from manager.store.watch import Change
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.networking.ports import with_allocated_numbers
@@ -89,15 +90,28 @@ def republished(change: Change) -> ServiceID | None:
     return None
 
 
+def list_republished_tasks(view: View, changes: Iterable[Change]) -> Iterator[Task]:
+    """Yield the tasks whose ports may differ after changes of their own or other services."""
+    has_new_ports = False
+    for change in changes:
+        if (service_id := republished(change)) is not None:
+            yield from view.tasks.find("service_id", service_id)
+        if isinstance(change.new, Service) and (service_id or change.old is None):
+            has_new_ports |= bool(change.new.endpoint.ports)
+    for service in view.services.find(*UPDATING) if has_new_ports else ():
+        tasks = view.tasks.find("service_id", service.id)
+        yield from (task for task in tasks if task.spec_version != service.spec_version)
+
+
 def changed_assignments(view: View, changes: Iterable[Change]) -> Iterator[tuple[NodeID, TaskID]]:
     """Yield the tasks that have to be sent again after changes of the store, with their nodes."""
+    changes = tuple(changes)
     for change in changes:
         if isinstance(change.new or change.old, Task):
             yield from touched_nodes(change)
-        elif (service_id := republished(change)) is not None:
-            for task in view.tasks.find("service_id", service_id):
-                if is_visible(task, task.node_id):
-                    yield task.node_id, task.id
+    for task in list_republished_tasks(view, changes):
+        if is_visible(task, task.node_id):
+            yield task.node_id, task.id
 
 
 def complete_assignments(
@@ -207,26 +221,28 @@ def _assignment(view: View, task: Task) -> Assignment:
         ports = with_allocated_numbers(
             _ports_for(row.spec, service), allocated, is_kind_enough=True
         )
+    if ports and service is not None:
+        return Assignment(task, spec, _yield_former_ports(view, service, ports))
     # A node takes the spec's ports if it is given none.
-    ports = ports or (spec.endpoint.ports if spec.endpoint else ())
-    return Assignment(task, spec, ports and _drop_former_numbers(ports, allocated))
+    return Assignment(task, spec, tuple(map(_close, spec.endpoint.ports if spec.endpoint else ())))
 
 
-def _drop_former_numbers(
-    ports: tuple[PortConfig, ...], allocated: tuple[PortConfig, ...]
+def _close(port: PortConfig) -> PortConfig:
+    is_own = port.publish_mode is PortMode.HOST
+    return port if is_own else msgspec.structs.replace(port, published_port=0)
+
+
+def _yield_former_ports(
+    view: View, service: Service, ports: tuple[PortConfig, ...]
 ) -> tuple[PortConfig, ...]:
-    """Take the ingress numbers from a task that its service has given up, as others may get them.
+    """Close the ports of an older template that other services have now.
 
-    Such a port gets the service's new number for the same target, or else 0, which leads nowhere.
+    It keeps the others, so that it serves on if its update fails.
     """
-    kept = {(port.protocol, port.published_port) for port in allocated}
-    cleared = [
-        port
-        if port.publish_mode is PortMode.HOST or (port.protocol, port.published_port) in kept
-        else msgspec.structs.replace(port, published_port=0)
-        for port in ports
-    ]
-    return with_allocated_numbers(cleared, allocated)
+    if ports == service.endpoint.ports:
+        return ports
+    taken = find_taken_ports(view, service.id, ports)
+    return tuple(_close(port) if port in taken else port for port in ports)
 
 
 def _ports_for(spec: ServiceSpec, service: Service | None) -> tuple[PortConfig, ...]:

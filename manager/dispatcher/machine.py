@@ -28,7 +28,7 @@ from manager.dispatcher.assignments import (
     SENT_NODES_MAX,
     PendingChanges,
     is_visible,
-    republished,
+    list_republished_tasks,
     touched_nodes,
 )
 from manager.dispatcher.descriptions import accepted
@@ -879,10 +879,9 @@ class DispatcherMachine:
 
         A task that is being drained is sent later, since that tells its node to stop it.
         """
-        for service_id in filter(None, map(republished, changes)):
-            for task in self._view.tasks.find("service_id", service_id):
-                if is_visible(task, task.node_id) and task.id not in self._draining:
-                    self._task_due(task.id, task.node_id)
+        for task in list_republished_tasks(self._view, changes):
+            if is_visible(task, task.node_id) and task.id not in self._draining:
+                self._task_due(task.id, task.node_id)
 
     def _task_changed(self, change: Change) -> list[Task]:
         """Prepare the messages that follow from a change of a task.

@@ -174,6 +174,17 @@ def _published_ports(service: Service) -> tuple[Hashable, ...]:
     return tuple(sorted(keys))
 
 
+UPDATING = ("updating", True)
+"""The index of services that may have tasks of an older template, and its only key."""
+
+
+def _is_updating(service: Service) -> tuple[Hashable, ...]:
+    if (status := service.update_status) is not None:
+        return (True,) if status.state.is_active or status.state.is_paused else ()
+    previous = service.previous_spec
+    return (True,) if previous is not None and previous.task != service.spec.task else ()
+
+
 def _task_addresses(task: Task) -> tuple[Hashable, ...]:
     """Return the keys for a task's addresses, which it has as long as its container may exist."""
     if not task.networks or task.status.state > TaskState.RUNNING:
@@ -302,6 +313,7 @@ SERVICES = TableSpec(
             is_folded=True,
         ),
         Index("published_port", _published_ports),
+        Index("updating", _is_updating),
         Index("address", lambda service: _address_keys(service.endpoint.virtual)),
         Index("network", _service_networks),
         Index("fixed_address", _fixed_networks),

@@ -9,6 +9,7 @@ from manager.dispatcher.assignments import (
     SENT_NODES_MAX,
     PendingChanges,
     assignment_changes,
+    changed_assignments,
     complete_assignments,
     flush_at,
     touched_nodes,
@@ -111,13 +112,10 @@ def test_touched_tasks_are_told_as_they_are_now():
 
 
 def test_a_task_has_the_newest_ports_of_its_template():
-    """Its container may not listen on those that came with another image.
-
-    It keeps no number that its service has given up, since another service may get that.
-    """
+    """Its container may not listen on those that came with another image."""
 
     def spec(image, *published):
-        ports = tuple(PortConfig(target_port=one % 100, published_port=one) for one in published)
+        ports = tuple(PortConfig(target_port=80, published_port=one) for one in published)
         template = TaskSpec(container=ContainerSpec(image=image))
         return ServiceSpec(name="web", task=template, endpoint=EndpointSpec(ports=ports))
 
@@ -132,10 +130,30 @@ def test_a_task_has_the_newest_ports_of_its_template():
         return [port.published_port for port in assignment.ports]
 
     assert ports_of(spec("web:1", 8080, 8090)) == [8080, 8090]
-    assert ports_of(spec("web:2", 8090, 9000), spec("web:1", 8080, 8090)) == [0, 8090]
-    assert ports_of(spec("web:3", 8080, 8090), spec("web:2", 8080, 8090)) == [8080]
-    assert ports_of(spec("web:2", 9080)) == [9080]
+    assert ports_of(spec("web:2", 9000), spec("web:1", 8080, 8090)) == [8080, 8090]
+    assert ports_of(spec("web:3", 9000), spec("web:2", 8080, 8090)) == [8080]
     assert ports_of(spec("web:1")) == [0]
+
+
+def test_an_old_task_loses_a_former_port_when_another_service_publishes_it():
+    """Its node is told, although its own service has not changed."""
+    ports = (PortConfig(target_port=80, published_port=8080),)
+    first = ServiceSpec(name="web", endpoint=EndpointSpec(ports=ports))
+    second = ServiceSpec(name="web", task=TaskSpec(container=ContainerSpec(image="web:2")))
+    tx = Transaction(View.empty(), 1.0)
+    tx.create(ServiceSpecVersion(id="svc.1", service_id="svc", spec_version=1, spec=first))
+    tx.create(Service(id="svc", spec=second, spec_version=2, previous_spec=first))
+    old = tx.create(task())
+    assert complete_assignments(tx.to_view(), ME).assignments[0].ports == ports
+
+    tx = Transaction(tx.to_view(), 2.0)
+    tx.create(
+        Service(id="new", spec=ServiceSpec(name="new"), endpoint=ServiceEndpoint(ports=ports))
+    )
+    assert list(changed_assignments(tx.to_view(), tx.to_changes())) == [(ME, old.id)]
+    assert complete_assignments(tx.to_view(), ME).assignments[0].ports == (
+        PortConfig(target_port=80),
+    )
 
 
 def test_the_first_change_goes_at_once_and_the_next_gather():
