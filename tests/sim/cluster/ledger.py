@@ -8,6 +8,11 @@ from collections import defaultdict
 from itertools import pairwise
 
 ABSENT = "absent"
+_NODE_VERBS = {
+    "promote": ("role", "manager"),
+    "demote": ("role", "worker"),
+    "drain": ("availability", "drain"),
+}
 _FIELDS = ("image", "replicas")
 
 
@@ -58,6 +63,9 @@ class Ledger:
             case ["service" | "node", "update"]:
                 fields = flags.keys() & {*_FIELDS, "role", "availability"}
                 changes = {(name, field): {flags[field]} for field in fields}
+            case ["node", "promote" | "demote" | "drain" as verb]:
+                field, value = _NODE_VERBS[verb]
+                changes = {(name, field): {value}}
             case ["service", "rm"]:
                 changes = {(name, field): {ABSENT} for field in _FIELDS}
             case ["service", "rollback"]:

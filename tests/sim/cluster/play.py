@@ -15,7 +15,7 @@ from tests.sim.node.trace import SimulationError
 from . import checks, conformance, records
 from .cluster import open_cluster
 from .faults import FAULTS
-from .feature import load_feature
+from .feature import add_needs, load_feature
 
 QUIET_SECONDS = 20.0
 
@@ -78,7 +78,7 @@ class Player:
             self._spring_trap(get_world().host)
 
         cluster.installed.enter_context(mock.patch.object(Store, "_commit", count_write))
-        for name in features:
+        for name in add_needs(features):
             cluster.features[name] = load_feature(name)(cluster)
             cluster.installed.enter_context(cluster.features[name].install())
         cluster.form(managers, workers)
@@ -103,13 +103,18 @@ class Player:
             command += f" -c {self._cluster.root}/compose.yml"
         for feature in self._cluster.features.values():
             feature.announce(words)
-        if "--role" in words or words[0] == "ca":  # The leader may change, and connections end.
+        if {"--role", "promote", "demote", "ca"} & set(words):  # The leader may change.
             with self._cluster.disturb("reform"):
                 outcome = self._cluster.run(name, command)
         else:
             outcome = self._cluster.run(name, command)
         assert outcome.code != 125, outcome.errors
-        self._cluster.note(f"exit {outcome.code}", errors=outcome.errors.strip())
+        assert "unknown command" not in outcome.errors, outcome.errors
+        self._cluster.note(
+            f"exit {outcome.code}",
+            errors=outcome.errors.strip(),
+            output=outcome.output[:2000].strip(),
+        )
         if not any(map(self._cluster.is_of_feature, words[2:])):
             self._cluster.ledger.record(
                 words, json.loads(file or "{}"), has_succeeded=not outcome.code

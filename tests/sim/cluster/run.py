@@ -15,6 +15,7 @@ from tests.sim.cluster.play import play
 from tests.sim.cluster.rare import list_rare_states
 from tests.sim.cluster.shrink import shrink_story
 from tests.sim.cluster.stories import draw_story
+from tests.sim.cluster.storyfile import read_story
 
 _LONG_RUN_SEEDS = 2000
 """A run of so many must reach every rare state."""
@@ -24,12 +25,6 @@ def fix_hash_seed():
     """Start the program again, if the order of sets would differ from run to run."""
     if os.environ.get("PYTHONHASHSEED") != "0":
         os.execve(sys.executable, sys.orig_argv, os.environ | {"PYTHONHASHSEED": "0"})
-
-
-def read_story(path):
-    """Return the seed and the lines of a file."""
-    first, *lines = [line for line in path.read_text().splitlines() if line and line[0] != "#"]
-    return int(first.removeprefix("seed ")), lines
 
 
 def report(seed, story, options):

@@ -9,6 +9,8 @@ import pytest
 from tests.support.packages import ROOT
 
 from .shrink import shrink_story
+from .stories import draw_story
+from .storyfile import read_story
 
 _PARTS = 5
 
@@ -45,3 +47,21 @@ def test_a_story_shrinks_to_the_lines_that_matter():
     """The first line forms the cluster."""
     story = list("abcdefghijk")
     assert shrink_story(story, lambda lines: {"d", "i"} <= set(lines)) == ["a", "d", "i"]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_a_drawn_story_is_read_back_from_an_untidy_file(tmp_path, encoding):
+    """Every form of line is accepted."""
+    for seed in range(100):
+        story, file = draw_story(seed), tmp_path / "story"
+        file.write_text("\r\n  ".join([f"seed {seed}", "# comment", "", *story]), encoding)
+        assert read_story(file) == (seed, [" ".join(line.split()) for line in story])
+
+
+@pytest.mark.parametrize("line", ["n3$ node ls", "after 0 cut n1 for 1", "secret n1 back"])
+def test_a_wrong_line_is_named(tmp_path, line):
+    """It lacks a host, an operand or a feature."""
+    (file := tmp_path / "story").write_text(f"seed 1\ncluster 1 1\n{line}\n")
+    with pytest.raises(SystemExit) as caught:
+        read_story(file)
+    assert str(caught.value).endswith(line)

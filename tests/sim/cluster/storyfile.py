@@ -1,0 +1,39 @@
+"""Reads a story that a person has written, and rejects lines that would test nothing."""
+
+import json
+import re
+
+from .faults import FAULTS
+from .feature import NAMES
+
+_NUMBER = r"[0-9.e-]+"
+
+
+def _list_forms(managers, workers, *features):
+    host = f"n[1-{int(managers) + int(workers)}]"
+    counts = {"cut": "{2}", "isolate": "+", "black-out": "{0}"}
+    for kind in FAULTS:
+        yield rf"after {_NUMBER} {kind}( {host}| leader){counts.get(kind, '')} for {_NUMBER}"
+    yield rf"at write \d+ ({'|'.join(FAULTS.keys() - {'cut', 'black-out'})}) for {_NUMBER}"
+    yield from (f"wait {_NUMBER}", rf"{host}\$ (?!.* -c .*<<<).+", *(f"{f} .+" for f in features))
+
+
+def read_story(path):
+    """Return the seed and the lines of a file, or exit with its first mistake."""
+    data = path.read_bytes()
+    stripped = (
+        " ".join(line.split()) for line in data.decode(json.detect_encoding(data)).split("\n")
+    )
+    lines = [line for line in stripped if line and not line.startswith("#")]
+    if not re.fullmatch(
+        rf"seed \d+,cluster [1-5] [0-4]( ({'|'.join(NAMES)}))*", ",".join(lines[:2])
+    ):
+        raise SystemExit(
+            f"{path}: begin with `seed N` and `cluster MANAGERS WORKERS`, "
+            f"followed by any of: {' '.join(NAMES)}"
+        )
+    forms = list(_list_forms(*lines[1].split()[1:]))
+    for line in lines[2:]:
+        if not any(re.fullmatch(form, line) for form in forms):
+            raise SystemExit(f"{path}: unknown form, fault, host or feature: {line}")
+    return int(lines[0].split()[1]), lines[1:]
