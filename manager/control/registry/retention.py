@@ -60,7 +60,7 @@ def select_expired(
     """Return the tags whose text matches a rule, and that no rule keeps; the oldest first."""
     past = (tag for tag in tags if not is_future(pushed_at(tag), now))
     newest = sorted(past, key=lambda tag: (pushed_at(tag), tag.version, tag.id), reverse=True)
-    matched, kept = set(), set()
+    matched, kept = set[str](), set[str]()
     for rule in rules:
         matching = [tag for tag in newest if fnmatchcase(text_of(tag), rule.pattern)]
         # A leader whose clock is behind gives the last tags early times. Versions alone would not

@@ -248,18 +248,18 @@ class Replica(VolumeUser):
         self.host = next(others, self.host)
         return host
 
-    def _promote(self, dead, flags, *, may_repeat=True):
+    def _promote(self, dead, flags):
         self.await_down(dead.name)
         self._inspect()
         plan = self.run(f"volume promote --dry-run {flags} {_DATA}").output
         has_jumped = any("clock" in fault.kind for fault in self.cluster.faults)
         self._is_guessed = has_jumped and ("by its clock" in plan or "outdated" in plan)
-        if "Cannot connect" in self.run(f"volume promote {flags} {_DATA}").errors and may_repeat:
-            self._promote(dead, flags, may_repeat=False)
+        self.run(f"volume promote {flags} {_DATA}")
 
     def do_fail(self, role, kind, seconds, *flags):
         if flags and self.rng.random() < 0.7:  # Otherwise the cluster is usually quicker.
             self.do_update(_DATA, "max-loss=none")
+            self.cluster.wait(3)
         if host := self._find_host(role):
             fault = self.cluster.loop.create_task(FAULTS[kind](self.cluster, float(seconds), host))
             with self.cluster.disturb(kind, [host]):
