@@ -48,7 +48,7 @@ class _Author:
         fault_rate = rng.choice((0, 0.1, 0.2, 0.4, 0.7))
         for _ in range(rng.randint(8, 24)):
             if rng.random() < fault_rate:
-                lines.append(self._draw_fault())
+                lines += self._draw_fault().splitlines()
             lines += self._choose(self._commands)().splitlines()
             if seconds := rng.choice((0, 0, 0.1, 1, 4, 15)):
                 lines.append(f"wait {seconds}")
@@ -70,7 +70,11 @@ class _Author:
             hosts = [self._victim]
         words = " ".join([name, *hosts])
         delay = round(rng.choice((0.01, 0.1, 2)) * rng.random(), 4)
-        return f"after {delay} {words} for {rng.choice((0.3, 0.3, 2, 2, 5, 5, 12, 45))}"
+        seconds = rng.choice((0.3, 0.3, 2, 2, 5, 5, 12, 45))
+        line = f"after {delay} {words} for {seconds}"
+        if count == 1 and rng.random() < 0.3:  # An operator restarts a daemon that is in trouble.
+            line += f"\nafter {delay + seconds * rng.random() ** 3:.4f} restart {hosts[0]} for 0.3"
+        return line
 
     def _create_service(self, name):
         rng = self._rng

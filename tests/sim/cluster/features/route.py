@@ -104,6 +104,7 @@ def _draw_commands(rng, hosts, version):
                     [f"certificate renew -d {_NAMES[0]}"],
                 )
             ),
+            [f"proxy enable --node-label {rng.choice(('none', 'edge'))}"],
             [f"node update --label-add edge {rng.choice(hosts)}", "proxy enable --node-label edge"],
             [f"replace {rng.choice(list(_FILES))} {version}"],
             [rng.choice(_WRONG)],
@@ -184,7 +185,7 @@ class Route(Feature):
     def _fetch_proof(self, name, path):
         proxies = self.edge.list_proxies().values()
         is_known = (
-            self._clock.monotonic() > self._visitors.changed_at + 10 and not self.cluster.faults
+            self._clock.monotonic() > self._visitors.changed_at + 10 and self.cluster.is_calm()
         )
         if is_known and not proxies and not self._authority.outage.until:
             self.cluster.violate(f"a challenge is attempted without a proxy: {name}")

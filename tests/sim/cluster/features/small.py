@@ -25,7 +25,7 @@ _LIMITS = {
 
 
 class Small(Feature):
-    """Snapshots are frequent too, so that a manager which was away needs one."""
+    """Snapshots are frequent too, so that a manager which was away needs one, amid new faults."""
 
     init_options = "--snapshot-interval 15"
 
@@ -33,7 +33,10 @@ class Small(Feature):
     def draw_lines(rng, managers, _hosts):
         while True:
             yield f"{rng.choice(managers)}$ update --task-history-limit {rng.randint(0, 3)}"
-            yield f"after 0 kill {rng.choice(managers)} for 10"
+            host, fault = rng.choice(managers), rng.choice(("fail-disk", "slow-disk", "unplug"))
+            writes = f"{rng.choice(managers)}$ join-token --rotate -q worker\n" * 16
+            trouble = f"after {4 + rng.random() ** 3:.4f} {fault} {host} for 2"
+            yield f"after 0 kill {host} for 4\n{trouble}\n{writes}"
 
     @contextlib.contextmanager
     def install(self):

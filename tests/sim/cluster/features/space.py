@@ -15,16 +15,25 @@ class Space(Feature):
     @staticmethod
     def draw_lines(rng, managers, hosts):
         host = rng.choice(hosts)
-        yield from (f"space {host} {level}" for level in rng.sample(list(_LEVELS), 2))
+        yield "\n".join(f"space {host} {level}" for level in rng.sample(list(_LEVELS), 3))
         while True:
             yield f"{rng.choice(managers)}$ system df"
 
     def perform(self, words):
         cluster, (name, level) = self.cluster, words
         cluster.hosts[name].free_share, wanted = _LEVELS[level]
+        was_calm, count = cluster.is_calm(), len(cluster.faults)
         cluster.wait(_FOLLOW_SECONDS)
-        if not cluster.faults:
-            rows = [row for row in cluster.list("n1", "alert ls") if row["Rule"] == "disk"]
+        if (
+            was_calm
+            and count == len(cluster.faults)
+            and all(f.kind != "fill-disk" for f in cluster.faults)
+        ):
+            rows = [
+                row
+                for row in cluster.list(cluster.find_leader().name, "alert ls")
+                if row["Rule"] == "disk"
+            ]
             if [row["Severity"] for row in rows] != [wanted] * bool(wanted):
                 cluster.violate(f"an alert does not follow its disk: {level}: {rows}")
 

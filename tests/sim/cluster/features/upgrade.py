@@ -9,6 +9,7 @@ from proto.world import get_world
 from tests.sim.cluster.feature import Feature
 
 _RELEASED_LEVEL = 13
+_FAULTS = ("unplug", "isolate", "fill-disk", "fail-disk")
 
 
 class Upgrade(Feature):
@@ -24,7 +25,8 @@ class Upgrade(Feature):
         )
         yield f"n1$ service create {options} --name old web:1\nwait 4"
         for host in rng.sample(hosts, len(hosts)):
-            yield f"upgrade {host}\nafter 0 restart {host} for 1"
+            fault = f"after {3 * rng.random():.3f} {rng.choice(_FAULTS)} leader for 5"
+            yield f"upgrade {host}\nafter 0 restart {host} for 1\n{fault}"
         while True:
             yield f"{rng.choice(managers)}$ service update -d --replicas {rng.randint(0, 3)} old"
 
