@@ -25,6 +25,7 @@ LIGHT_LANES = 2
 """Lanes with one daemon or none, whose tests wait more than they compute."""
 RAFT_GROUPS = "tests/unit/raft_node"
 """These simulate whole groups of members, and so run with `tests/sim`."""
+_STORIES = "tests/sim/cluster/test_stories.py"
 SILENCE_SECONDS_MAX = 10.0
 """After this time without a complete line, a part shows the line that it is in."""
 STALL_SECONDS_MAX = 900.0
@@ -153,8 +154,13 @@ def lanes_of(suite):
     selection = SELECTIONS[suite]
     heavy, light = (real_parts(groups, *selection) for groups in list_groups())
     heavy, light = iter([*heavy, *(CI_ONLY if suite == "ci" else ())]), iter(light)
-    sim = pytest_part("sim", *selection, "tests/sim", RAFT_GROUPS, only_computes=True)
-    computing = iter([sim, *(() if suite == "slow" else list_computing_parts())])
+    sims = {
+        "sim": (*selection, "tests/sim", RAFT_GROUPS, f"--ignore={_STORIES}"),
+        "seeds": (_STORIES, "-k", "drawn"),
+        "stories": (_STORIES, "-k", "not drawn"),
+    }
+    parts = [pytest_part(name, *words, only_computes=True) for name, words in sims.items()]
+    computing = iter([*parts, *(() if suite == "slow" else list_computing_parts())])
     return [
         *(chain(heavy, light, computing) for _ in range(HEAVY_LANES)),
         # The heavy parts take longest. When all others have started, there is room for one more.

@@ -50,7 +50,7 @@ class Cluster(Trace):
         self.seed = seed
         self.hosts, self.features, self.reached = {}, {}, set()
         self.faults, self.ledger, self.data = [], Ledger(), None
-        self._inspected, self.committed = {}, None
+        self._inspected, self._unlocked_at, self.committed = {}, {}, None
         self.installed = contextlib.ExitStack()
         self.loop.set_exception_handler(self._report_exception)
 
@@ -64,6 +64,9 @@ class Cluster(Trace):
                 "".join(traceback.format_exception(error)) if is_given else traceback.format_exc()
             )
             self.violate(f"a daemon logged {event['event']}: {text}")
+        if event["event"] == "node_state_changed" and "LOCKED" in event.values():
+            is_locked = event["state"] == "LOCKED"
+            self._unlocked_at[get_world().host] = math.inf if is_locked else self.loop.time()
         if state := LOGGED.get(event["event"]):
             self.reach(state)
         super().log(logger, method, {"on": get_world().host.name, **event})
@@ -140,6 +143,7 @@ class Cluster(Trace):
         """Tell whether all faults are long past, and no node is locked or has left."""
         now = self.loop.time()
         is_past = all(now > 2 * fault.ended - fault.began + CALM_SECONDS for fault in self.faults)
+        is_past &= all(now > at + CALM_SECONDS for at in self._unlocked_at.values())
         return is_past and all(host.node and host.node.agent for host in self.hosts.values())
 
     def repeat(self, seconds, function):

@@ -89,9 +89,9 @@ class History:
         self._found.append(content)
         if content == self.content:
             return True
-        if restore := next((r for r in self.restores if r.accepts(content)), None):
-            self.restores.remove(restore)
+        if self._is_allowed_loss(content):
             self._replace(content)
-        elif self._is_allowed_loss(content):
+        elif restore := next((r for r in self.restores if r.accepts(content)), None):
+            self.restores.remove(restore)
             self._replace(content)
         return content == self.content
