@@ -17,6 +17,7 @@ from proto.objects import (
     NodeAvailability,
     NodeState,
     ReplicatedMode,
+    RestartCondition,
     RetiringService,
     Service,
     Task,
@@ -124,8 +125,25 @@ def find_unhealthy(view: View) -> list[Health]:
     """Describe the services that need a closer look; a healthy one costs a glance at each task."""
     absent = {node.id: node for node in view.nodes if is_away(node) or is_in_maintenance(node)}
     ids = {task.service_id for task in view.tasks if _is_suspect(task, absent)}
+    ids.update(service.id for service in view.services if _has_abandoned_task(view, service))
     services = filter(None, map(view.services.get, sorted(ids)))
     return [_assess_service(view, service, absent) for service in services]
+
+
+def _has_abandoned_task(view: View, service: Service) -> bool:
+    return service.spec.task.restart.condition is RestartCondition.NONE and any(
+        _is_abandoned(service, task) for task in view.tasks.find("service_id", service.id)
+    )
+
+
+def _is_abandoned(service: Service, task: Task) -> bool:
+    """Tell whether a replica was stopped, as with its node, and its policy allows no other."""
+    return (
+        task.status.state in {TaskState.SHUTDOWN, TaskState.ORPHANED}
+        and service.spec.task.restart.condition is RestartCondition.NONE
+        and isinstance(service.spec.mode, ReplicatedMode)
+        and not service.is_one_off
+    )
 
 
 def _is_suspect(task: Task, absent: Mapping[NodeID, Node]) -> bool:
@@ -192,7 +210,7 @@ def _is_needed(view: View, service: Service, newest: Task, absent: Mapping[NodeI
     is_lost = newest.status.state in FAILED_STATES or (
         newest.node_id in absent and newest.status.state is not TaskState.COMPLETE
     )
-    return is_kept and is_lost and is_up_to_date(view, newest)
+    return is_kept and (is_lost or _is_abandoned(service, newest)) and is_up_to_date(view, newest)
 
 
 def _is_well(view: View, task: Task) -> bool:

@@ -146,4 +146,4 @@ def _is_starting(health: Health, tasks: Sequence[Task]) -> bool:
     if is_present and (health.is_updating or is_paused_by_failure(health.service)):
         return health.is_updating
     is_closed = task.desired_state is TaskState.RUNNING and has_served(task)
-    return not is_closed and not _list_failures(tasks)
+    return task.desired_state <= TaskState.RUNNING and not is_closed and not _list_failures(tasks)
