@@ -55,7 +55,7 @@ def note_status(tx: Transaction, old: Task, new: Task) -> None:
         tx.allow_parts()
     for bound in list_task_volumes(tx, spec, new):
         places = {row.id for row in _list_held(tx, service, bound)}
-        if is_started and places:
+        if is_started and (places or _has_successor_elsewhere(tx, new)):
             continue
         # A node may report a task long after its successor has started elsewhere.
         if is_started or (is_first and (new.desired_state <= TaskState.RUNNING or not places)):
@@ -64,6 +64,17 @@ def note_status(tx: Transaction, old: Task, new: Task) -> None:
             continue
         if new.slot:
             _note_use(tx, bound.volume)
+
+
+def _has_successor_elsewhere(tx: Transaction, task: Task) -> bool:
+    if not task.slot or task.desired_state <= TaskState.RUNNING:
+        return False
+    return any(
+        other.desired_state <= TaskState.RUNNING
+        and other.status.state >= TaskState.ASSIGNED
+        and other.node_id != task.node_id
+        for other in tx.tasks.find("slot", (task.service_id, task.slot))
+    )
 
 
 def _note_use(tx: Transaction, volume: LocalVolume) -> None:
