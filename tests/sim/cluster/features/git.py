@@ -15,6 +15,7 @@ from tests.sim.cluster.models.registry import DOMAIN, get_registry
 from tests.sim.cluster.models.user import (
     User,
     agree,
+    has_clock_jumped,
     resume_update,
     update_possible,
 )
@@ -327,7 +328,7 @@ class Git(Feature):
             yield f"the limit of previews is wrong: {limit}, with {present}"
         if present.keys() - heads.keys() or (due - present.keys() and len(present) < limit):
             yield f"the previews do not match the branches: {present}, for {list(heads)}"
-        if present and source["PreviewSeconds"] < 60:
+        if present and source["PreviewSeconds"] < 60 and not has_clock_jumped(self.cluster):
             yield f"a preview does not expire: {present}"
         for branch, stack in present.items():
             yield from self._check_stack(manager, stack, heads[branch])

@@ -319,6 +319,7 @@ class Grant(Feature):
     def _check_text(self, caller, line, action, outcome):
         for place, path in _PLACES.items():
             text = outcome.output + outcome.errors * (f"grant-{place}" not in line)
+            text = text.replace(f"grant-{place}-data is taken", "")  # A user has guessed that name.
             if f"grant-{place}" in text and not self._rights.allows(any, caller, action, path):
                 self.cluster.violate(f"a user sees what is hidden: {caller}: {line}: {outcome}")
 

@@ -139,7 +139,7 @@ class Scan(Feature):
 
     def _do_report(self, host, kind):
         outcome = self._user.run(host, f"image scan --format json {self._name_image(kind)}")
-        if not outcome.code:
+        if not outcome.code and "may be stale" not in outcome.errors:
             (report,) = json.loads(outcome.output)["Platforms"]
             for finding in self._compare(kind, report["Findings"]):
                 self.cluster.violate(finding)
