@@ -214,7 +214,11 @@ class NetworkDirectory:
         match row:
             case Task():
                 self._mesh.put_task(self._view, row, is_gone=is_gone)
-                return self._put_task(row, is_gone=is_gone)
+                # A later change of the same batch may have deleted it, and its spec with it.
+                has_spec = (
+                    spec_version_id(row.service_id, row.spec_version) in self._view.spec_versions
+                )
+                return self._put_task(row, is_gone=is_gone or (bool(row.networks) and not has_spec))
             case Service() | RetiringService():
                 service = row if isinstance(row, Service) else as_service(row)
                 if is_gone and (other := find_reachable(self._view, row.id)):
