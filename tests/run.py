@@ -154,12 +154,11 @@ def lanes_of(suite):
     selection = SELECTIONS[suite]
     heavy, light = (real_parts(groups, *selection) for groups in list_groups())
     heavy, light = iter([*heavy, *(CI_ONLY if suite == "ci" else ())]), iter(light)
-    sims = {
-        "sim": (*selection, "tests/sim", RAFT_GROUPS, f"--ignore={_STORIES}"),
-        "seeds": (_STORIES, "-k", "drawn"),
-        "stories": (_STORIES, "-k", "not drawn"),
-    }
-    parts = [pytest_part(name, *words, only_computes=True) for name, words in sims.items()]
+    files = (str(path.relative_to(ROOT)) for path in (ROOT / "tests/sim").rglob("test_*.py"))
+    sims = {"stories": [_STORIES], "sim": [*sorted({*files} - {_STORIES}), RAFT_GROUPS]}
+    parts = [
+        pytest_part(name, *selection, *paths, only_computes=True) for name, paths in sims.items()
+    ]
     computing = iter([*parts, *(() if suite == "slow" else list_computing_parts())])
     return [
         *(chain(heavy, light, computing) for _ in range(HEAVY_LANES)),

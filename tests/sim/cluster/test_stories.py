@@ -12,7 +12,7 @@ from .shrink import shrink_story
 from .stories import draw_story
 from .storyfile import read_story
 
-_PARTS = 5
+_PARTS = 10
 
 
 def simulate(*arguments):
@@ -26,7 +26,7 @@ def simulate(*arguments):
 @pytest.mark.parametrize("first", range(_PARTS))
 def test_drawn_stories_pass(first):
     """These take about two minutes together; `make clusters` plays more."""
-    assert "0 of 6 failed" in simulate("--seed", str(6 * first), "--count", "6").stderr
+    assert "0 of 3 failed" in simulate("--seed", str(3 * first), "--count", "3").stderr
 
 
 @pytest.mark.parametrize("first", range(_PARTS))
