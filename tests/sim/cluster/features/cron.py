@@ -88,7 +88,7 @@ class Cron(Feature):
                 yield f"a task is not restarted: {name}"
             if _SCHEDULE in _SERVICES[name]:
                 runs = cluster.list(manager, f"service runs {name}")
-                if any("skipped" in run["Outcome"] for run in runs):
+                if any("left out" in run["Outcome"] for run in runs):
                     cluster.reach("a scheduled run is skipped")
                 if len({run["Due"] for run in runs}) < len(runs):
                     yield f"a scheduled run is repeated: {runs}"
