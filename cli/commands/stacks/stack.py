@@ -138,9 +138,9 @@ def _order_removal(stack: str, services: list[Any]) -> Iterator[list[Any]]:
 def _remove_objects(console: Console, found: Mapping[str, list[Any]]) -> None:
     errors: list[SwarmError] = []
     for noun, objects in found.items():
-        for one in sorted(objects, key=_name_of):
+        for row in sorted(objects, key=_name_of):
             try:
-                remove_one(console, noun, _name_of(one), one.get("ID") or one["Id"])
+                remove_one(console, noun, _name_of(row), row.get("ID") or row["Id"])
             except SwarmError as error:
                 errors.append(error)
     if errors:
