@@ -1,0 +1,56 @@
+"""The archives of a task: files and folders that travel in secrets. Pure.
+
+An archive is a tar.gz of files, folders and symbolic links, whose top entry is `ROOT_NAME`. It is
+split into secrets, which the service references under their own names. A container label lists the
+archives, so that they survive any client's update of the service.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+import msgspec
+
+from proto.errors import InvalidError
+
+ARCHIVES_LABEL = "swarm.archives"
+ROOT_NAME = "content"
+# Both limits count all archives of a task together.
+UNPACKED_BYTES_MAX = 64 * 1024 * 1024
+ENTRIES_MAX = 20_000
+
+
+class Archive(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """A file or folder for a task.
+
+    Attributes:
+        target: its path in the container.
+        parts: the names of the secrets that hold it, in order; none for an empty folder.
+        is_seed: whether it is the first content of the named volume at `target`, instead of a
+            read-only mount.
+    """
+
+    target: str
+    parts: tuple[str, ...]
+    is_seed: bool = False
+
+
+def format_archives(archives: Iterable[Archive]) -> str:
+    """Return the value of `ARCHIVES_LABEL`."""
+    return msgspec.json.encode(tuple(archives)).decode()
+
+
+def parse_archives(labels: Mapping[str, str]) -> tuple[Archive, ...]:
+    """Return the archives that a container's labels list.
+
+    Raises:
+        InvalidError: the label is malformed.
+    """
+    if ARCHIVES_LABEL not in labels:
+        return ()
+    try:
+        return msgspec.json.decode(labels[ARCHIVES_LABEL], type=tuple[Archive, ...])
+    except msgspec.MsgspecError as error:
+        raise InvalidError(
+            f"invalid container label {ARCHIVES_LABEL}: {error}; deploy the stack again"
+        ) from error
