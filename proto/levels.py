@@ -118,6 +118,8 @@ OUTAGES_LEVEL = 17
 """From this level on a cluster waits when many nodes go silent, and stores their use of memory."""
 UNITS_LEVEL = 17
 """From this level on labels and options may have any duration or size of `proto/units`."""
+COMPOSE_LEVEL = 18
+"""From this level on a stack can have Compose's meaning, and secrets can be variables."""
 
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
@@ -268,6 +270,16 @@ LEVELS: Mapping[int, FeatureLevel] = {
         additions=(
             *("Absence.held_until", "Absence.is_lost", "Node.is_down_by_outage"),
             *("NodeDescription.memory", "MemoryUse"),
+        ),
+        worker_level_min=1,
+    ),
+    18: FeatureLevel(
+        additions=(
+            # Projects.
+            *("StackRevision.project", "StackProject", "ProjectMount"),
+            # Secrets as variables.
+            # Anonymous volumes.
+            # Stacks from git.
         ),
         worker_level_min=1,
     ),

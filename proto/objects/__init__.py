@@ -175,7 +175,7 @@ from proto.objects.spec import (
     ownership_of,
     with_ownership,
 )
-from proto.objects.stacks import StackRevision
+from proto.objects.stacks import ProjectMount, StackProject, StackRevision
 from proto.objects.standalone import (
     ALL_ADDRESSES,
     ALL_ADDRESSES6,
@@ -311,6 +311,7 @@ __all__ = [
     "PortMode",
     "PrivateCA",
     "Privileges",
+    "ProjectMount",
     "ProxySettings",
     "ProxyStatus",
     "ProxyTargets",
@@ -343,6 +344,7 @@ __all__ = [
     "ServiceSpec",
     "ServiceSpecVersion",
     "SourceSpec",
+    "StackProject",
     "StackRevision",
     "StackSource",
     "StackVariables",

@@ -5,6 +5,33 @@ from __future__ import annotations
 from proto.objects.spec import Stored
 
 
+class ProjectMount(Stored, frozen=True):
+    """What has become of a path of a project that services mount.
+
+    Attributes:
+        source: the path, relative to the project's folder: `./data`.
+        kind: `files`, `volume` or `host`.
+        place: the volume's name, or the path on the node.
+        subpath: where the source is in the volume.
+        parts: the names of the secrets that have its files, or the volume's first content.
+        is_used: False if no service mounts it any more, and only the choice is remembered.
+    """
+
+    source: str
+    kind: str
+    place: str = ""
+    subpath: str = ""
+    parts: tuple[str, ...] = ()
+    is_used: bool = True
+
+
+class StackProject(Stored, frozen=True):
+    """Gives a stack Compose's meaning. `origin` is the project's repository or folder."""
+
+    origin: str = ""
+    mounts: tuple[ProjectMount, ...] = ()
+
+
 class StackRevision(Stored, frozen=True):
     """A stack as it was after one deployment.
 
@@ -22,6 +49,7 @@ class StackRevision(Stored, frozen=True):
         has_failed: whether one of its updates, migrations or new services has failed.
         images: the digests of its images in the cluster's store, which are therefore kept.
         variables: the names of the variables for which its files had values.
+        project: None if its files have the meaning of `docker stack`.
     """
 
     id: str
@@ -40,3 +68,4 @@ class StackRevision(Stored, frozen=True):
     has_failed: bool = False
     images: tuple[str, ...] = ()
     variables: tuple[str, ...] = ()
+    project: StackProject | None = None
