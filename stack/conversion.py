@@ -21,6 +21,7 @@ from proto.services.dependencies import DEPENDS_ON
 from proto.text import whole_number
 from proto.units.durations import parse_duration
 from stack.capabilities import effective_capabilities
+from stack.compose.meaning import PROJECT_MOUNT
 from stack.dependencies import apply_one_off_policies, dependencies_label, in_order
 from stack.duplicates import duplicated, file_target
 from stack.hostaccess import host_labels
@@ -307,6 +308,8 @@ class Conversion:
 
     def _mount(self, volume: dict[str, Any]) -> Body:
         kind, source = volume.get("type", ""), volume.get("source", "")
+        if kind == PROJECT_MOUNT:
+            kind = "bind"  # Only checks see one: a deployment has made it files or a volume.
         mount: Body = {
             "Type": kind,
             "Target": volume.get("target", ""),

@@ -15,6 +15,7 @@ from proto.services.choices import FILE_SIGNAL, FILE_UPDATE, PRIORITY
 from proto.services.updatesteps import UPDATE_STEPS, check_update_steps
 from proto.text import printable, quoted
 from stack.buildkey import checked_build, long_form
+from stack.compose.meaning import PROJECT_MOUNT
 from stack.containerkeys import CONTAINER_KEYS, RESERVED_DEVICE, device
 from stack.dependencies import CONDITIONS
 from stack.mounts import ignored_options, parse_volume
@@ -58,6 +59,8 @@ _ORDERS = choice("start-first", "stop-first")
 def _volume(value: Any, spot: Spot) -> dict[str, Any]:
     if not isinstance(value, str):
         found: dict[str, Any] = _LONG_VOLUME(value, spot)
+        if found.get("type") == PROJECT_MOUNT:
+            raise spot.at("type").wrong("must be volume, bind or tmpfs")
         return found
     for option in ignored_options(value):
         spot.ignore(f"the volume option {printable(option, 40)}", _NOT_FOR_SERVICES)

@@ -16,15 +16,16 @@ from proto.errors import InvalidError
 from proto.text import did_you_mean, quoted, system_reason
 from stack import keys, versions
 from stack.buildkey import is_built, with_absolute_paths
+from stack.compose.meaning import IS_COMPOSE, MOUNT_CHOICES, PROJECT_MOUNT
 from stack.containerkeys import refusals, with_equivalents
 from stack.dependencies import Mentions, checked_dependencies, mentions_of
 from stack.document import read_document, value_count
 from stack.dotenv import OptionalDotenv, read_dotenv
 from stack.merging import merged
-from stack.mounts import absolute
+from stack.mounts import absolute, is_relative
 from stack.names import used_names
 from stack.overrides import Effect, Override, Overrides, losses, service_losses, take_back
-from stack.reading import Reader, Spot, anything, fields, text, unknown_key
+from stack.reading import Reader, Spot, anything, fields, mapping, text, unknown_key
 from stack.report import LimitError, LoadError, Report
 from stack.servicefiles import labels_in, variables_in
 from stack.variables import ExpressionError, SecretVariableError, Variables, expand_all
@@ -70,6 +71,7 @@ class LoadSettings(msgspec.Struct, frozen=True, kw_only=True):
         warn: is told each warning.
         builds_all: whether services with `build` are built even if they have an image.
         secret_values: those of the secret variables, for build secrets; only the leader has them.
+        is_compose: whether the files mean what they do for Docker Compose, not for `docker stack`.
     """
 
     directory: str
@@ -83,6 +85,7 @@ class LoadSettings(msgspec.Struct, frozen=True, kw_only=True):
     warn: Callable[[str], None] = lambda _message: None
     builds_all: bool = False
     secret_values: Mapping[str, str] = {}
+    is_compose: bool = False
 
 
 class _Services(NamedTuple):
@@ -129,6 +132,8 @@ def load(files: Sequence[tuple[str, str]], settings: LoadSettings) -> Manifest:
     report = progress.report
     try:
         manifest = _Loader(settings, progress).files(files)
+        if settings.is_compose:
+            manifest[IS_COMPOSE] = True
         services, disabled = _by_profiles(manifest["services"], settings.profiles)
         for remark in _profile_remarks(manifest["services"], disabled, settings):
             report.warn(remark)
@@ -241,7 +246,20 @@ class _Loader:
             progress.report.warn(f"{name}: {'.'.join(map(str, path))} {_NO_EFFECT}")
         for loss in losses(earlier, later):
             progress.report.warn(f"{name}: {loss}")
-        return merged(earlier, later)
+        return merged(earlier, later) | self._merge_mount_choices(earlier, later)
+
+    def _merge_mount_choices(self, earlier: Manifest, later: Manifest) -> Manifest:
+        if not self._settings.is_compose:
+            return {}
+        choices = earlier.get(MOUNT_CHOICES, {}) | later.get(MOUNT_CHOICES, {})
+        return {MOUNT_CHOICES: choices} if choices else {}
+
+    def _read_mount_choices(self, value: Any, spot: Spot) -> dict[str, str]:
+        """Read `x-mounts`; the paths of an included file become relative to the stack."""
+        choices: dict[str, str] = mapping(text)(value or {}, spot)
+        if not self._parent:
+            return choices
+        return {f"./{self._name_of(self._absolute(path))}": kind for path, kind in choices.items()}
 
     def _document(self, name: str, content: str) -> tuple[dict[str, Any], Spot]:
         """Return the value of a file with its variables expanded, and its spot."""
@@ -271,6 +289,9 @@ class _Loader:
         for key in value.keys() - found.keys() - _TOP.keys():
             top.fail(top.at(key).wrong(unknown_key(key, _TOP)))
         found |= fields(_TOP)({key: item for key, item in value.items() if key in _TOP}, top)
+        if self._settings.is_compose and MOUNT_CHOICES in found:
+            read = fields({MOUNT_CHOICES: self._read_mount_choices})
+            found |= read({MOUNT_CHOICES: found.pop(MOUNT_CHOICES)}, top)
         minor = found.pop("version", versions.LATEST)
         if minor < versions.LATEST:
             minor = max(minor, versions.minor_needed(top.positions))
@@ -288,10 +309,13 @@ class _Loader:
                 spot.fail(error)
                 continue
             # What an earlier item of the list says wins.
-            included = merged({key: more[key] for key in more if key in _MERGED}, included)
+            choices = self._merge_mount_choices(more, included)
+            included = (
+                merged({key: more[key] for key in more if key in _MERGED}, included) | choices
+            )
         if includes:
             extensions = {key: item for key, item in found.items() if key.startswith("x-")}
-            found = self._merged(included, found, name, top.overrides) | extensions
+            found = extensions | self._merged(included, found, name, top.overrides)
         return found, top.overrides
 
     def _included(self, include: dict[str, Any], spot: Spot) -> Manifest:
@@ -420,8 +444,13 @@ class _Loader:
                 service["label_file"] = list(map(self._absolute, service["label_file"]))
             for volume in service.get("volumes", ()):
                 if volume.get("type") == "bind" and volume.get("source"):
-                    volume["source"] = self._absolute(volume["source"])
+                    self._resolve_bind(volume)
         return service
+
+    def _resolve_bind(self, volume: dict[str, Any]) -> None:
+        if self._settings.is_compose and is_relative(volume["source"]):
+            volume["type"] = PROJECT_MOUNT
+        volume["source"] = self._absolute(volume["source"])
 
     def _service(self, name: str, service: dict[str, Any], spot: Spot) -> dict[str, Any]:
         """Resolve paths of a service, and read its files of environment variables and labels."""
@@ -441,7 +470,7 @@ class _Loader:
                 source = volume.get("source")
                 if not source:
                     raise spot.at("volumes").at(i).wrong("is a bind mount without a source")
-                volume["source"] = self._absolute(source)
+                self._resolve_bind(volume)
         return service
 
     def _environment(self, name: str, service: dict[str, Any], spot: Spot) -> dict[str, str | None]:

@@ -73,6 +73,11 @@ def _is_of_windows(path: str) -> bool:
     return path.startswith("\\\\") or (path[:1].isalpha() and path[1:2] == ":")
 
 
+def is_relative(path: str) -> bool:
+    """Tell whether a path is relative to the directory of its compose file."""
+    return not path.startswith(("/", "~")) and not _is_of_windows(path)
+
+
 def absolute(path: str, directory: str, home: str) -> str:
     """Return the absolute path for one relative to a directory or to the home directory (`~`)."""
     if path.startswith("~"):

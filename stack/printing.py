@@ -7,6 +7,7 @@ from typing import Any
 import yaml
 from typing_extensions import override
 
+from stack.compose.meaning import IS_COMPOSE, PROJECT_MOUNT
 from stack.document import plain_value
 
 _FIRST = ("version", "name", "services", "networks", "volumes", "secrets", "configs")
@@ -18,7 +19,7 @@ def plain(manifest: dict[str, Any]) -> dict[str, Any]:
     found = {**manifest, "services": services}
     return {
         key: found[key]
-        for key in (*_FIRST, *sorted(found.keys() - {*_FIRST}))
+        for key in (*_FIRST, *sorted(found.keys() - {*_FIRST, IS_COMPOSE}))
         if found.get(key) or key == "services" or key.startswith("x-")
     }
 
@@ -66,6 +67,11 @@ def _service(service: dict[str, Any]) -> dict[str, Any]:
             if any(dependencies.values())
             else list(dependencies)
         )
+    if "volumes" in service:
+        found["volumes"] = [
+            volume | {"type": "bind"} if volume.get("type") == PROJECT_MOUNT else volume
+            for volume in service["volumes"]
+        ]
     if "env_file" in service:
         found["env_file"] = [
             {"path": file["path"], "required": False} if file.get("required") else file["path"]

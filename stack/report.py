@@ -23,12 +23,14 @@ class LoadError(InvalidError):
     """Files have mistakes; the message has a line for each.
 
     Attributes:
+        problems: the mistakes.
         manifest: what could be read of them.
     """
 
     def __init__(self, problems: list[str], manifest: dict[str, Any] | None = None) -> None:
         """Create the error."""
         super().__init__("\n".join(problems))
+        self.problems = problems
         self.manifest = manifest or {"services": {}}
 
 
