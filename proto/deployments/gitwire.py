@@ -14,7 +14,12 @@ SOURCES_PATH = "/git/v1/stacks"
 WEBHOOK_PATH = "/.well-known/swarm/git/"
 """With a stack's name, the path of its webhook: on the API port, and on each host of the proxy."""
 WEBHOOK_PATTERN = WEBHOOK_PATH.replace(".", "[.]") + "[A-Za-z0-9][A-Za-z0-9_.-]*"
-SIGNATURE_HEADERS = ("X-Hub-Signature-256", "X-Gitea-Signature", "X-Gitlab-Token")
+SIGNATURE_HEADERS = (
+    "X-Hub-Signature-256",
+    "X-Gitea-Signature",
+    "X-Gitlab-Token",
+    "X-Hub-Signature",
+)
 WEBHOOK_BYTES_MAX = 2 * 1024 * 1024
 HOST_VARIABLE = "STACK_HOST"
 

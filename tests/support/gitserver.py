@@ -3,6 +3,7 @@
 `python -m tests.support.gitserver FOLDER ADDRESS PORT` runs the server.
 A repository with the file `token`
 needs that as its password. The file `requests` gets the path and the password of each request.
+One with the file `moved` redirects to the address in it, and so does `NAME` to `NAME.git`.
 """
 
 import asyncio
@@ -16,6 +17,8 @@ import tempfile
 from pathlib import Path
 
 from aiohttp import BasicAuth, web
+
+from tests.support.lfsserver import handle_lfs
 
 ENVIRONMENT = {
     "PATH": os.environ["PATH"],
@@ -65,6 +68,11 @@ class Repository:
         self.git("commit", "-q", "--allow-empty", "-m", message)
         return self.git("rev-parse", "HEAD")
 
+    def track_in_lfs(self, pattern):
+        """Let the stock git-lfs store the matching files of further commits."""
+        self.git("lfs", "install", "--local")
+        self.git("lfs", "track", pattern)
+
     def add_submodule(self, name, url, commit):
         """Commit a submodule without fetching it."""
         self.git("update-index", "--add", "--cacheinfo", f"160000,{commit},{name}")
@@ -113,9 +121,17 @@ async def _handle(folder, request):
     password = BasicAuth.decode(header).password if header else ""
     with (folder / "requests").open("a") as file:
         file.write(f"{request.path} {password}\n")
-    token = folder / request.path.split("/")[1] / ".git/token"
+    _, name, rest = request.path_qs.split("/", 2)
+    if (folder / f"{name}.git").exists():
+        raise web.HTTPMovedPermanently(f"/{name}.git/{rest}")
+    metadata = folder / (name if (folder / name).exists() else name.removesuffix(".git")) / ".git"
+    if (metadata / "moved").exists():
+        raise web.HTTPTemporaryRedirect(f"{(metadata / 'moved').read_text()}/{rest}")
+    token = metadata / "token"
     if token.exists() and password != token.read_text():
         return web.Response(status=401, headers={"WWW-Authenticate": 'Basic realm="git"'})
+    if rest.startswith("info/lfs/"):
+        return await handle_lfs(metadata, request)
     variables = {
         "GIT_PROJECT_ROOT": str(folder),
         "GIT_HTTP_EXPORT_ALL": "1",

@@ -24,25 +24,22 @@ from proto.errors import (
     PreconditionError,
     ResourceExhaustedError,
     SwarmError,
-    UnavailableError,
     reason_of,
 )
 from proto.text import printable
-from worker.build.dockerfile.sources import without_credentials
-from worker.build.remote import (
-    CONNECT_SECONDS,
-    Git,
-    check_out_ref,
-    check_out_submodules,
-    prepare_access,
-)
+from worker.build.git.fetch import check_out_submodules, clone_ref, follow_redirects
+from worker.build.git.lfs import fetch_lfs_files
+from worker.build.git.lfsformat import derive_endpoint
+from worker.build.git.program import Git, prepare_access
+from worker.build.gitremote import SSHAddress, parse_ssh
+from worker.build.web import CONNECT_SECONDS
 from worker.children import end_tool, hold_in_memory, start_tool
 from worker.diskspace import check_reserve
 from worker.files import tree
 from worker.images.distribution.dns import Resolver
 
 REPOSITORY_BYTES_MAX = 1024 * 1024 * 1024
-"""The size of a checkout with its submodules and the fetched objects."""
+"""The size of a checkout with its submodules, its files in LFS and the fetched objects."""
 POLL_SECONDS_MAX = 60.0
 OUTPUT_BYTES_MAX = 16 * 1024 * 1024
 MEMORY_BYTES_MAX = 4 * 1024 * 1024 * 1024
@@ -58,8 +55,6 @@ _ADVICE = {
         "--known-hosts"
     ),
     "Permission denied (publickey": "the server rejects the deploy key: add it to the repository",
-    "could not read Username": "the server asks for a valid token",
-    "returned error: 30": "the server redirects: use the address that it redirects to",
 }
 
 
@@ -71,20 +66,48 @@ class _LimitedGit(Git):
     ) -> None:
         super().__init__(directory, variables, url)
         self._limits = (f"--as={MEMORY_BYTES_MAX}", f"--fsize={bytes_max + 1}")
-        self._options += ("-c", "http.followRedirects=false")
+        self._only_url = ""
 
-    def drop_ssh(self) -> None:
-        """Keep further commands from using the deploy key."""
+    def restrict_credentials(self, url: str) -> None:
+        """Keep the credentials from the server's other repositories, which a branch could name."""
+        self._only_url = url
         self._environment["GIT_ALLOW_PROTOCOL"] = "http:https:git"
+        if "GIT_CONFIG_KEY_0" in self._environment:
+            self._environment["GIT_CONFIG_KEY_0"] = f"http.{url}.extraHeader"
+
+    def _is_withheld(self, url: str) -> bool:
+        return bool(self._only_url) and url not in {self._only_url, derive_endpoint(self._only_url)}
 
     @override
-    async def __call__(self, *arguments: str) -> str:
-        command = ("prlimit", *self._limits, "sh", "-c", 'umask 022; exec git "$@"', "git")
+    def get_token_header(self, url: str) -> dict[str, str]:
+        return {} if self._is_withheld(url) else super().get_token_header(url)
+
+    @override
+    def has_key_for(self, address: SSHAddress) -> bool:
+        own = None if self._only_url else parse_ssh(self._main_url)
+        return own is not None and (own.host, own.port) == (address.host, address.port)
+
+    @override
+    def explain_login(self, url: str) -> str:
+        if not self._is_withheld(url):
+            return super().explain_login(url)
+        return (
+            "the server asks for credentials, and a preview has none for other repositories: make "
+            "it public, or follow the branch as a stack of its own"
+        )
+
+    @override
+    def _explain(self, errors: str) -> str:
+        advice = (advice for sign, advice in _ADVICE.items() if sign in errors)
+        return next(advice, super()._explain(errors))
+
+    @override
+    async def _run(self, *command: str) -> bytes:
         process = await start_tool(
-            (*command, *self._options, *arguments),
+            ("prlimit", *self._limits, "sh", "-c", 'umask 022; exec "$0" "$@"', *command),
             self._environment,
             stdin=subprocess.DEVNULL,
-            cwd=self._tree,
+            cwd=self.tree,
         )
         assert process.stdout is not None
         assert process.stderr is not None
@@ -95,17 +118,15 @@ class _LimitedGit(Git):
             except asyncio.IncompleteReadError as ended:
                 output = ended.partial
             else:
-                raise ResourceExhaustedError(f"{self._shown} has too many refs or files")
+                raise ResourceExhaustedError(f"{self.shown} has too many refs or files")
             errors = await reading
             await process.wait()
         finally:
             reading.cancel()
             await end_tool(process)
         if process.returncode:
-            text = " ".join(without_credentials(errors.decode(errors="replace")).split())
-            reason = next((advice for sign, advice in _ADVICE.items() if sign in text), text)
-            raise UnavailableError(f"cannot fetch {self._shown}: {printable(reason)}")
-        return output.decode(errors="replace").strip()
+            raise self._create_error(errors)
+        return output
 
 
 async def _read_end(stream: asyncio.StreamReader) -> bytes:
@@ -128,8 +149,6 @@ def _open_git(
             )
     url, token = remote.url, credentials.token
     _, variables = prepare_access(url, None, token, has_user=":" in token)
-    if token and remote.is_preview:
-        variables["GIT_CONFIG_KEY_0"] = f"http.{url}.extraHeader"
     learns = may_learn_host and not credentials.known_hosts
     with (
         hold_in_memory(credentials.private_key) as key,
@@ -148,8 +167,8 @@ def _open_git(
         yield _LimitedGit(directory, variables, url, bytes_max), known_hosts
 
 
-async def _confine(git: Git, remote: Remote) -> str:
-    return remote.url if remote.has_host_access else await git.confine(remote.url, Resolver())
+def _create_resolver(remote: Remote) -> Resolver | None:
+    return None if remote.has_host_access else Resolver()
 
 
 async def poll(remote: Remote, previews: str = "") -> Poll:
@@ -162,12 +181,15 @@ async def poll(remote: Remote, previews: str = "") -> Poll:
     # With these, the server leaves out the refs of pull requests.
     kinds = {BRANCHES: "--heads", TAGS: "--tags"}
     flags = [flag for prefix, flag in kinds.items() if any(p.startswith(prefix) for p in patterns)]
+    command = ("ls-remote", *(["--symref"] if remote.ref == "HEAD" else flags), "--")
     with _open_git(remote, Path("/"), OUTPUT_BYTES_MAX, may_learn_host=True) as (git, known_hosts):
         try:
             async with asyncio.timeout(POLL_SECONDS_MAX):
-                listing = await git(
-                    *("ls-remote", *(["--symref"] if remote.ref == "HEAD" else flags), "--"),
-                    *(await _confine(git, remote), *patterns, f"{remote.ref}^{{}}"),
+                listing = await follow_redirects(
+                    git,
+                    remote.url,
+                    _create_resolver(remote),
+                    lambda url: git(*command, url, *patterns, f"{remote.ref}^{{}}"),
                 )
             found = Poll(parse_refs(listing))
         except TimeoutError:
@@ -185,7 +207,7 @@ async def check_out(remote: Remote, root: Path, bytes_max: int = REPOSITORY_BYTE
         SwarmError: an address is denied, or the repository is too large for its limit or the disk.
     """
     with _open_git(remote, root, bytes_max) as (git, _):
-        fetching = asyncio.create_task(_fetch(git, remote, root))
+        fetching = asyncio.create_task(_fetch(git, remote, root, bytes_max))
         try:
             while True:
                 done, _pending = await asyncio.wait([fetching], timeout=_MEASURE_SECONDS)
@@ -200,17 +222,14 @@ async def check_out(remote: Remote, root: Path, bytes_max: int = REPOSITORY_BYTE
     return commit
 
 
-async def _fetch(git: _LimitedGit, remote: Remote, root: Path) -> Commit:
-    await git("init", "--quiet", "--template=")
-    await git("remote", "add", "--", "origin", await _confine(git, remote))
-    await check_out_ref(git, remote.ref)
+async def _fetch(git: _LimitedGit, remote: Remote, root: Path, bytes_max: int) -> Commit:
+    resolver = _create_resolver(remote)
+    main = await clone_ref(git, remote.url, remote.ref, resolver)
     shown = await git("log", "-1", "--format=%H%x00%an%x00%s")
     if remote.is_preview:
-        git.drop_ssh()
-    if not remote.has_host_access:
-        await check_out_submodules(git, root, Resolver())
-    elif (root / ".gitmodules").exists():
-        await git("submodule", "update", "--quiet", "--init", "--recursive")
+        git.restrict_credentials(main.url)
+    clones = [main, *await check_out_submodules(git, root, resolver)]
+    await fetch_lfs_files(clones, resolver, below=root, bytes_max=bytes_max)
     return Commit(*(printable(text, _TEXT_CHARACTERS_MAX) for text in shown.split("\0", 2)))
 
 

@@ -1,0 +1,1 @@
+"""Checks out git repositories, for builds and for stacks that follow git."""
