@@ -417,6 +417,11 @@ MODULES = {
 """A package stands for all its modules."""
 
 NAMES = {
+    "worker.build.remote.CONNECT_SECONDS": "worker.build.web.CONNECT_SECONDS",
+    "worker.build.remote.REDIRECTS_MAX": "worker.build.web.REDIRECTS_MAX",
+    "worker.build.remote.SILENCE_SECONDS": "worker.build.web.SILENCE_SECONDS",
+    "worker.build.remote.SUBMODULE_DEPTH_MAX": "worker.build.git.fetch.SUBMODULE_DEPTH_MAX",
+    "worker.build.remote.check_out_ref": "worker.build.git.fetch.check_out_ref",
     "cli.commands.signin.client.expiry": "proto.units.durations.parse_seconds",
     "gotext.durations.DURATION_MAX": "proto.units.durations.DURATION_MAX",
     "gotext.durations.expand_days": "node.released.durations.expand_days",

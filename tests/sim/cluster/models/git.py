@@ -80,6 +80,8 @@ class Repository:
             case ["checkout", *_, "FETCH_HEAD"]:
                 for name, text in self.files[fetched.read_text()].items():
                     (tree / name).write_text(text)
+            case ["ls-files", "-z", "--", ":(attr:filter=lfs)"]:
+                return ""
             case ["log", "-1", "--format=%H%x00%an%x00%s"]:
                 return f"{fetched.read_text()}\0Tester\0change\n"
             case _:
