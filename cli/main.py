@@ -116,6 +116,7 @@ _BASIC_TABLES: dict[str, dict[str, Entry]] = {
         "rejoin": declare_command(
             cli.commands.backups.backup.REJOIN, "Reconnect this node to a restored swarm"
         ),
+        "up": declare_command(cli.commands.stacks.stack.UP, "Build and deploy a Compose project"),
         "build": _BUILD,
         "builder": Entry("", "builder", "Manage the build cache"),
         "node": Entry("", "node", "Manage Swarm nodes"),

@@ -25,14 +25,17 @@ from manager.control.stacks.control import Outcome
 from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.state import ObjectChange, StackState, changes_between
 from manager.store import View
+from proto.deployments.projects import WireProject
 from proto.deployments.stacks import STACK_OBJECTS_MAX
 from proto.errors import InvalidError, SwarmError
 from proto.objects import (
     Config,
     File,
     FileSpec,
+    ProjectMount,
     Service,
     ServiceSpec,
+    StackProject,
     contents_of,
     file_version_id,
     is_job,
@@ -87,12 +90,25 @@ async def deployment_of(stack: str, wire: WireDeployment) -> Deployment:
         secret_variables=wire.secret_variables,
     )
     refuse(stack, problems)
-    return deployment
+    return deployment if wire.project is None else _add_project(deployment, wire.project)
+
+
+def _add_project(deployment: Deployment, wire: WireProject) -> Deployment:
+    mounts = tuple(
+        ProjectMount(m.source, m.kind, m.volume or m.host_path, m.subpath, tuple(m.parts))
+        for m in wire.mounts
+    )
+    return msgspec.structs.replace(
+        deployment,
+        project=StackProject(wire.origin, mounts),
+        is_confirmed=wire.confirmed,
+        replaced_binds=tuple(wire.replaced_binds),
+    )
 
 
 def _wanted_service(wire: WireService) -> WantedService:
     auth = registry_auth_in(wire.registry_auth) if wire.registry_auth else AuthSource.SPEC
-    return WantedService(service_spec_of(wire.spec), auth, wire.keep_image)
+    return WantedService(service_spec_of(wire.spec), auth, wire.keep_image, wire.unbuilt)
 
 
 async def plan_of(outcome: Outcome) -> WirePlan:
@@ -115,7 +131,14 @@ async def plan_of(outcome: Outcome) -> WirePlan:
         assert old is not None
         assert new is not None
         changes += _service_change(old.spec, new.spec)
-    return WirePlan(outcome.revision, outcome.restores, changes, services, list(outcome.warnings))
+    return WirePlan(
+        outcome.revision,
+        outcome.restores,
+        changes,
+        services,
+        list(outcome.warnings),
+        outcome.question,
+    )
 
 
 def _has_new_run(old: Service, new: Service) -> bool:

@@ -151,6 +151,15 @@ class Conversion:
                 raise InvalidError(f"service {name}: {error.message}") from None
         return found
 
+    def drop_faulty(self) -> Conversion:
+        """Return the conversion of the services without faults, so that they can be checked."""
+        faulty = {fault.partition(": ")[0].removeprefix("service ") for fault in self.faults()}
+        services = {k: dict(v) for k, v in self._manifest["services"].items() if k not in faulty}
+        for service in services.values():
+            awaited = service.get("depends_on", {}).items()
+            service["depends_on"] = {name: word for name, word in awaited if name in services}
+        return Conversion(self._stack, self._manifest | {"services": services}, self._allowed)
+
     def faults(self) -> Iterator[str]:
         """Yield why services could not be deployed: each undefined name, and one more reason."""
         for name, service in self._manifest["services"].items():

@@ -35,7 +35,9 @@ def contents_of(
         if wanted.body is None or "driver" in item:
             continue
         label = f"{section.removesuffix('s')} {wanted.name}"
-        if "content" in item:
+        if "data" in item:
+            data = item["data"]
+        elif "content" in item:
             data = item["content"].encode()
         elif "environment" in item:
             data = variables[item["environment"]].encode(errors="surrogateescape")

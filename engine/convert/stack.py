@@ -8,6 +8,7 @@ import msgspec
 from typing_extensions import override
 
 from proto.deployments.gitwire import CommitResult
+from proto.deployments.projects import WireProject
 
 Spec = dict[str, Any]
 
@@ -17,11 +18,13 @@ class WireService(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_f
 
     `RegistryAuth` is a value of the header X-Registry-Auth; without it the stored credentials stay.
     With `KeepImage` a service keeps its digest if its label com.docker.stack.image is unchanged.
+    In a dry run, image policies skip a service that is `Unbuilt`.
     """
 
     spec: Spec
     registry_auth: str = ""
     keep_image: bool = False
+    unbuilt: bool = False
 
     @override
     def __repr__(self) -> str:
@@ -47,6 +50,7 @@ class WireDeployment(msgspec.Struct, frozen=True, rename="pascal", forbid_unknow
     variables: list[str] = []
     secret_variables: dict[str, str] = {}
     commit: CommitResult | None = None
+    project: WireProject | None = None
 
     @override
     def __repr__(self) -> str:
@@ -93,6 +97,7 @@ class WirePlan(msgspec.Struct, frozen=True, rename="pascal"):
     """What a deployment has changed, or in a dry run would change.
 
     `Revision` is the stack's newest afterwards, and `Restores` the one that a rollback returns to.
+    `Question` says why it needs `Project.Confirmed`, if it does.
     """
 
     revision: int
@@ -100,6 +105,7 @@ class WirePlan(msgspec.Struct, frozen=True, rename="pascal"):
     changes: list[WireChange]
     services: list[WireDeployed]
     warnings: list[str]
+    question: str = ""
 
 
 class WireDifference(msgspec.Struct, frozen=True, rename="pascal"):

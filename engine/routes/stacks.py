@@ -38,6 +38,7 @@ from engine.trust.hooks import with_review
 from gotext.timestamps import rfc3339
 from manager.store.sources import CREDENTIAL_KIND
 from proto.deployments.gitwire import CommitResult
+from proto.deployments.projects import WireStoredProject
 from proto.deployments.stacks import DEPLOYMENT_BYTES_MAX, check_stack_name
 from proto.errors import InvalidError
 from proto.names import NAMESPACE_LABEL
@@ -167,6 +168,10 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     return json_response(details)
 
 
+async def _inspect_project(request: web.Request) -> web.StreamResponse:
+    return json_response(backend_of(request).control().stacks.inspect_project(_name(request)))
+
+
 async def diff(request: web.Request) -> web.StreamResponse:
     """Say what has changed since a revision."""
     from engine.stackplan import described
@@ -214,6 +219,15 @@ ROUTES = (
             request=WireRollback,
             response=WirePlan,
         ),
+    ),
+    Route(
+        "GET",
+        "/stacks/v1/{name}/project",
+        _inspect_project,
+        "stack.inspect",
+        ANY_STACK,
+        consistency=Consistency.FRESH,
+        doc=Doc("Return a stack's meaning, and its mounts.", response=WireStoredProject),
     ),
     Route(
         "GET",

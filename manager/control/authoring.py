@@ -64,6 +64,7 @@ def authored(
     review: Review | None = None,
     auth_for: Callable[[ServiceSpec], RegistryAuth | None] = lambda _spec: None,
     defers_conflicts: bool = False,
+    is_unbuilt: bool = False,
 ) -> ServiceSpec:
     """Return a spec with the ownership that it gets from the transaction's caller.
 
@@ -77,6 +78,7 @@ def authored(
         review: the checks of the request's images. Without it, no policy admits a new image.
         auth_for: returns the registry credentials that the service has with a spec.
         defers_conflicts: whether the caller checks later that no other service has its routes.
+        is_unbuilt: whether this is a dry run before the image exists, so no policy can judge it.
 
     Raises:
         DeniedError: the caller lacks a permission, or a policy does not admit the image.
@@ -87,7 +89,7 @@ def authored(
     routes.admit_routes(view, owned, former)
     if not defers_conflicts:
         routes.refuse_conflicts(view, owned, former)
-    if not len(view.table(TrustPolicy)):
+    if is_unbuilt or not len(view.table(TrustPolicy)):
         return owned
     from manager.trust.review import Review  # noqa: PLC0415 -- only with policies
 

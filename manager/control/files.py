@@ -30,6 +30,7 @@ from manager.store import (
     TRANSACTION_CHANGES_MAX,
     Store,
     Transaction,
+    View,
 )
 from manager.store.history import list_needed_specs
 from manager.store.revisions import forget_removed_stack
@@ -42,6 +43,7 @@ from proto.objects import (
     FileSpec,
     FileVersion,
     Secret,
+    Service,
     contents_of,
 )
 from proto.services.choices import VERSIONS_KEPT
@@ -275,24 +277,34 @@ class FileControl(Generic[F]):
 
         def change(tx: Transaction) -> None:
             row = find_file(tx, self._row, ref)
-            using = {
-                user.id: user
-                for user in tx.services
-                if any(row.id in contents_of(spec) for spec in list_needed_specs(tx, user))
-            }
-            using |= {user.id: user for user, _ in routes_using(tx, row)}
-            users = names_of(tx, using.values())
+            users = names_of(tx, list_file_users(tx, row))
             if users:
                 raise PreconditionError(
                     f"{self._kind.noun} '{row.spec.name}' is in use by the following "
                     f"service{'s' if len(users) > 1 else ''}: {', '.join(users)}"
                 )
-            tx.delete(self._row, row.id)
-            for one in list(tx.file_versions.find("file_id", row.id)):
-                tx.delete(FileVersion, one.id)
-            forget_removed_stack(tx, row.spec.labels)
+            delete_file(tx, row)
 
         await self._store.update(change)
+
+
+def list_file_users(view: View, row: Secret | Config) -> list[Service]:
+    """Return the services whose tasks or routes need a secret or config."""
+    using = {
+        user.id: user
+        for user in view.services
+        if any(row.id in contents_of(spec) for spec in list_needed_specs(view, user))
+    }
+    using |= {user.id: user for user, _ in routes_using(view, row)}
+    return list(using.values())
+
+
+def delete_file(tx: Transaction, row: Secret | Config) -> None:
+    """Delete a secret or config with all its contents."""
+    tx.delete(Secret if isinstance(row, Secret) else Config, row.id)
+    for version in list(tx.file_versions.find("file_id", row.id)):
+        tx.delete(FileVersion, version.id)
+    forget_removed_stack(tx, row.spec.labels)
 
 
 def _without_data(spec: FileSpec) -> FileSpec:

@@ -17,6 +17,7 @@ from cli.commands.stacks.plan import (
     send_plan,
     stack_path,
 )
+from cli.commands.stacks.project import with_project
 from cli.commands.stacks.request import (
     ALWAYS,
     CHANGED,
@@ -26,6 +27,7 @@ from cli.commands.stacks.request import (
     deployment_request,
     unresolved_warning,
 )
+from cli.commands.stacks.up import report_services, review_project
 from cli.errors import CommandError, DaemonError
 from cli.files.contentfile import STDIN
 from cli.parsing.flags import Flags
@@ -82,10 +84,7 @@ def _deploy(
     console: Console, flags: Flags, stack: str, inputs: Inputs
 ) -> tuple[str, Mapping[str, str]]:
     """Deploy once; return the stack's name, and its services as `await_stack` takes them."""
-    loaded = load_stack(console, flags, inputs, stack)
-    if not stack and "name" not in loaded.manifest:
-        raise CommandError("the stack has no name: give it as an argument, or set name in the file")
-    stack = stack or checked_name(loaded.manifest["name"])
+    stack, loaded = _load(console, flags, stack, inputs)
     loaded, builds = with_builds(stack, loaded)
     allowed: list[str] = []
     if allowable(loaded.manifest["services"].values()):
@@ -94,7 +93,9 @@ def _deploy(
     conversion = Conversion(stack, loaded.manifest, allowed)
     for warning in warnings_of(loaded.manifest, allowed):
         console.warn(warning)
-    if not _has_atomic_deployments(console, stack):
+    if loaded.project:
+        loaded = review_project(console, flags, stack, loaded, conversion, builds=builds)
+    elif not _has_atomic_deployments(console, stack):
         if builds:
             raise CommandError(
                 "this cluster cannot build images yet: upgrade swarmd on all managers"
@@ -119,7 +120,23 @@ def _deploy(
     for warning in dict.fromkeys(warnings):
         console.warn(warning)
     report_plan(console, flags, stack, plan)
+    if loaded.project and not flags.is_on("dry-run"):
+        report_services(console, stack, planned_services(plan))
     return stack, planned_services(plan)
+
+
+def _load(console: Console, flags: Flags, stack: str, inputs: Inputs) -> tuple[str, LoadedStack]:
+    loaded = load_stack(console, flags, inputs, stack)
+    if not stack and "name" not in loaded.manifest:
+        raise CommandError("the stack has no name: give it as an argument, or set name in the file")
+    stack = stack or checked_name(loaded.manifest["name"])
+    if loaded.settings is None or not loaded.settings.is_compose:
+        return stack, loaded
+    from cli.commands.stacks.folder import find_origin  # noqa: PLC0415 -- only for projects
+
+    # Only a command that chooses Compose's meaning names the stack's project.
+    origin = find_origin(loaded.settings.directory) if flags.is_on("compose") else ""
+    return stack, with_project(console, stack, loaded, origin=origin, inputs=inputs)
 
 
 def _has_atomic_deployments(console: Console, stack: str) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import codecs
 import math
 import os
+import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
@@ -13,6 +14,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cli.commands.stacks.inputs import Inputs
 from cli.commands.stacks.objects import checked_name
+from cli.commands.stacks.project import fetch_project
 from cli.commands.stacks.variables import ClusterVariables
 from cli.errors import CommandError
 from cli.files.contentfile import STDIN, given_text, read_content, read_text
@@ -20,7 +22,7 @@ from cli.parsing.flags import Flags
 from cli.program import Console
 from proto.containers.hostaccess import ALLOWABLE
 from proto.deployments.stacks import check_stack_name
-from proto.errors import InvalidError
+from proto.errors import InvalidError, SwarmError
 from stack.conversion import Conversion, Wanted
 from stack.deployment import contents_of
 from stack.document import read_document
@@ -42,13 +44,19 @@ DEFAULT_FILES = (
 
 
 class LoadedStack(NamedTuple):
-    """What the files amount to; `texts` has the compose files as they are written, by name."""
+    """What the files amount to; `texts` has the compose files as they are written, by name.
+
+    With Compose's meaning, `project` is the JSON of a `WireProject`, and `problems` are collected
+    so that they can be reported together with the leader's.
+    """
 
     manifest: Manifest
     variables: Variables
     texts: Mapping[str, str]
     settings: LoadSettings | None = None
     stored: ClusterVariables | None = None
+    project: dict[str, Any] | None = None
+    problems: tuple[str, ...] = ()
 
 
 def _variables(
@@ -83,6 +91,21 @@ def _find_name(files: Sequence[tuple[str, str]], variables: Mapping[str, str]) -
     return name
 
 
+def _name_project(files: Sequence[tuple[str, str]], variables: Variables, directory: str) -> str:
+    """Return the name that Docker Compose gives a project."""
+    folder = re.sub(r"[^a-z0-9_-]", "", Path(os.path.normpath(directory)).name.lower()).strip("_-")
+    return variables.get("COMPOSE_PROJECT_NAME") or _find_name(files, variables) or folder
+
+
+def _has_compose_meaning(console: Console, stack: str) -> bool:
+    try:
+        stored = fetch_project(console, stack) if stack else None
+    except SwarmError:
+        # Errors of the files come first. The leader refuses a deployment with the wrong meaning.
+        return False
+    return stored is not None and stored["Meaning"] == "compose"
+
+
 def _warner(console: Console) -> Callable[[str], None]:
     return lambda message: console.warn(f"warning: {message}")
 
@@ -101,7 +124,10 @@ def _paths(console: Console, flags: Flags) -> list[str]:
     paths = [path for given in flags.many("compose-file") for path in given.split(",")]
     if paths:
         return paths
-    paths = find_default_files(lambda name: Path(name).exists())
+    if flags.is_on("compose") and flags.text("env-file") != STDIN:
+        variables = _variables(console, flags, working_directory(), Inputs(), {})
+        paths = list(filter(None, variables.get("COMPOSE_FILE", "").split(os.pathsep)))
+    paths = paths or find_default_files(lambda name: Path(name).exists())
     if not paths:
         raise CommandError(
             "specify a Compose file (with --compose-file): the current directory has no "
@@ -146,10 +172,14 @@ def load_stack(
     directory = str((first if first.is_absolute() else Path(working_directory(), first)).parent)
     files = [(path, given_text(path)) for path in paths]
 
+    @cache
     def find_name() -> str:
         if stack != "" or flags.text("env-file") == STDIN:
             return stack or ""
-        return _find_name(files, _variables(console, flags, directory, noted, {}))
+        local = _variables(console, flags, directory, noted, {})
+        if flags.is_on("compose"):
+            return _name_project(files, local, directory)
+        return _find_name(files, local)
 
     stored = ClusterVariables(console, find_name)
     variables = _variables(console, flags, directory, noted, stored)
@@ -165,7 +195,23 @@ def load_stack(
         note_compose_file=texts.__setitem__,
         warn=_warner(console),
         builds_all=flags.is_on("build") or flags.is_on("watch"),
+        is_compose=flags.is_on("compose") or _has_compose_meaning(console, find_name()),
     )
+    manifest, problems = _load_manifest(files, settings, find_name() if settings.is_compose else "")
+    if variables.used:
+        _report_variables(console, variables, stored, flags.text("env-file") or DOT_ENV)
+    for section in ("secrets", "configs"):
+        for item in manifest.get(section, {}).values():
+            if "file" in item:
+                noted.add_file(item["file"])
+    return LoadedStack(manifest, variables, texts, settings, stored, problems=problems)
+
+
+def _load_manifest(
+    files: Sequence[tuple[str, str]], settings: LoadSettings, project: str
+) -> tuple[Manifest, tuple[str, ...]]:
+    """Raise the problems of the files, or for the deployment of a project return them."""
+    problems: tuple[str, ...] = ()
     try:
         manifest = load(files, settings)
     except LoadError as error:
@@ -174,14 +220,10 @@ def load_stack(
             for name, service in error.manifest["services"].items()
             for reason in undefined_names(error.manifest, service)
         )
-        raise CommandError("\n".join([error.message, *names])) from None
-    if variables.used:
-        _report_variables(console, variables, stored, flags.text("env-file") or DOT_ENV)
-    for section in ("secrets", "configs"):
-        for item in manifest.get(section, {}).values():
-            if "file" in item:
-                noted.add_file(item["file"])
-    return LoadedStack(manifest, variables, texts, settings, stored)
+        manifest, problems = error.manifest, (*error.problems, *names)
+        if not (project and manifest["services"]):
+            raise CommandError("\n".join(problems)) from None
+    return manifest | ({"name": project} if project else {}), problems
 
 
 def _report_variables(
@@ -201,7 +243,10 @@ def with_builds(stack: str, loaded: LoadedStack) -> tuple[LoadedStack, Mapping[s
         return loaded, {}
     from stack.builds import plan_builds  # noqa: PLC0415 -- most stacks build nothing
 
-    builds, manifest = plan_builds(stack, loaded.manifest, loaded.settings)
+    try:
+        builds, manifest = plan_builds(stack, loaded.manifest, loaded.settings)
+    except InvalidError as error:
+        raise LoadError([*loaded.problems, error.message], loaded.manifest) from None
     return loaded._replace(manifest=manifest), builds
 
 

@@ -61,6 +61,8 @@ def deployment_request(
     except InvalidError as error:
         raise CommandError(error.message) from None
     body |= {"ComposeFiles": loaded.texts, "Prune": flags.is_on("prune")}
+    if loaded.project:
+        body["Project"] = loaded.project
     variables = loaded.variables
     if (
         (variables.found or variables.missing)

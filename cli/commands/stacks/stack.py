@@ -32,6 +32,12 @@ def _deploy(console: Console, flags: Flags, arguments: list[str]) -> None:
     deploy(console, flags, checked_name(arguments[0]) if arguments else "")
 
 
+def _up(console: Console, flags: Flags, arguments: list[str]) -> None:
+    files = [*flags.many("compose-file"), *flags.many("file")]
+    chosen = {"compose": True, "compose-file": files, "detach": flags.is_on("detach")}
+    _deploy(console, Flags({**flags, **chosen}), arguments)
+
+
 def _config(console: Console, flags: Flags, _arguments: list[str]) -> None:
     from cli.commands.stacks.files import config  # noqa: PLC0415 -- see the top
 
@@ -188,19 +194,29 @@ DEPLOYING = (
 WITH_REGISTRY_AUTH = Flag(
     "with-registry-auth", "", "Send registry authentication details to Swarm agents"
 )
+_COMPOSE = Flag("compose", "", "Read the files as Docker Compose does, like swarm up")
+_FROM_FILES = (
+    _FILES,
+    _ENV_FILE,
+    _PROFILE,
+    Flag("build", "", "Also build the services that have both build and image"),
+    Flag("watch", "", "Build and deploy again whenever a source file changes"),
+    Flag("prune", "", "Prune services that are no longer referenced"),
+    Flag("resolve-image", "string", 'Resolve digests: "always", "changed" or "never"'),
+    Flag("yes", "", "Take over a stack of another meaning or project without asking", "y"),
+    WITH_REGISTRY_AUTH,
+)
 DEPLOY = with_collection(
+    Spec(_deploy, (*_FROM_FILES, *DEPLOYING, _COMPOSE), "[OPTIONS] [STACK]", most=1)
+)
+UP = with_collection(
     Spec(
-        _deploy,
+        _up,
         (
-            _FILES,
-            _ENV_FILE,
-            _PROFILE,
-            *DEPLOYING,
-            Flag("build", "", "Also build the services that have both build and image"),
-            Flag("watch", "", "Build and deploy again whenever a source file changes"),
-            Flag("prune", "", "Prune services that are no longer referenced"),
-            Flag("resolve-image", "string", 'Resolve digests: "always", "changed" or "never"'),
-            WITH_REGISTRY_AUTH,
+            *_FROM_FILES,
+            *DEPLOYING[1:],
+            Flag("detach", "", "Exit immediately instead of waiting", "d"),
+            Flag("file", "strings", "Same as --compose-file", "f", many=True),
         ),
         "[OPTIONS] [STACK]",
         most=1,
@@ -212,6 +228,7 @@ CONFIG = Spec(
         _FILES,
         _ENV_FILE,
         _PROFILE,
+        _COMPOSE,
         Flag("skip-interpolation", "", "Print the merged files without interpolating variables"),
     ),
     "[OPTIONS]",

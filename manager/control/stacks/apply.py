@@ -39,6 +39,7 @@ from manager.control.services import (
     write_update,
 )
 from manager.control.stacks import obstacles
+from manager.control.stacks.projects import judge_project
 from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.specs import SpecChecks, merged_spec, with_files
 from manager.store import Transaction, View
@@ -65,6 +66,7 @@ from proto.objects import (
     Secret,
     Service,
     ServiceSpec,
+    StackProject,
     is_job,
 )
 from proto.services.schedules import schedule_of
@@ -82,10 +84,13 @@ class Applied(NamedTuple):
 
     Attributes:
         followers: the services of other stacks, or of none, that get new contents of its files.
+        project, question: as in `manager.control.stacks.projects.Verdict`.
     """
 
     followers: list[ServiceID]
     warnings: list[str]
+    project: StackProject | None = None
+    question: str = ""
 
 
 def apply_deployment(
@@ -140,6 +145,9 @@ class _Application:
         tx, deployment = self._tx, self._deployment
         specs = [wanted.spec for wanted in deployment.services]
         own = sorted(tx.services.find("stack", self._stack), key=lambda row: row.spec.name)
+        verdict = judge_project(tx, deployment)
+        self._problems += verdict.problems
+        self._warnings += verdict.warnings
         self._problems += obstacles.volume_obstacles(
             (row.spec for row in own), specs, self._stack, lambda name: bool(find_volume(tx, name))
         )
@@ -172,7 +180,8 @@ class _Application:
         deployed = filter(None, (service_named(tx, spec.name) for spec in specs))
         for name, text in warn_of_kept_ports(tx, deployed).items():
             self._warnings.append(f"service {name}: {text}")
-        return Applied(followers, self._warnings + self._warn_of_volumes(own, pruned))
+        warnings = self._warnings + self._warn_of_volumes(own, pruned)
+        return Applied(followers, warnings, verdict.project, verdict.question)
 
     def _put_services(self, omitted: list[Service]) -> None:
         services = self._deployment.services
@@ -347,6 +356,7 @@ class _Application:
             review=self._review,
             auth_for=partial(service_changes.auth_after, service, wanted.registry_auth),
             defers_conflicts=True,
+            is_unbuilt=wanted.is_unbuilt,
         )
         self._routed.append((spec, former))
         self._warnings += warn_of_spec(tx, spec)

@@ -7,6 +7,8 @@ import random
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, NamedTuple
 
+from msgspec.structs import replace
+
 from manager.control.admission import (
     check_deployment_place,
     finish_admission,
@@ -16,6 +18,7 @@ from manager.control.admission import (
 from manager.control.networks import NetworkControl
 from manager.control.stacks.apply import apply_deployment, service_named
 from manager.control.stacks.drift import history_of
+from manager.control.stacks.projects import LEVEL_PROBLEM, describe_project, remove_unused_parts
 from manager.control.stacks.request import Deployment, Steps, check_deployment
 from manager.control.stacks.revisions import (
     Origin,
@@ -32,9 +35,10 @@ from manager.store import Store, Transaction, View
 from manager.store.replicated import list_stack_volumes, list_users
 from manager.store.revisions import has_objects, revisions_of
 from manager.store.sources import cancel_deployment
-from proto.errors import NotImplementedYetError, PreconditionError
+from proto.deployments.projects import WireStoredProject
+from proto.errors import InvalidError, NotImplementedYetError, PreconditionError
 from proto.ids import ServiceID
-from proto.levels import STACK_LEVEL
+from proto.levels import COMPOSE_LEVEL, STACK_LEVEL
 from proto.objects import RegistryAuth, ReplicatedVolume, StackRevision
 
 if TYPE_CHECKING:
@@ -53,6 +57,7 @@ class Outcome(NamedTuple):
         old_view, new_view: the cluster before and after it; `old` and `new` are the stack.
         services: the names of the deployment's services, in its order.
         followers: the services of other stacks that get new contents of this one's files.
+        question: why it needs a confirmation; "" if it needs none.
     """
 
     revision: int
@@ -64,6 +69,7 @@ class Outcome(NamedTuple):
     services: tuple[str, ...]
     followers: tuple[ServiceID, ...] = ()
     warnings: tuple[str, ...] = ()
+    question: str = ""
 
 
 class Comparison(NamedTuple):
@@ -101,6 +107,16 @@ class StackControl:
             return []
         require_on_stack(view, stack, "stack.inspect")
         return history_of(view, stack)
+
+    def inspect_project(self, stack: str) -> WireStoredProject:
+        """Return a stack's meaning and mounts; those of a new one if the caller may not see it."""
+        view = self._view()
+        if view.feature_level < COMPOSE_LEVEL:
+            raise NotImplementedYetError(LEVEL_PROBLEM)
+        if not knows_stack(view, stack):
+            return WireStoredProject()
+        require_on_stack(view, stack, "stack.inspect")
+        return describe_project(view, stack)
 
     def revision(self, stack: str, number: int) -> tuple[StackRevision, StackState]:
         """Return a revision with its state; 0 means the previous one.
@@ -141,6 +157,8 @@ class StackControl:
         """
         view = self._view()
         check_deployment(deployment)
+        if not is_dry_run and any(wanted.is_unbuilt for wanted in deployment.services):
+            raise InvalidError("only a dry run can have services whose images are not built")
         checks = SpecChecks()
         for count, wanted in enumerate(deployment.services, 1):
             service = service_named(view, wanted.spec.name)
@@ -257,13 +275,15 @@ def _deploy(
             from manager.control.replicated import snapshot_stack  # noqa: PLC0415 -- only then
 
             snapshot_stack(tx, view, stack)
-    number = record(tx, deployment, old, new, origin)
+    number = record(tx, replace(deployment, project=applied.project), old, new, origin)
     trim(tx, stack)
+    remove_unused_parts(tx, stack)
     return Outcome(
         *(number, deployment.restores, view, tx.to_view(), old, new),
         services=tuple(wanted.spec.name for wanted in deployment.services),
         followers=tuple(applied.followers),
         warnings=tuple(dict.fromkeys(applied.warnings)),
+        question=applied.question,
     )
 
 

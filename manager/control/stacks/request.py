@@ -13,7 +13,7 @@ from manager.store import Transaction
 from proto.deployments.stacks import check_stack_name
 from proto.errors import DeniedError, InvalidError
 from proto.names import NAMESPACE_LABEL
-from proto.objects import FileSpec, NetworkSpec, RegistryAuth, ServiceSpec
+from proto.objects import FileSpec, NetworkSpec, RegistryAuth, ServiceSpec, StackProject
 from proto.text import printable
 
 PROBLEMS_SHOWN_MAX = 50
@@ -26,11 +26,13 @@ class WantedService(msgspec.Struct, frozen=True):
         spec: names its networks, secrets and configs by name.
         registry_auth: the credentials for its image, or that the stored ones stay.
         keeps_image: whether it keeps its digest if the compose file names the same image as before.
+        is_unbuilt: whether its image is still to be built, so that a dry run does not check it.
     """
 
     spec: ServiceSpec
     registry_auth: RegistryAuth | AuthSource | None = AuthSource.SPEC
     keeps_image: bool = False
+    is_unbuilt: bool = False
 
 
 class Deployment(msgspec.Struct, frozen=True, kw_only=True):
@@ -46,6 +48,9 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
         variables: the names of the variables for which the compose files had values.
         secret_variables: the stack's secret variables, by the names of the secrets that get them.
         skips_one_offs: whether migrations count as done, as they do for a revision that has worked.
+        project: None if the files were read with the meaning of `docker stack`.
+        is_confirmed: whether it may change a stack of the other meaning, or of another project.
+        replaced_binds: the paths of nodes that such a change may give up.
     """
 
     stack: str
@@ -61,6 +66,9 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
     variables: tuple[str, ...] = ()
     secret_variables: Mapping[str, str] = {}
     skips_one_offs: bool = False
+    project: StackProject | None = None
+    is_confirmed: bool = False
+    replaced_binds: tuple[str, ...] = ()
 
 
 class Steps(Protocol):

@@ -36,6 +36,7 @@ from proto.objects import (
     RegistryAuth,
     Secret,
     ServiceSpec,
+    StackProject,
     StackRevision,
     contents_of,
 )
@@ -68,7 +69,8 @@ def record_found(tx: Transaction, stack: str, found: StackState, before: View) -
     ):
         tx.update(replace(newest, has_failed=True))
     if was_changed(before, stack, known):
-        _add(tx, stack, found, known, FOUND if newest else FOUND_FIRST, origin=Origin())
+        description, project = (FOUND, newest.project) if newest else (FOUND_FIRST, None)
+        _add(tx, stack, found, known, description, origin=Origin(), project=project)
 
 
 def record(
@@ -84,15 +86,19 @@ def record(
             tx.delete(StackRevision, revision.id)
         return 0
     variables = deployment.variables if tx.feature_level >= GIT_LEVEL else ()
-    is_same = newest is not None and not any(changes_between(before, after))
+    project = deployment.project
+    is_same = newest is not None and (newest.project is None) == (project is None)
+    is_same = is_same and not any(changes_between(before, after))
     if newest and is_same and decode_state(newest.data).compose_files == state.compose_files:
         if tx.change_count:  # A job runs again, and must not once more if the request is retried.
             newest = replace(newest, request_id=origin.request_id)
-        tx.update(replace(newest, variables=variables))
+        tx.update(replace(newest, variables=variables, project=project))
         return newest.number
     description = f"rollback to {deployment.restores}" if deployment.restores else ""
     description = description or origin.description
-    return _add(tx, stack, state, before, description, origin=origin, variables=variables)
+    return _add(
+        tx, stack, state, before, description, origin=origin, variables=variables, project=project
+    )
 
 
 def _add(
@@ -104,6 +110,7 @@ def _add(
     *,
     origin: Origin,
     variables: tuple[str, ...] = (),
+    project: StackProject | None = None,
 ) -> int:
     revisions = revisions_of(tx, stack)
     number = revisions[0].number + 1 if revisions else 1
@@ -121,6 +128,7 @@ def _add(
             data=encode_state(state),
             images=state.images(),
             variables=variables,
+            project=project,
         )
     )
     return number
@@ -221,6 +229,7 @@ def restoring(
         skips_one_offs=not revision.has_failed,
         warnings=tuple(warnings),
         variables=revision.variables,
+        project=revision.project,
     )
 
 

@@ -1,0 +1,86 @@
+"""Reads a project's folder on this machine."""
+
+from __future__ import annotations
+
+import errno
+import os
+import re
+import stat
+from pathlib import Path
+
+from proto.deployments.projects import name_repository
+from stack.project.archive import Entry
+
+_REMOTE = re.compile(r'^\[remote "origin"\][^\[]*?^\s*url\s*=\s*"?([^\s"]+)', re.MULTILINE)
+OUTSIDE = "it is outside the repository"
+
+
+def is_inside(root: Path, path: str) -> bool:
+    """Tell whether an absolute path stays in a resolved folder, with all links followed."""
+    if "\0" in path or not Path(path).is_absolute():
+        return False
+    # The kernel resolves it: `realpath` takes a link for a file once the path is very long.
+    try:
+        descriptor = os.open(path, os.O_PATH | os.O_CLOEXEC)
+    except OSError:  # It cannot be read either. Whether a file outside exists must not show.
+        return Path(os.path.realpath(path)).is_relative_to(root)
+    try:
+        return Path(f"/proc/self/fd/{descriptor}").readlink().is_relative_to(root)
+    except OSError:
+        return False
+    finally:
+        os.close(descriptor)
+
+
+class LocalFolder:
+    """A `stack.project.archive.Folder` on the disk."""
+
+    def __init__(self, root: str = "") -> None:
+        """With `root`, which nothing changes meanwhile, no path outside it is read."""
+        self._root = Path(os.path.realpath(root)) if root else None
+
+    def _check(self, path: str) -> Path:
+        if "\0" in path:
+            raise OSError(errno.EINVAL, "its name has a null byte")
+        if self._root is not None and not is_inside(self._root, path):
+            raise OSError(errno.EXDEV, OUTSIDE)
+        return Path(path)
+
+    def find(self, path: str) -> Entry | None:
+        """Describe what a path leads to; None if it does not exist."""
+        try:
+            return _describe("", self._check(path).stat())
+        except FileNotFoundError:
+            return None
+
+    def list_children(self, path: str) -> list[Entry]:
+        """Describe what is in a folder, without following links."""
+        found = []
+        with os.scandir(self._check(path)) as children:
+            for child in children:
+                link = os.readlink(child) if child.is_symlink() else ""  # noqa: PTH115 -- as it is
+                found.append(_describe(child.name, child.stat(follow_symlinks=False), link))
+        return found
+
+    def read(self, path: str, size: int) -> bytes:
+        """Return the content of a file, unless it is being written."""
+        with self._check(path).open("rb") as file:
+            data = file.read(size + 1)
+        if len(data) != size:
+            raise OSError(errno.EAGAIN, "it changed while it was read", path)
+        return data
+
+
+def _describe(name: str, status: os.stat_result, link: str = "") -> Entry:
+    return Entry(name, status.st_mode, status.st_size if stat.S_ISREG(status.st_mode) else 0, link)
+
+
+def find_origin(directory: str) -> str:
+    """Return what identifies a project: the repository that it was cloned from, or its folder."""
+    here = Path(directory).resolve()
+    top = next((path for path in (here, *here.parents) if os.path.lexists(path / ".git")), None)
+    if top is not None and os.access(top / ".git/config", os.R_OK):
+        found = _REMOTE.search((top / ".git/config").read_text("utf-8", "replace"))
+        if found:
+            return name_repository(found[1], here.relative_to(top).as_posix())
+    return os.fsencode(here).decode(errors="replace")

@@ -1,0 +1,66 @@
+"""Finds all problems of a deployment at once, before anything is built."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any
+
+from cli.commands.services.create import registry_headers
+from cli.commands.stacks.files import LoadedStack
+from cli.commands.stacks.plan import stack_path
+from cli.errors import DaemonError
+from cli.files.contentfile import read_content
+from cli.parsing.flags import Flags
+from cli.program import Console
+from proto.errors import InvalidError
+from stack.conversion import Conversion
+from stack.deployment import check_size, objects_of
+from stack.report import LoadError
+
+if TYPE_CHECKING:
+    from stack.builds import ServiceBuild
+
+
+def check_before_build(  # noqa: PLR0917 -- those of `deployment_request`, and the builds
+    console: Console,
+    flags: Flags,
+    stack: str,
+    loaded: LoadedStack,
+    conversion: Conversion,
+    builds: Mapping[str, ServiceBuild],
+) -> Any:
+    """Return the leader's plan for a stack whose images are not built yet.
+
+    Raises:
+        LoadError: with the problems of the files, and those that the leader finds in the rest.
+    """
+    # A service that could not be read at all is empty, and has been reported.
+    unread = tuple(f"service {k}: " for k, v in loaded.manifest["services"].items() if not v)
+    problems = list(loaded.problems)
+    problems += (f for f in conversion.faults() if not (loaded.problems and f.startswith(unread)))
+    plan = None
+    try:
+        body, specs = objects_of(conversion.drop_faulty(), loaded.variables, read_content)
+        unbuilt = {loaded.manifest["services"][name]["image"] for name in builds}
+        body |= {"ComposeFiles": loaded.texts, "Prune": flags.is_on("prune"), "Services": []}
+        for name, spec in specs.items():
+            image = loaded.manifest["services"][name.removeprefix(f"{stack}_")]["image"]
+            service = {"Spec": spec, "KeepImage": True, "Unbuilt": image in unbuilt}
+            if image not in unbuilt:
+                service["RegistryAuth"] = registry_headers(flags, image).get("X-Registry-Auth", "")
+            body["Services"].append(service)
+        if loaded.project:
+            body["Project"] = loaded.project
+        check_size(stack, body)
+        plan = console.engine.post(stack_path(stack, "deploy"), body, query={"dryRun": "1"})
+    except InvalidError as error:
+        problems += error.message.split("\n")
+    except DaemonError as error:
+        if error.status >= HTTPStatus.INTERNAL_SERVER_ERROR and not problems:
+            raise
+        first, *lines = error.reason.split("\n  ")
+        problems += lines or [first]
+    if problems:
+        raise LoadError(list(dict.fromkeys(problems)), loaded.manifest)
+    return plan

@@ -1,0 +1,69 @@
+"""Adds a project's files and volumes to a stack that has Compose's meaning."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from cli.commands.stacks.inputs import Inputs
+from cli.commands.stacks.plan import stack_path
+from cli.errors import CommandError, DaemonError
+from cli.program import Console
+from proto.deployments.projects import WireProject, WireStoredProject
+from proto.text import printable
+
+if TYPE_CHECKING:
+    from cli.commands.stacks.files import LoadedStack
+
+
+def fetch_project(console: Console, stack: str) -> Any:
+    """Return the JSON of `WireStoredProject`; None if the cluster has no such stacks yet."""
+    try:
+        return console.engine.get(stack_path(stack, "project"))
+    except DaemonError as error:
+        if error.status not in {HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED}:
+            raise
+        return None
+
+
+def with_project(
+    console: Console,
+    stack: str,
+    loaded: LoadedStack,
+    *,
+    origin: str,
+    root: str = "",
+    is_confirmed: bool = False,
+    inputs: Inputs | None = None,
+) -> LoadedStack:
+    """Return the stack with its project, and its problems; nothing outside `root` is read."""
+    from cli.commands.stacks.folder import LocalFolder  # noqa: PLC0415 -- only for projects
+    from stack.project.planning import plan_project  # noqa: PLC0415 -- the same
+
+    if (answer := fetch_project(console, stack)) is None:
+        raise CommandError(
+            "this cluster cannot give a stack Compose's meaning yet: upgrade swarmd on all "
+            "managers, or use `swarm stack deploy`"
+        )
+    settings, stored = loaded.settings, msgspec.convert(answer, WireStoredProject)
+    assert settings is not None
+    plan = plan_project(stack, loaded.manifest, settings.directory, stored, LocalFolder(root))
+    for warning in plan.warnings:
+        settings.warn(warning)
+    for path in plan.inputs:
+        (inputs or Inputs()).add_file(path)
+    project = WireProject(origin, plan.mounts, is_confirmed, plan.replaced_binds)
+    return loaded._replace(
+        manifest=plan.manifest,
+        project=msgspec.to_builtins(project),
+        problems=(*loaded.problems, *plan.problems),
+    )
+
+
+def describe_mounts(loaded: LoadedStack) -> Iterator[str]:
+    """Yield a line for each mounted path of the project."""
+    for mount in loaded.project["Mounts"] if loaded.project else ():
+        yield printable(f"mount {mount['Source']}: {mount['Note']}", 1000)

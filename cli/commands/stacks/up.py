@@ -1,0 +1,102 @@
+"""What `swarm up` adds to a deployment: a confirmation before it, and the addresses after it."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Mapping
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any
+
+from cli.commands import common
+from cli.commands.stacks.files import LoadedStack
+from cli.commands.stacks.objects import stack_filter
+from cli.commands.stacks.preflight import check_before_build
+from cli.commands.stacks.project import describe_mounts, fetch_project
+from cli.errors import CommandError, DaemonError
+from cli.formats.stack import plan_lines
+from cli.parsing.flags import Flags
+from cli.program import Console
+from proto.services.choices import PUBLISH_ADDRESS
+from proto.text import printable
+from stack.conversion import Conversion
+from stack.report import LoadError
+
+if TYPE_CHECKING:
+    from stack.builds import ServiceBuild
+
+
+def review_project(
+    console: Console,
+    flags: Flags,
+    stack: str,
+    loaded: LoadedStack,
+    conversion: Conversion,
+    *,
+    builds: Mapping[str, ServiceBuild],
+) -> LoadedStack:
+    """Print the mounts, and return the stack as confirmed if it needs that and the user agrees.
+
+    Raises:
+        CommandError: with all problems; or the user has not agreed.
+    """
+    assert loaded.project is not None
+    confirmed = loaded._replace(project=loaded.project | {"Confirmed": True})
+    stored = fetch_project(console, stack)
+    is_foreign = stored["Meaning"] and loaded.project["Origin"] not in {"", stored["Origin"]}
+    plan: Any = {}
+    if is_foreign or builds or loaded.problems or any(conversion.faults()):
+        try:
+            plan = check_before_build(console, flags, stack, confirmed, conversion, builds)
+        except LoadError as error:
+            raise CommandError(error.message) from None
+    for line in describe_mounts(loaded):
+        console.line(line)
+    if not (question := printable(plan.get("Question", ""), 1000)):
+        return loaded
+    if flags.is_on("dry-run"):
+        console.warn(f"warning: {question}, so a deployment needs a confirmation")
+        return confirmed
+    common.print_warnings(console, plan)
+    for line in plan_lines(plan["Changes"]):
+        console.line(line)
+    if not flags.is_on("yes"):
+        console.write(f"The {question}.\nChange it? [y/N] ")
+        console.flush()
+        if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
+            console.line("")
+            raise CommandError(
+                f"stack {stack} was not changed: confirm with --yes, or choose another name"
+            )
+    return confirmed
+
+
+def report_services(console: Console, stack: str, deployed: Mapping[str, str]) -> None:
+    """Print the published ports, and name the services that the files no longer have."""
+    services = console.engine.get("/services", stack_filter(stack))
+    for service in sorted(services, key=lambda service: service["Spec"]["Name"]):
+        name = service["Spec"]["Name"]
+        if name not in deployed:
+            console.warn(f"warning: service {name} is not in the files: --prune removes it")
+        elif ports := list(_describe_ports(console, service)):
+            console.line(f"Service {name} is available at {', '.join(ports)}")
+
+
+def _describe_ports(console: Console, service: Mapping[str, Any]) -> Iterator[str]:
+    ports = [port for port in service["Endpoint"].get("Ports") or () if port.get("PublishedPort")]
+    if not ports:
+        return
+    address = service["Spec"]["Labels"].get(PUBLISH_ADDRESS.label) or _find_address(console)
+    host = f"[{address}]" if ":" in address else address
+    for port in ports:
+        number = f"{port['PublishedPort']}/{port['Protocol']}".removesuffix("/tcp")
+        is_local = port.get("PublishMode") == "host"
+        yield f"port {number} of its node" if is_local else f"{host}:{number}"
+
+
+def _find_address(console: Console) -> str:
+    try:
+        return str(console.engine.get("/info")["Swarm"].get("NodeAddr") or "*")
+    except DaemonError as error:
+        if error.status != HTTPStatus.FORBIDDEN:
+            raise
+        return "*"

@@ -1,0 +1,196 @@
+"""Keeps a stack's meaning, its project and the choices about its mounts. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from manager.access.caller import rights_in
+from manager.control.files import delete_file, list_file_users
+from manager.control.stacks.request import Deployment
+from manager.control.stacks.state import decode_state
+from manager.store import Transaction, View
+from manager.store.revisions import revisions_of
+from manager.store.volumes.rows import list_bindings
+from proto.deployments.projects import (
+    FILES,
+    HOST,
+    MOUNTS_MAX,
+    PART_LABEL,
+    VOLUME,
+    WireMount,
+    WireStoredProject,
+)
+from proto.levels import COMPOSE_LEVEL
+from proto.objects import (
+    LocalVolume,
+    ProjectMount,
+    ReplicatedVolume,
+    Service,
+    StackProject,
+    VolumeContent,
+)
+from proto.states import TaskState
+
+LEVEL_PROBLEM = f"Compose's meaning needs feature level {COMPOSE_LEVEL}: upgrade all managers"
+
+
+class Verdict(NamedTuple):
+    """The project to store, and why the deployment needs a confirmation; "" if it needs none."""
+
+    project: StackProject | None
+    question: str = ""
+    problems: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+
+
+def find_project(view: View, stack: str) -> StackProject | None:
+    """Return the project of a stack that has Compose's meaning."""
+    revisions = revisions_of(view, stack)
+    return revisions[0].project if revisions else None
+
+
+def describe_project(view: View, stack: str) -> WireStoredProject:
+    """Return what a client needs to choose between files and volumes."""
+    project, services = find_project(view, stack), list(view.services.find("stack", stack))
+    rights = rights_in(view)
+    volumes: list[LocalVolume | ReplicatedVolume] = [
+        *(row for row in view.table(LocalVolume) if row.content is not VolumeContent.EMPTY),
+        *view.table(ReplicatedVolume),
+    ]
+    names = {
+        row.name
+        for row in volumes
+        if row.name.startswith(f"{stack}_") and rights.knows("volume", row.collection)
+    }
+    return WireStoredProject(
+        meaning="compose" if project else "stack" if services else "",
+        origin=project.origin if project else "",
+        mounts=[_describe_mount(view, mount) for mount in project.mounts] if project else [],
+        volumes=sorted(names),
+        binds={row.spec.name: found for row in services if (found := _list_binds(view, row))},
+    )
+
+
+def _describe_mount(view: View, mount: ProjectMount) -> WireMount:
+    if mount.kind == HOST:
+        return WireMount(mount.source, HOST, host_path=mount.place)
+    is_whole = all(view.secrets.count("name", part) for part in mount.parts)
+    parts = list(mount.parts) if is_whole else []
+    if mount.kind == FILES:
+        return WireMount(mount.source, FILES, parts=parts)
+    return WireMount(mount.source, VOLUME, mount.place, mount.subpath, parts=parts)
+
+
+def _list_binds(view: View, service: Service) -> dict[str, str]:
+    """Return the writable bind mounts by target, unless no task of the service has ever started."""
+    states = [task.status.state for task in view.tasks.find("service_id", service.id)]
+    has_started = any(s >= TaskState.RUNNING and s is not TaskState.REJECTED for s in states)
+    if TaskState.REJECTED in states and not (has_started or service.served_version):
+        return {}
+    mounts = service.spec.task.container.mounts
+    return {m.target: m.source for m in mounts if m.type == "bind" and not m.read_only}
+
+
+def judge_project(view: View, deployment: Deployment) -> Verdict:
+    """Compare a deployment's meaning and project with those of its stack."""
+    stored, wanted = find_project(view, deployment.stack), deployment.project
+    warnings = tuple(_warn_of_left_data(stored, deployment))
+    if wanted is None:
+        if stored is None or deployment.restores:
+            return Verdict(None, warnings=warnings)
+        problem = (
+            "it has Compose's meaning, but its files were read with that of docker stack: deploy "
+            "it with `swarm up`"
+        )
+        return Verdict(None, problems=(problem,))
+    if view.feature_level < COMPOSE_LEVEL:
+        return Verdict(None, problems=(LEVEL_PROBLEM,))
+    question = "" if deployment.restores else _find_question(view, stored, deployment)
+    problems = list(_find_left_data(view, deployment)) if question else []
+    if question and not deployment.is_confirmed:
+        problems.append(f"{question}: confirm the change, or choose another name")
+    return Verdict(_merge(stored or StackProject(), wanted), question, tuple(problems), warnings)
+
+
+def _merge(stored: StackProject, wanted: StackProject) -> StackProject:
+    """Remember the choices for paths that are not mounted now, as those of another profile."""
+    sources = {mount.source for mount in wanted.mounts}
+    idle = (replace(m, is_used=False, parts=()) for m in stored.mounts if m.source not in sources)
+    return StackProject(wanted.origin or stored.origin, (*wanted.mounts, *idle)[:MOUNTS_MAX])
+
+
+def _find_question(view: View, stored: StackProject | None, deployment: Deployment) -> str:
+    stack, wanted = deployment.stack, deployment.project or StackProject()
+    if not view.services.count("stack", stack):
+        return ""
+    if stored is None:
+        return f"stack {stack} has the meaning of docker stack, and would get Compose's"
+    if wanted.origin in {"", stored.origin}:
+        return ""
+    # A folder may have been moved or copied. Two repositories may come from one template.
+    is_folder = any(origin[:1] in {"", "/"} for origin in (stored.origin, wanted.origin))
+    texts = decode_state(revisions_of(view, stack)[0].data).compose_files.values()
+    if is_folder and sorted(texts) == sorted(deployment.compose_files.values()):
+        return ""
+    return f"stack {stack} belongs to another project ({stored.origin or 'a pasted file'})"
+
+
+def _list_places(deployment: Deployment) -> set[str]:
+    specs = (wanted.spec for wanted in deployment.services)
+    return {mount.source for spec in specs for mount in spec.task.container.mounts}
+
+
+def _find_left_data(view: View, deployment: Deployment) -> Iterator[str]:
+    """Yield the data that no service would have after another project has taken the stack over."""
+    wanted = {row.spec.name: row.spec.task.container for row in deployment.services}
+    places = _list_places(deployment) | set(deployment.replaced_binds)
+    for service in sorted(view.services.find("stack", deployment.stack), key=lambda s: s.spec.name):
+        name = service.spec.name
+        if name not in wanted and not deployment.prunes:
+            continue
+        empty = {row.name for row, _ in list_bindings(view, service)} - {
+            row.name
+            for row, _ in list_bindings(view, service)
+            if row.content is not VolumeContent.EMPTY
+        }
+        binds = _list_binds(view, service)
+        for mount in service.spec.task.container.mounts:
+            is_volume = mount.type == "volume" and mount.source not in {"", *empty}
+            if mount.source not in places and (is_volume or mount.target in binds):
+                yield (
+                    f"service {name} would leave its data in {mount.source} behind: keep that "
+                    f"mount in the file, or first run `swarm service rm {name}`"
+                )
+
+
+def _warn_of_left_data(stored: StackProject | None, deployment: Deployment) -> Iterator[str]:
+    places = _list_places(deployment) if stored else set()
+    for mount in stored.mounts if stored else ():
+        if mount.is_used and mount.place and mount.place not in places:
+            noun = "volume" if mount.kind == VOLUME else "the node's path"
+            yield (
+                f"the data of {mount.source} stays in {noun} {mount.place}, which this deployment "
+                "does not mount"
+            )
+
+
+def remove_unused_parts(tx: Transaction, stack: str) -> None:
+    """Remove the secrets with a project's files that no revision and no service needs."""
+    projects = (row.project for row in revisions_of(tx, stack) if row.project)
+    needed = {part for project in projects for mount in project.mounts for part in mount.parts}
+    unused = [
+        row
+        for row in tx.secrets.find("stack", stack)
+        if PART_LABEL in row.spec.labels and row.spec.name not in needed
+        if not list_file_users(tx, row) and rights_in(tx).allows("secret.remove", row.collection)
+    ]
+    # A revision also has the services that its files left out.
+    states = [decode_state(row.data) for row in revisions_of(tx, stack)] if unused else []
+    specs = (spec for state in states for spec in state.services.values())
+    used = {ref.secret_id for spec in specs for ref in spec.task.container.secrets}
+    for row in unused:
+        if row.id not in used:
+            delete_file(tx, row)

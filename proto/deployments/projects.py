@@ -1,0 +1,75 @@
+"""The JSON about a stack that has Compose's meaning, and its limits. Pure."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, Final, Literal
+
+import msgspec
+
+FILES: Final = "files"
+VOLUME: Final = "volume"
+HOST: Final = "host"
+PACKED_BYTES_MAX = 16 * 1024 * 1024
+"""The compressed size of all files that one deployment takes from its project."""
+MOUNTS_MAX = 500
+PART_LABEL = "swarm.project.source"
+"""The label of a secret that has a project's files. Its value is their path."""
+
+_Text = Annotated[str, msgspec.Meta(max_length=4096)]
+_Name = Annotated[str, msgspec.Meta(max_length=255)]
+_REMOTE = re.compile(
+    r"(?:\w+://)?(?:[^/]*@)?(?P<host>\[.*?\]|[^/:]+)(?::\d+/|[:/])(?P<path>[^?#]*)"
+)
+
+
+class WireMount(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_fields=True):
+    """What becomes of a mounted path of a project, such as `./data`.
+
+    It travels as `files` in the secrets `Parts`, is at `Subpath` of a `volume` whose first content
+    they have, or stays a bind mount of `HostPath`. `Note` says so in words.
+    """
+
+    source: _Text
+    kind: Literal["files", "volume", "host"]
+    volume: _Name = ""
+    subpath: _Text = ""
+    host_path: _Text = ""
+    parts: Annotated[list[_Name], msgspec.Meta(max_length=100)] = []
+    note: str = ""
+
+
+class WireProject(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_fields=True):
+    """Gives a deployment Compose's meaning.
+
+    `Origin` is the project's repository or folder; "" keeps the stack's. A stack of the other
+    meaning or of another project is changed only if that is `Confirmed`, and if it leaves no data
+    behind but that of `ReplacedBinds`.
+    """
+
+    origin: _Text = ""
+    mounts: Annotated[list[WireMount], msgspec.Meta(max_length=MOUNTS_MAX)] = []
+    confirmed: bool = False
+    replaced_binds: list[str] = []
+
+
+class WireStoredProject(msgspec.Struct, frozen=True, rename="pascal"):
+    """What the next deployment of a stack has to respect. A new stack has no `Meaning`.
+
+    `Volumes` are those with the stack's prefix. `Binds` has the paths to which tasks may have
+    written, by service and target.
+    """
+
+    meaning: Literal["", "stack", "compose"] = ""
+    origin: str = ""
+    mounts: list[WireMount] = []
+    volumes: list[str] = []
+    binds: dict[str, dict[str, str]] = {}
+
+
+def name_repository(url: str, directory: str = "") -> str:
+    """Return the origin of a project in git: one for SSH and HTTPS, without a password."""
+    found = _REMOTE.match(url)
+    host, path = (found["host"].lower(), found["path"]) if found else ("", url)
+    inner = "/".join(part for part in directory.split("/") if part not in {"", "."})
+    return f"{host}/{path.strip('/').removesuffix('.git')}{'#' * bool(inner)}{inner}"

@@ -1,0 +1,1 @@
+"""Turns the mounted paths of a project into files that travel, and volumes."""

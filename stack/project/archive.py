@@ -1,0 +1,117 @@
+"""Packs a file or folder of a project. Equal files give equal bytes, so no task restarts. Pure."""
+
+from __future__ import annotations
+
+import gzip
+import io
+import posixpath
+import stat
+import tarfile
+from collections.abc import Callable, Collection, Iterable, Iterator
+from typing import NamedTuple, Protocol
+
+from proto.containers.archives import ENTRIES_MAX, ROOT_NAME, UNPACKED_BYTES_MAX
+from proto.deployments.projects import PACKED_BYTES_MAX
+from proto.errors import InvalidError
+
+_PRIVATE_NAMES = frozenset({".git", ".env"})
+_TYPES = {
+    stat.S_IFREG: tarfile.REGTYPE,
+    stat.S_IFDIR: tarfile.DIRTYPE,
+    stat.S_IFLNK: tarfile.SYMTYPE,
+}
+
+
+class Entry(NamedTuple):
+    """A file, folder or link. `mode` has its type too."""
+
+    name: str
+    mode: int
+    size: int = 0
+    link: str = ""
+
+    @property
+    def is_folder(self) -> bool:
+        """Whether it is a folder, and no link to one."""
+        return stat.S_ISDIR(self.mode)
+
+
+class Folder(Protocol):
+    """The files of a project, by absolute paths. Each method raises `OSError`."""
+
+    def find(self, path: str) -> Entry | None:
+        """Describe what a path leads to, under the name ""; None if it does not exist."""
+
+    def list_children(self, path: str) -> list[Entry]:
+        """Describe what is in a folder, without following links."""
+
+    def read(self, path: str, size: int) -> bytes:
+        """Return the content of a file that had a size when it was listed."""
+
+
+def walk(folder: Folder, path: str, top: Entry, skipped: Collection[str]) -> Iterator[Entry]:
+    """Yield what travels of a path, parents first. The paths `skipped` are left out."""
+    waiting = [top]
+    while waiting:
+        entry = waiting.pop()
+        here = join_path(path, entry.name)
+        if here in skipped:
+            continue
+        yield entry
+        if entry.is_folder:
+            waiting += (
+                child._replace(name=posixpath.join(entry.name, child.name))
+                for child in sorted(folder.list_children(here), reverse=True)
+                if child.name not in _PRIVATE_NAMES and stat.S_IFMT(child.mode) in _TYPES
+            )
+
+
+def join_path(path: str, name: str) -> str:
+    """Return the path of an entry; the name "" is the path itself."""
+    return posixpath.join(path, name) if name else path
+
+
+class Packer:
+    """Packs the archives of one deployment, within limits that they share."""
+
+    def __init__(self) -> None:
+        """Begin with nothing packed."""
+        self._entries = self._unpacked = self._packed = 0
+
+    def admit(self, entries: Iterable[Entry]) -> list[Entry]:
+        """List entries before anything is read; raises `InvalidError` at the first one too many."""
+        found, size = [], self._unpacked
+        for entry in entries:
+            found.append(entry)
+            size += entry.size
+            if self._entries + len(found) > ENTRIES_MAX:
+                raise InvalidError(f"the mounted files would be more than {ENTRIES_MAX}")
+            if size > UNPACKED_BYTES_MAX:
+                raise InvalidError(f"the mounted files would exceed {UNPACKED_BYTES_MAX >> 20} MiB")
+        return found
+
+    def pack(self, entries: list[Entry], read: Callable[[Entry], bytes]) -> bytes:
+        """Return the archive of admitted entries; raises `InvalidError` if it is too large."""
+        output = io.BytesIO()
+        with (
+            gzip.GzipFile(fileobj=output, mode="wb", compresslevel=6, mtime=0) as compressed,
+            tarfile.open(fileobj=compressed, mode="w", encoding="utf-8") as archive,
+        ):
+            for entry in entries:
+                info = tarfile.TarInfo(join_path(ROOT_NAME, entry.name))
+                info.type, info.mode = _TYPES[stat.S_IFMT(entry.mode)], entry.mode & 0o1777
+                data = read(entry) if entry.size else b""
+                info.size, info.linkname = len(data), entry.link
+                archive.addfile(info, io.BytesIO(data))
+                self._check_packed(output.tell())
+        self._check_packed(output.tell())
+        self._entries += len(entries)
+        self._unpacked += sum(entry.size for entry in entries)
+        self._packed += output.tell()
+        return output.getvalue()
+
+    def _check_packed(self, size: int) -> None:
+        if self._packed + size > PACKED_BYTES_MAX:
+            raise InvalidError(
+                f"the mounted files would exceed {PACKED_BYTES_MAX >> 20} MiB when compressed"
+            )

@@ -1,0 +1,230 @@
+"""Plans what a deployment takes from its project, and says so. Pure."""
+
+from __future__ import annotations
+
+import posixpath
+import stat
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from msgspec.structs import replace
+
+from gotext.units import human_size
+from proto.deployments.projects import FILES, HOST, MOUNTS_MAX, WireMount, WireStoredProject
+from proto.errors import InvalidError
+from proto.text import printable, system_reason
+from stack.compose.meaning import MOUNT_CHOICES
+from stack.loading import Manifest
+from stack.project import guessing
+from stack.project.archive import Entry, Folder, Packer, join_path, walk
+from stack.project.choosing import Chooser
+from stack.project.rewriting import rewrite_manifest
+from stack.project.sources import EMPTY, Source, find_sources, read_overrides
+from stack.project.texts import TextFolder
+
+_PART_BYTES = 480 * 1024  # Below the limit of a secret.
+_STACK_CHARACTERS = 30  # What a secret's name has left for that of the stack.
+
+
+@dataclass
+class ProjectPlan:
+    """What becomes of a project's mounts.
+
+    Attributes:
+        manifest: has secrets, volumes and labels in place of them, even if there are problems.
+        replaced_binds: the paths of nodes that services give up, as the warnings say.
+        inputs: the paths whose change would change the plan.
+    """
+
+    manifest: Manifest
+    mounts: list[WireMount] = field(default_factory=list)
+    replaced_binds: list[str] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+    inputs: list[str] = field(default_factory=list)
+
+
+def plan_project(
+    stack: str, manifest: Manifest, directory: str, stored: WireStoredProject, folder: Folder
+) -> ProjectPlan:
+    """Choose what becomes of each mounted path, and pack the files.
+
+    With a `TextFolder`, which has only some of a project's files, the others stay as they are.
+    """
+    return _Planner(stack, manifest, directory, stored, folder).run()
+
+
+class _Planner:
+    def __init__(
+        self,
+        stack: str,
+        manifest: Manifest,
+        directory: str,
+        stored: WireStoredProject,
+        folder: Folder,
+    ) -> None:
+        self._stack = stack
+        self._directory = directory
+        self._folder = folder
+        self._volumes = {*stored.volumes, *(mount.volume for mount in stored.mounts)}
+        self._sources = find_sources(manifest, directory)
+        self._chooser = Chooser(stack, self._sources, folder, stored)
+        self._packer = Packer()
+        self._contents: dict[str, bytes] = {}
+        problems, warnings = read_overrides(manifest, directory, self._sources)
+        self._plan = ProjectPlan(manifest, problems=problems, warnings=warnings)
+
+    def run(self) -> ProjectPlan:
+        plan, chosen = self._plan, self._chooser.chosen
+        if len(self._sources) > MOUNTS_MAX:
+            plan.problems.append(f"more than {MOUNTS_MAX} paths are mounted: mount their folders")
+            self._sources.clear()
+        for source in self._sources.values():
+            try:
+                self._chooser.choose(source)
+            except OSError as error:
+                self._fail(source, error)
+        # Files come first, since a volume can do without its first content.
+        for path in sorted(chosen, key=lambda path: chosen[path].kind != FILES):
+            try:
+                chosen[path] = self._fill(self._sources[path], chosen[path])
+            except (OSError, InvalidError) as error:
+                self._fail(self._sources[path], error)
+        plan.mounts = list(chosen.values())
+        plan.manifest = rewrite_manifest(plan.manifest, self._sources, chosen, self._contents)
+        return plan
+
+    def _explain(self, error: OSError | InvalidError) -> str:
+        if isinstance(error, InvalidError):
+            return error.message
+        name = posixpath.relpath(error.filename, self._directory) if error.filename else "it"
+        return f"cannot read {printable(name, 300)}: {system_reason(error)}"
+
+    def _fail(self, source: Source, error: OSError | InvalidError) -> None:
+        subject = f"service {source.uses[0].service}: mount {printable(source.name, 300)}"
+        self._plan.problems.append(f"{subject}: {self._explain(error)}")
+
+    def _warn(self, source: Source, text: str) -> None:
+        self._plan.warnings.append(f"mount {printable(source.name, 300)}: {text}")
+
+    def _fill(self, source: Source, mount: WireMount) -> WireMount:
+        if mount.kind == HOST:
+            note = f"stays a bind mount of {mount.host_path} on the node, which has its data"
+            return replace(mount, note=note)
+        for path in dict.fromkeys(self._chooser.find_binds(source)):
+            self._plan.replaced_binds.append(path)
+            self._warn(source, f"tasks no longer use {path} on their node, which stays as it is")
+        top = self._folder.find(source.path)
+        if top and not (top.is_folder or stat.S_ISREG(top.mode)):
+            raise InvalidError(
+                "a socket or device cannot travel: use its absolute path on the node"
+            )
+        if mount.kind == FILES:
+            return self._fill_files(source, mount, top)
+        return self._fill_volume(source, mount, top)
+
+    def _fill_files(self, source: Source, mount: WireMount, top: Entry | None) -> WireMount:
+        self._plan.inputs.append(source.path)
+        if top is None:
+            if mount.parts and isinstance(self._folder, TextFolder):
+                return replace(mount, note="read-only files, which stay as they are")
+            if mount.parts or guessing.is_file_name(source.name, source.targets):
+                raise InvalidError("the project has no such file: add it, or remove the mount")
+            self._warn(source, "it does not exist, so tasks get an empty folder")
+            return replace(mount, note="read-only files (none)")
+        try:
+            entries = self._packer.admit(self._walk(source, mount, top))
+            parts = self._pack(source, source.path, entries, "files")
+        except InvalidError as error:
+            remedy = f"COPY them into the image, or for data set {_override(source, EMPTY)}"
+            raise InvalidError(f"{error.message}: {remedy}") from error
+        self._plan.inputs += (join_path(source.path, entry.name) for entry in entries)
+        note = f"read-only files ({_measure(entries)})"
+        if top.is_folder and not source.override and any(use.is_writable for use in source.uses):
+            note += f"; if tasks write there, set {_override(source, 'volume')}"
+        return replace(mount, parts=parts, note=note)
+
+    def _fill_volume(self, source: Source, mount: WireMount, top: Entry | None) -> WireMount:
+        if mount.volume != f"{self._stack}_{source.name_object(self._stack)}":
+            return replace(mount, note=f"{mount.subpath} in volume {mount.volume}")
+        note = f"volume {mount.volume}"
+        has_content = source.override != EMPTY and self._has_content(source, top)
+        if mount.volume in self._volumes:
+            if has_content:
+                note += ", which keeps its data; the project's copy is not uploaded"
+            is_dropped = source.override == EMPTY and not mount.subpath
+            return replace(mount, note=note, parts=[] if is_dropped else mount.parts)
+        if top and has_content:
+            try:
+                entries = self._list_seed(source, mount, top)
+                parts = self._pack_seed(source, mount, entries)
+            except (OSError, InvalidError) as error:
+                if source.override:
+                    raise
+                reason = self._explain(error)
+                self._warn(
+                    source, f"its data is NOT uploaded, so its volume starts empty: {reason}"
+                )
+            else:
+                remedy = f"to start without it, set {_override(source, EMPTY)}"
+                self._warn(source, f"its data is uploaded this once, to fill its volume; {remedy}")
+                return replace(mount, parts=parts, note=f"new {note}, with {_measure(entries)}")
+        blank = [Entry("", top.mode if top else stat.S_IFREG | 0o600)]
+        parts = self._pack_seed(source, mount, blank) if mount.subpath else []
+        return replace(mount, parts=parts, note=f"new {note}, empty")
+
+    def _has_content(self, source: Source, top: Entry | None) -> bool:
+        if top is None or not top.is_folder:
+            return bool(top and top.size)
+        try:
+            children = self._folder.list_children(source.path)
+        except PermissionError:
+            return True  # A container has written it under its own user.
+        return any(child.name not in guessing.PLACEHOLDERS for child in children)
+
+    def _walk(self, source: Source, mount: WireMount, top: Entry) -> Iterable[Entry]:
+        """Leave out data that is kept elsewhere, also that of services which are not deployed."""
+        known = {
+            posixpath.normpath(posixpath.join(self._directory, name)): other
+            for name, other in self._chooser.stored.items()
+        }
+        skipped = {
+            path
+            for path, other in (known | self._chooser.chosen).items()
+            if other.kind == HOST or other.volume not in {"", mount.volume}
+        }
+        skipped |= {path for path, other in self._sources.items() if other.override == EMPTY}
+        return walk(self._folder, source.path, top, skipped)
+
+    def _list_seed(self, source: Source, mount: WireMount, top: Entry) -> list[Entry]:
+        entries = self._packer.admit(self._walk(source, mount, top))
+        if not source.override and guessing.has_server_files(entry.name for entry in entries):
+            raise InvalidError("a copy of a database server's files may be torn; restore a dump")
+        return entries
+
+    def _pack_seed(self, source: Source, mount: WireMount, entries: list[Entry]) -> list[str]:
+        if not mount.subpath:
+            return self._pack(source, source.path, entries, "seed")
+        inside = [Entry("", stat.S_IFDIR | 0o755), entries[0]._replace(name=mount.subpath)]
+        return self._pack(source, posixpath.dirname(source.path), inside, "seed")
+
+    def _pack(self, source: Source, path: str, entries: list[Entry], purpose: str) -> list[str]:
+        data = self._packer.pack(
+            entries, lambda entry: self._folder.read(join_path(path, entry.name), entry.size)
+        )
+        prefix = f"{self._stack[:_STACK_CHARACTERS]}_{source.name_object(self._stack)}.{purpose}"
+        parts = {
+            f"{prefix}{number}": data[start : start + _PART_BYTES]
+            for number, start in enumerate(range(0, len(data), _PART_BYTES), 1)
+        }
+        self._contents |= parts
+        return list(parts)
+
+
+def _override(source: Source, choice: str) -> str:
+    return f"`{MOUNT_CHOICES}: {{{printable(source.name, 300)}: {choice}}}`"
+
+
+def _measure(entries: list[Entry]) -> str:
+    count = sum(not entry.is_folder for entry in entries)
+    return f"{count} file{'s' * (count != 1)}, {human_size(sum(entry.size for entry in entries))}"

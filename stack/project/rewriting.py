@@ -1,0 +1,103 @@
+"""Replaces the mounts of a project in a manifest with volumes, secrets and labels. Pure."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from proto.containers.archives import ARCHIVES_LABEL, Archive, format_archives
+from proto.deployments.projects import FILES, HOST, PART_LABEL, WireMount
+from stack.loading import Manifest
+from stack.project.guessing import is_server_target
+from stack.project.sources import Source, is_project_mount, list_parents
+
+_Keys = dict[str, Any]
+
+
+def rewrite_manifest(
+    manifest: Manifest,
+    sources: Mapping[str, Source],
+    chosen: Mapping[str, WireMount],
+    contents: Mapping[str, bytes],
+) -> Manifest:
+    """Return a manifest that any stack could have. Parts without `contents` stay as they are."""
+    secrets, volumes = dict(manifest.get("secrets", {})), dict(manifest.get("volumes", {}))
+    seeds = {mount.volume: tuple(mount.parts) for mount in chosen.values() if mount.parts}
+    keys = {item.get("name"): key for key, item in volumes.items()}
+    for mount in chosen.values():
+        if mount.volume:
+            # The file can declare the volume by its name, to give it labels or a driver.
+            volumes[mount.volume] = volumes.get(keys.get(mount.volume), {"name": mount.volume})
+        for part in mount.parts:
+            secrets[part] = {"name": part, "external": True}
+            if part in contents:
+                labels = {PART_LABEL: mount.source}
+                secrets[part] = {"name": part, "labels": labels, "data": contents[part]}
+    inner = _find_inner_data(sources, chosen)
+    services = {
+        name: _rewrite_service(service, list(_list_mounts(service, inner)), chosen, seeds)
+        for name, service in manifest["services"].items()
+    }
+    return manifest | {"services": services, "secrets": secrets, "volumes": volumes}
+
+
+def _find_inner_data(
+    sources: Mapping[str, Source], chosen: Mapping[str, WireMount]
+) -> dict[str, list[str]]:
+    """Return the data that is kept apart from a mounted folder that contains it, by that folder."""
+    found: dict[str, list[str]] = {}
+    for path, mount in chosen.items():
+        if mount.kind == FILES or any(map(is_server_target, sources[path].targets)):
+            continue
+        for parent in list_parents(sources, path):
+            outer = chosen.get(parent.path)
+            if outer is None or (outer.kind, outer.volume) == (mount.kind, mount.volume):
+                break
+            found.setdefault(parent.path, []).append(path)
+    return found
+
+
+def _list_mounts(service: _Keys, inner: Mapping[str, list[str]]) -> Iterator[_Keys]:
+    """Yield a service's mounts, and one for the data in each mounted folder."""
+    own = service.get("volumes", ())
+    targets = {posixpath.normpath(volume.get("target", "")) for volume in own}
+    for volume in own:
+        yield volume
+        for path in inner.get(volume["source"], ()) if is_project_mount(volume) else ():
+            relative = posixpath.relpath(path, volume["source"])
+            target = posixpath.normpath(posixpath.join(volume.get("target", ""), relative))
+            if target not in targets:
+                targets.add(target)
+                yield volume | {"source": path, "target": target}
+
+
+def _rewrite_service(
+    service: _Keys,
+    mounts: list[_Keys],
+    chosen: Mapping[str, WireMount],
+    seeds: Mapping[str, tuple[str, ...]],
+) -> _Keys:
+    volumes, archives = [], []
+    for volume in mounts:
+        if not is_project_mount(volume):
+            volumes.append(volume)
+        elif (mount := chosen.get(volume["source"])) is not None:
+            target = posixpath.normpath(volume.get("target", ""))
+            kept = {"target": target, "read_only": volume.get("read_only", False)}
+            if mount.kind == FILES:
+                archives.append(Archive(target, tuple(mount.parts)))
+            elif mount.kind == HOST:
+                volumes.append(volume | {"type": "bind", "source": mount.host_path})
+            else:
+                options = {"nocopy": True, **({"subpath": mount.subpath} if mount.subpath else {})}
+                volumes.append(kept | {"type": "volume", "source": mount.volume, "volume": options})
+                # An empty volume should belong to a task that writes to it.
+                if mount.volume in seeds or mount.subpath or not kept["read_only"]:
+                    archives.append(Archive(target, seeds.get(mount.volume, ()), is_seed=True))
+    found = service | ({"volumes": volumes} if mounts else {})
+    if archives:
+        parts = dict.fromkeys(part for archive in archives for part in archive.parts)
+        found["secrets"] = [*service.get("secrets", ()), *({"source": part} for part in parts)]
+        found["labels"] = service.get("labels", {}) | {ARCHIVES_LABEL: format_archives(archives)}
+    return found

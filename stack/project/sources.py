@@ -1,0 +1,90 @@
+"""Finds the paths of a project that services mount, and what the files say about each. Pure."""
+
+from __future__ import annotations
+
+import hashlib
+import posixpath
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from proto.deployments.projects import FILES, VOLUME
+from proto.text import quoted
+from stack.compose.meaning import MOUNT_CHOICES, PROJECT_MOUNT
+from stack.loading import Manifest
+
+EMPTY = "empty"
+
+
+class Use(NamedTuple):
+    """A mount of a service."""
+
+    service: str
+    target: str
+    is_writable: bool
+
+
+@dataclass
+class Source:
+    """A mounted path. `name` is relative to the project, and `override` comes from the files."""
+
+    path: str
+    name: str
+    uses: list[Use] = field(default_factory=list)
+    override: str = ""
+
+    @property
+    def targets(self) -> list[str]:
+        """Its paths in containers."""
+        return [use.target for use in self.uses]
+
+    def name_object(self, stack: str) -> str:
+        """Return a name for its volume or secrets that no key of a compose file is likely to be."""
+        words = "-".join(re.findall(r"[a-z0-9]+", self.name.lower()))[-16:].strip("-")
+        digest = hashlib.sha256(f"{stack}/{self.name}".encode(errors="replace")).hexdigest()
+        return f"{words or 'project'}-{digest[:8]}"
+
+
+def is_project_mount(volume: Mapping[str, Any]) -> bool:
+    """Tell whether an item of a service's `volumes` mounts a path of the project."""
+    return volume.get("type") == PROJECT_MOUNT
+
+
+def find_sources(manifest: Manifest, directory: str) -> dict[str, Source]:
+    """Return the mounted paths by their absolute paths, parents first."""
+    found: dict[str, Source] = {}
+    for service, keys in manifest["services"].items():
+        for volume in filter(is_project_mount, keys.get("volumes", ())):
+            path = volume["source"]
+            name = posixpath.relpath(path, directory)
+            name = name if name.partition("/")[0] in {".", ".."} else f"./{name}"
+            target = posixpath.normpath(volume.get("target", ""))
+            use = Use(service, target, not volume.get("read_only"))
+            found.setdefault(path, Source(path, name)).uses.append(use)
+    return dict(sorted(found.items()))
+
+
+def list_parents(sources: Mapping[str, Source], path: str) -> Iterator[Source]:
+    """Yield the mounted folders that contain a path, the nearest first."""
+    while path != (parent := posixpath.dirname(path)):
+        path = parent
+        if path in sources:
+            yield sources[path]
+
+
+def read_overrides(
+    manifest: Manifest, directory: str, sources: Mapping[str, Source]
+) -> tuple[list[str], list[str]]:
+    """Give sources their overrides; return the problems and the warnings."""
+    given = manifest.get(MOUNT_CHOICES) or {}
+    problems, warnings = [], []
+    for name, choice in given.items():
+        source = sources.get(posixpath.normpath(posixpath.join(directory, str(name))))
+        if choice not in (FILES, VOLUME, EMPTY):
+            problems.append(f"{MOUNT_CHOICES}: {quoted(str(name))} must be files, volume or empty")
+        elif source is None:
+            warnings.append(f"{MOUNT_CHOICES}: no service mounts {quoted(str(name))}")
+        else:
+            source.override = choice
+    return problems, warnings
