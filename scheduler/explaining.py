@@ -114,6 +114,7 @@ def _in_detail(
             filters.NO_PLUGIN
             | filters.NO_PLATFORM
             | filters.NO_IMAGE_STORE
+            | filters.NO_FEATURE_LEVEL
             | filters.NOT_PERMITTED
             | filters.NO_ACCESS_LEVEL
         ):
@@ -135,6 +136,10 @@ def _unfit(node: Node, spec: TaskSpec, refusal: str) -> str:
         return f"it has no volume plugin {', '.join(sorted(name for _, name in missing))}"
     if refusal == filters.NO_IMAGE_STORE:
         return "its swarmd is too old to fetch the image from the cluster's store"
+    if refusal == filters.NO_FEATURE_LEVEL:
+        return (
+            f"its swarmd is too old: the task needs feature level {filters.find_task_level(spec)}"
+        )
     if refusal == filters.NOT_PERMITTED:
         return "the user who deployed the service lacked the permission node.schedule on it"
     if refusal == filters.NO_ACCESS_LEVEL:

@@ -14,7 +14,7 @@ from proto.errors import InvalidError
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.images.imagestore import level_for_image
 from proto.images.platform import architecture_of, os_of
-from proto.levels import ACCESS_LEVEL, REPLICATION_LEVEL
+from proto.levels import ACCESS_LEVEL, FEATURE_LEVEL, REPLICATION_LEVEL
 from proto.objects import (
     GenericResource,
     Node,
@@ -62,6 +62,7 @@ HOST_PORT_TAKEN = "host-mode port already in use"
 NO_PLATFORM = "unsupported platform"
 NO_PLUGIN = "missing plugin"
 NO_IMAGE_STORE = "swarmd too old for the image store"
+NO_FEATURE_LEVEL = "swarmd too old for this service"
 NOT_PERMITTED = "missing permission node.schedule"
 NO_ACCESS_LEVEL = "swarmd too old for collections"
 MAX_REPLICAS = "max replicas per node limit exceed"
@@ -184,7 +185,24 @@ def lasting_refusal(node: Node, spec: TaskSpec, constraints: Sequence[Constraint
         return NO_CONSTRAINT
     if not has_platform(spec, node):
         return NO_PLATFORM
-    return None if can_fetch_image(spec, node) else NO_IMAGE_STORE
+    return find_version_refusal(spec, node)
+
+
+def find_version_refusal(spec: TaskSpec, node: Node) -> str | None:
+    """Return why a node's swarmd is too old for a task; None if it is not."""
+    if not can_fetch_image(spec, node):
+        return NO_IMAGE_STORE
+    level = node.description.engine.feature_level
+    return NO_FEATURE_LEVEL if level < FEATURE_LEVEL and level < find_task_level(spec) else None
+
+
+def find_task_level(spec: TaskSpec) -> int:
+    """Return the feature level that a node needs for the labels of a task's container."""
+    if not spec.container.labels:
+        return 0
+    from proto.containers.nodelevel import find_node_level  # noqa: PLC0415 -- late
+
+    return find_node_level(spec.container)
 
 
 def may_use_node(spec: TaskSpec, node: Node) -> bool:

@@ -15,6 +15,7 @@ from proto.images.storenames import STORE_LABEL
 from proto.objects import Node, Platform, TaskSpec
 from scheduler.filters import (
     constraints_of,
+    find_task_level,
     lasting_refusal,
     names_replicated_driver,
     needed_plugins,
@@ -23,7 +24,7 @@ from scheduler.filters import (
 KINDS_MAX = 1000
 """For how many kinds of specs the answer is kept."""
 
-_Key = tuple[tuple[str, ...], tuple[Platform, ...], object, str | None, object]
+_Key = tuple[tuple[str, ...], tuple[Platform, ...], object, str | None, object, int]
 
 
 class Suitable(msgspec.Struct, frozen=True):
@@ -60,7 +61,8 @@ class Fleet:
         source = spec.container.labels.get(STORE_LABEL)
         placement, ownership = spec.placement, spec.ownership
         permitted = None if ownership is None else (ownership.nodes, ownership.has_default_nodes)
-        key = (placement.constraints, placement.platforms, plugins, source, permitted)
+        level = find_task_level(spec)
+        key = (placement.constraints, placement.platforms, plugins, source, permitted, level)
         found = self._kinds.get(key)
         if found is None:
             if len(self._kinds) >= KINDS_MAX:

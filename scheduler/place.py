@@ -26,8 +26,8 @@ from scheduler.filters import (
     NODE_UNAVAILABLE,
     Candidate,
     TaskGroup,
-    can_fetch_image,
     constraints_of,
+    find_version_refusal,
     first_refusal,
     has_platform,
     lasting_refusal,
@@ -166,7 +166,9 @@ def suits(spec: TaskSpec, node: Node) -> bool:
     The node's state and availability do not matter here.
     """
     return (
-        meets_constraints(spec, node) and has_platform(spec, node) and can_fetch_image(spec, node)
+        meets_constraints(spec, node)
+        and has_platform(spec, node)
+        and find_version_refusal(spec, node) is None
     )
 
 

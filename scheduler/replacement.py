@@ -52,9 +52,18 @@ def difference_of(old: ServiceSpec, new: ServiceSpec) -> Difference:
         return Difference.NONE
     if msgspec.structs.replace(before, placement=after.placement) == after:
         return Difference.PLACEMENT
-    if has_swap(new.labels) and differs_in_contents(old, new):
+    is_swap = has_swap(new.labels) and differs_in_contents(old, new)
+    if is_swap and find_fixed_contents(old) == find_fixed_contents(new):
         return Difference.CONTENTS
     return Difference.TEMPLATE
+
+
+def find_fixed_contents(spec: ServiceSpec) -> dict[str, int]:
+    """Return those of `contents_of` a spec that cannot be swapped: archives and variables."""
+    from proto.containers.embedded import find_embedded_secrets  # noqa: PLC0415 -- late
+
+    secrets = find_embedded_secrets(spec.task.container).values()
+    return {secret.secret_id: secret.version for secret in secrets}
 
 
 def differs_in_contents(old: ServiceSpec, new: ServiceSpec) -> bool:

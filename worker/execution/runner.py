@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, TypeVar, assert_never
 from weakref import WeakValueDictionary
 
+import msgspec
 import structlog
 
 from disk import jobthread
@@ -30,6 +31,7 @@ from proto.errors import (
     with_message,
 )
 from proto.ids import ContainerID, ImageID, TaskID, container_id_of
+from proto.names import clean_target
 from proto.objects import Ownership, RegistryAuth, ownership_of
 from proto.services.choices import FILE_SIGNAL
 from proto.sessions.assignments import FileContent
@@ -94,7 +96,7 @@ from worker.task.events import (
     WaitFailed,
     Waiting,
 )
-from worker.task.files import file_ids_of, files_of
+from worker.task.files import drop_covered_mounts, file_ids_of, files_of, list_archive_targets
 from worker.task.ports import ports_of
 from worker.volume.holds import VolumeGate, VolumeHolds, lack_gate
 from worker.volume.store import VolumeStore
@@ -377,6 +379,7 @@ class Runner:
             assignment = with_places(assignment, places)
         templates = Templates(assignment, self._node)
         planned = planned_mounts(assignment, image.config, templates)
+        planned = drop_covered_mounts(assignment, planned)
         task_id = assignment.task.id
         with self.waits.on(task_id, "its network to be created"):
             own = None
@@ -400,7 +403,7 @@ class Runner:
             prepared,
             netns_path=netns_path,
             mounts=(
-                *await self._mounts(planned, container_id, ownership_of(assignment.spec.task)),
+                *await self._mounts(planned, container_id, assignment),
                 *self._api_mounts(assignment),
             ),
             node_address=str(gateway.ip) if netns_path and gateway is not None else "127.0.0.1",
@@ -462,12 +465,14 @@ class Runner:
             await self._api_sockets.remove(task_id)
 
     async def _mounts(
-        self, planned: Sequence[PlannedMount], container_id: ContainerID, ownership: Ownership
+        self, planned: Sequence[PlannedMount], container_id: ContainerID, assignment: Assignment
     ) -> tuple[ContainerMount, ...]:
         """Return a container's mounts with their sources; volumes are created if necessary."""
+        ownership = ownership_of(assignment.spec.task)
+        seeds = list_archive_targets(assignment, is_seed=True)
 
         def mounts() -> tuple[ContainerMount, ...]:
-            return tuple(self._mounted(one, container_id, ownership) for one in planned)
+            return tuple(self._mounted(one, container_id, ownership, seeds) for one in planned)
 
         if any(one.volume is not None and self._volumes.is_slow(one.volume) for one in planned):
             # A plugin or a file server may not answer: nobody else waits for this thread.
@@ -475,14 +480,21 @@ class Runner:
         return mounts()
 
     def _mounted(
-        self, planned: PlannedMount, container_id: ContainerID, ownership: Ownership
+        self,
+        planned: PlannedMount,
+        container_id: ContainerID,
+        ownership: Ownership,
+        seeds: frozenset[str],
     ) -> ContainerMount:
         path = None
         if planned.volume is not None:
             path = self._volumes.resolve(
                 planned.volume, container_id, self._clock.wall(), ownership=ownership
             )
-        return self._volumes.kept_inside(container_mount(planned, path))
+        mount = self._volumes.kept_inside(container_mount(planned, path))
+        if path is not None and mount.source == path.path and clean_target(mount.target) in seeds:
+            return msgspec.structs.replace(mount, seed_record=path.record)
+        return mount
 
     def _cancel_preparation(self, task_id: TaskID) -> None:
         self._cancelled.add(task_id)

@@ -33,6 +33,7 @@ from worker.files import beneath, kernel
 from worker.files.tree import Cursor, remove
 
 MARK = "filling"
+_SEEDED = "seeded"
 # The temporary name of an entry while it is created.
 UNFINISHED = ".swarm-filling"
 _COPY_BYTES = 1 << 22
@@ -48,6 +49,18 @@ def is_begun(record: Path) -> bool:
     `record` is the directory with the marker.
     """
     return (record / MARK).exists()
+
+
+def is_seeded(record: Path) -> bool:
+    """Tell whether a volume has had content, so that it gets no seed even if it is empty."""
+    return (record / _SEEDED).exists()
+
+
+def mark_seeded(record: Path) -> None:
+    """Keep a volume from ever getting a seed."""
+    if not is_seeded(record):
+        (record / _SEEDED).touch()
+        sync_directory(record)
 
 
 def is_due(volume: str, record: Path) -> bool:

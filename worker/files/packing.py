@@ -12,7 +12,7 @@ import os
 import posixpath
 import stat
 import tarfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import msgspec
@@ -95,10 +95,15 @@ def status_of(root: int, path: str) -> PathStatus:
 
 def resolved(root: int, path: str) -> str:
     """Return where a path of a container leads through all links, even if nothing is there."""
+    return resolve_links(path, lambda step: read_link(root, step))
+
+
+def resolve_links(path: str, read: Callable[[str], str]) -> str:
+    """Resolve a path as text; `read` returns the target of a link, and "" for anything else."""
     left, found, links = path.split("/")[::-1], "/", 0
     while left:
         step = posixpath.normpath(posixpath.join(found, left.pop()))
-        target = _target_of(root, step) if links < beneath.LINKS_MAX else ""
+        target = read(step) if links < beneath.LINKS_MAX else ""
         if target:
             links += 1
             found = "/" if target.startswith("/") else found
@@ -108,7 +113,7 @@ def resolved(root: int, path: str) -> str:
     return found
 
 
-def _target_of(root: int, path: str) -> str:
+def read_link(root: int, path: str) -> str:
     """Return what a link says; "" if the path has no link at its end."""
     try:
         link = beneath.open_in_root(root, path, os.O_PATH | os.O_NOFOLLOW)

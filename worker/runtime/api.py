@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import Literal, Protocol
 
@@ -24,6 +24,8 @@ from proto.objects import Mount
 from proto.sessions.logs import LogOptions, LogRecord
 
 UMASK_DEFAULT = 0o022
+RESTORE_PREFIX = "swarm-restore-"
+"""Begins the name of a volume that a restore or a drill fills, and that gets no seed."""
 
 
 class Value(msgspec.Struct, frozen=True, kw_only=True):
@@ -49,6 +51,8 @@ class ContainerMount(Value, frozen=True):
     fill_record: str = ""
     # Options of the source's own mount, which a container with IDs of its own cannot take away.
     kept_options: tuple[str, ...] = ()
+    # Like `fill_record`, for a volume whose first content is a `ContainerArchive`.
+    seed_record: str = ""
 
 
 class ContainerHook(Value, frozen=True):
@@ -88,6 +92,32 @@ class ContainerFile(Value, frozen=True):
     def __repr__(self) -> str:
         """Hide the content."""
         return f"ContainerFile({self.target!r}, content hidden)"
+
+
+class ArchiveEntry(Value, frozen=True):
+    """An entry of an archive. `path` is below the top entry, and has no `.` or `..` in it."""
+
+    path: str
+    kind: Literal["file", "folder", "link"]
+    mode: int
+    chunks: Iterable[memoryview] = ()
+    link: str = ""
+
+
+class ContainerArchive(ContainerFile, frozen=True):
+    """A file or folder that belongs to the container's user. It has no `data`.
+
+    Attributes:
+        extract: calls a function with each entry, and blocks; None for an empty folder.
+        is_seed: whether it fills the volume at `target`, instead of being mounted there.
+    """
+
+    extract: Callable[[Callable[[ArchiveEntry], None]], None] | None = None
+    is_seed: bool = False
+
+
+class ContainerVariables(ContainerFile, frozen=True):
+    """The container's `SecretValues` as JSON. It has no `target`."""
 
 
 DeviceLimits = tuple[tuple[str, int], ...]
@@ -540,7 +570,8 @@ class Runtime(Protocol):
         The command has the container's environment, user and working directory. `env` adds
         variables; `user` and `working_dir` replace the others unless they are "". The output
         contains both streams, and may be cut after 4096 bytes. A command that takes longer than
-        `timeout` seconds is killed, and `TimeoutError` is raised.
+        `timeout` seconds is killed, and `TimeoutError` is raised. Secret variables are filled in
+        in `argv`, and hidden in the output.
         """
 
     async def begin(self, container_id: ContainerID, command: ExecCommand) -> Execution:

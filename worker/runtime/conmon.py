@@ -93,7 +93,7 @@ async def create(binaries: Binaries, config: ContainerConfig, directory: Contain
         os.close(read_end)
         # If conmon was killed, its processes are found later by the container's ID.
         await spawn.end(process)
-    return _pid_of(line, config)
+    return _pid_of(line, config, directory)
 
 
 def _start(argv: list[str], report: int, home: Path) -> subprocess.Popen[bytes]:
@@ -121,7 +121,7 @@ async def _read_report(descriptor: int) -> bytes:
     return bytes(kept).partition(b"\n")[0]
 
 
-def _pid_of(line: bytes, config: ContainerConfig) -> int:
+def _pid_of(line: bytes, config: ContainerConfig, directory: ContainerDirectory) -> int:
     try:
         # conmon passes on the runtime's output unchanged, so it need not be UTF-8.
         report = msgspec.json.decode(line.decode(errors="replace"), type=_Report)
@@ -132,7 +132,7 @@ def _pid_of(line: bytes, config: ContainerConfig) -> int:
         ) from None
     if report.data > 0:
         return report.data
-    raise failure(report.message, config)
+    raise failure(directory.redact_text(report.message), config)
 
 
 def failure(message: str, config: ContainerConfig) -> RuntimeFailedError:

@@ -32,7 +32,7 @@ import msgspec
 
 from proto.aliases import module_getattr
 from proto.ids import ContainerID
-from worker.runtime import procfs
+from worker.runtime import memoryfiles, procfs
 from worker.runtime.api import ContainerConfig, ContainerState, ExitStatus
 
 NODE_OOM = b"node"
@@ -57,11 +57,23 @@ class ProcessRecord(msgspec.Struct, frozen=True):
 class ContainerDirectory:
     """The files of one container; `state_directory` belongs to the runtime (crun or runc)."""
 
-    __slots__ = ("path", "state_directory")
+    __slots__ = ("_usual_state", "path")
 
     def __init__(self, path: Path, state_directory: Path) -> None:
         self.path = path
-        self.state_directory = state_directory
+        self._usual_state = state_directory
+
+    @property
+    def private(self) -> Path | None:
+        """The directory in memory of a container with secret variables; None for others."""
+        path = f"{self.path}/{memoryfiles.PRIVATE}"
+        return Path(path) if os.access(path, os.F_OK) else None
+
+    @property
+    def state_directory(self) -> Path:
+        """The runtime's state. crun copies `config.json` there, and --run-dir may be on a disk."""
+        private = self.private
+        return self._usual_state if private is None else private / self.path.name
 
     @property
     def log(self) -> Path:
@@ -104,7 +116,7 @@ class ContainerDirectory:
     @property
     def outcome(self) -> Path:
         """The directory in which conmon writes how the container has ended."""
-        return self.state_directory.parent.parent / "ends" / self.path.name
+        return self._usual_state.parent.parent / "ends" / self.path.name
 
     @property
     def making(self) -> Path:
@@ -115,6 +127,11 @@ class ContainerDirectory:
     def deleting(self) -> Path:
         """The directory's temporary path while it is being deleted."""
         return self.path.with_name(DELETING + self.path.name)
+
+    def redact_text(self, text: str) -> str:
+        """Hide the values of the container's secret variables in a message of the runtime."""
+        values = memoryfiles.read_secret_values(self.path)
+        return text if values is None else values.redact_text(text)
 
     def write(self, name: str, data: bytes) -> None:
         """Write a file of the directory, so that it is never incomplete."""

@@ -7,6 +7,8 @@ files in `/run/secrets`, and one for each other file. `swapping.py` changes thei
     <container's directory>/files/shared     the files in /run/secrets
     <container's directory>/files/<number>   one file each
     <container's directory>/files/config.json   the runtime's, if a variable is secret
+    <container's directory>/files/private    with secret variables: their values, and all files
+                                             of the runtime that may contain them
 """
 
 from __future__ import annotations
@@ -16,17 +18,30 @@ import os
 import posixpath
 from collections.abc import Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from proto.errors import RuntimeFailedError
 from worker.files.owners import owner_on_node
 from worker.runtime import syscalls
-from worker.runtime.api import SECRETS_DIRECTORY, ContainerFile, ContainerMount
+from worker.runtime.api import (
+    SECRETS_DIRECTORY,
+    ContainerArchive,
+    ContainerFile,
+    ContainerMount,
+    ContainerVariables,
+)
+
+if TYPE_CHECKING:
+    from worker.runtime.secretvalues import SecretValues
 
 DIRECTORY = "files"
+ARCHIVES = "archives"
+PRIVATE = f"{DIRECTORY}/private"
+_VALUES = f"{PRIVATE}/values.json"
 _SHARED = "shared"
-_FLAGS = syscalls.MS_NOSUID | syscalls.MS_NODEV | syscalls.MS_NOEXEC
+_FLAGS = syscalls.MS_NOSUID | syscalls.MS_NODEV
 # What a file may take. This is only a limit, and larger than any secret or config, as a later
 # content may be larger, and the former one takes its space as long as a process has it open.
 _FILE_BYTES_MAX = 16 * 1024 * 1024
@@ -45,15 +60,11 @@ def lay(files: Sequence[ContainerFile], directory: Path, owner: int = 0) -> list
     if not files:
         return []
     place = directory / DIRECTORY
-    place.mkdir()
-    size = len(files) * _FILE_BYTES_MAX
-    for options in _OPTIONS:
-        try:
-            syscalls.mount("tmpfs", str(place), "tmpfs", _FLAGS, f"{options},size={size}")
-            break
-        except OSError as error:
-            if error.errno != errno.EINVAL or options == _OPTIONS[-1]:
-                raise
+    mount_memory(place, len(files) * _FILE_BYTES_MAX)
+    for file in files:
+        if isinstance(file, ContainerVariables):
+            (directory / PRIVATE).mkdir(mode=0o700)
+            (directory / _VALUES).write_bytes(file.data)
     mounts: dict[str, str] = {}
     root = os.open(place, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
@@ -70,6 +81,30 @@ def lay(files: Sequence[ContainerFile], directory: Path, owner: int = 0) -> list
         ContainerMount(type="bind", source=source, target=target, read_only=True)
         for target, source in mounts.items()
     ]
+
+
+def mount_memory(place: Path, size: int, *, is_executable: bool = False) -> None:
+    """Create a directory, and mount a file system in memory of `size` bytes there."""
+    place.mkdir()
+    flags = _FLAGS if is_executable else _FLAGS | syscalls.MS_NOEXEC
+    for options in _OPTIONS:
+        try:
+            syscalls.mount("tmpfs", str(place), "tmpfs", flags, f"{options},size={size}")
+            break
+        except OSError as error:
+            if error.errno != errno.EINVAL or options == _OPTIONS[-1]:
+                raise
+
+
+def read_secret_values(directory: Path) -> SecretValues | None:
+    """Return the values of a container's secret variables; None if it has none."""
+    try:
+        data = (directory / _VALUES).read_bytes()
+    except FileNotFoundError:
+        return None
+    from worker.runtime.secretvalues import SecretValues  # noqa: PLC0415 -- late
+
+    return msgspec.json.decode(data, type=SecretValues)
 
 
 def _make_directories(place: Path, path: Path, owner: int) -> None:
@@ -100,7 +135,7 @@ def places_of(files: Sequence[ContainerFile]) -> list[tuple[ContainerFile, str]]
     """Return the files, each with its path in the file system in memory."""
     found = []
     for number, file in enumerate(files):
-        if file.variable:
+        if file.variable or isinstance(file, ContainerArchive | ContainerVariables):
             continue
         inside = posixpath.relpath(file.target, SECRETS_DIRECTORY)
         found.append((file, str(number) if inside.startswith("..") else f"{_SHARED}/{inside}"))
@@ -118,7 +153,16 @@ def remove(directory: Path) -> None:
     Raises:
         RuntimeFailedError: they cannot be unmounted, so nothing below them may be deleted.
     """
-    place = directory / DIRECTORY
+    release_archives(directory)
+    _unmount(directory / DIRECTORY)
+
+
+def release_archives(directory: Path) -> None:
+    """Unmount a container's archives on the node, so that their memory is freed when it ends."""
+    _unmount(directory / ARCHIVES)
+
+
+def _unmount(place: Path) -> None:
     try:
         syscalls.unmount_all(str(place))
     except OSError as error:

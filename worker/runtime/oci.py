@@ -61,6 +61,7 @@ from worker.runtime import (
 )
 from worker.runtime.api import (
     NO_LOG,
+    ContainerArchive,
     ContainerConfig,
     ContainerConsole,
     ContainerFile,
@@ -360,11 +361,7 @@ class OciRuntime:
             self.after_step("created")
             preparation.hand_over_streams(pid)
             _take_back_null()
-            if any(mount.subpath for mount in config.mounts):
-                await self._threads.run(config.id, partial(binds.unpin, directory.path))
-            if config.user_namespace is not None:
-                unstage = partial(userns.unstage, self._users / config.id)
-                await self._threads.run(config.id, unstage)
+            await self._unmount_sources(config, files)
             self.after_step("unpinned")
             if self._protection.covers(self._cgroup(config.id)):
                 await self._threads.run(config.id, self._protection.update)
@@ -386,16 +383,28 @@ class OciRuntime:
         self._send_log(config, directory)
         log.debug("container_created", container_id=config.id, pid=pid)
 
+    async def _unmount_sources(
+        self, config: ContainerConfig, files: Sequence[ContainerFile]
+    ) -> None:
+        """Remove the node's mounts that only the creation of a container needs."""
+        path = self._root / config.id
+        if any(mount.subpath for mount in config.mounts):
+            await self._threads.run(config.id, partial(binds.unpin, path))
+        if config.user_namespace is not None:
+            await self._threads.run(config.id, partial(userns.unstage, self._users / config.id))
+        if any(isinstance(file, ContainerArchive) for file in files):
+            await self._threads.run(config.id, partial(memoryfiles.release_archives, path))
+
     @contextlib.asynccontextmanager
     async def _filling(self, config: ContainerConfig) -> AsyncIterator[None]:
-        """Lock the volumes that may get their first content from this container's image.
+        """Lock the volumes that may get their first content from this container.
 
         If two containers want to fill the same volume, the second one waits here, without using a
         thread, and then finds the content. The locks are taken in sorted order, which prevents
         deadlocks.
         """
         async with contextlib.AsyncExitStack() as stack:
-            filled = {mount.source for mount in config.mounts if mount.fill_record}
+            filled = {m.source for m in config.mounts if m.fill_record or m.seed_record}
             # Two volumes may have the same directory.
             for directory in sorted({os.path.realpath(source) for source in filled}):
                 lock = self._volume_locks.get(directory)
@@ -757,18 +766,23 @@ class OciRuntime:
             TimeoutError: the command took too long.
             RuntimeFailedError: the container is not running.
         """
+        values = memoryfiles.read_secret_values(self._root / container_id)
+        argv = argv if values is None else values.fill_texts(argv)
         command = ExecCommand(tuple(argv), tuple(env), user, working_dir)
         directory, config, document = await self._for_command(container_id, command)
         async with self._pauses.admit_command(container_id):
-            return await execution.run(
+            code, output = await execution.run(
                 self._binaries,
                 directory,
                 config,
                 document,
-                scratch=self._scratch,
+                scratch=directory.private or self._scratch,
                 timeout=timeout,
                 members=partial(self._members, container_id),
             )
+        if values is not None:
+            output = values.redact_output(output, is_cut=len(output) >= execution.OUTPUT_BYTES_MAX)
+        return code, output
 
     async def begin(self, container_id: ContainerID, command: ExecCommand) -> Execution:
         """Begin a user's command in a running container.
@@ -781,8 +795,9 @@ class OciRuntime:
         self.expect_process()
         directory, config, document = await self._for_command(container_id, command)
         async with self._pauses.admit_command(container_id):
+            scratch = directory.private or self._scratch
             return await interactive.begin(
-                self._binaries, directory, config, document, command, scratch=self._scratch
+                self._binaries, directory, config, document, command, scratch=scratch
             )
 
     async def attach(self, container_id: ContainerID) -> ContainerConsole:
@@ -939,8 +954,9 @@ class OciRuntime:
         document.pop("devices", None)
         file = self._scratch / f"limits-{container_id}"
         file.write_bytes(msgspec.json.encode(document))
+        state = self._directory(container_id).state_directory
         argv = [
-            *(self._binaries.runtime, f"--root={self._state}"),
+            *(self._binaries.runtime, f"--root={state.parent}"),
             *("update", "--resources", str(file), container_id),
         ]
         try:
@@ -1019,8 +1035,10 @@ class OciRuntime:
             raise RuntimeFailedError(f"container {container_id[:12]} is not running")
 
         def describe() -> dict[str, object]:
+            values = memoryfiles.read_secret_values(directory.path)
+            filled = config if values is None else values.fill_config(config)
             with rootfs.opened(directory.path) as root_fd:
-                return execution.process_document(command, config, self._facts, root_fd)
+                return execution.process_document(command, filled, self._facts, root_fd)
 
         try:
             # The container decides how long it takes to read its users and groups.

@@ -29,7 +29,7 @@ from worker.runtime import (
     userns,
     users,
 )
-from worker.runtime.api import ContainerConfig, ContainerFile, ContainerMount
+from worker.runtime.api import ContainerArchive, ContainerConfig, ContainerFile, ContainerMount
 from worker.runtime.directory import ContainerDirectory, write_private
 from worker.runtime.filters import FilterCache
 from worker.runtime.hostfacts import HostFacts
@@ -58,6 +58,7 @@ class Preparation:
         files: Sequence[ContainerFile] = (),
     ) -> None:
         self._files = files
+        self._archives = [file for file in files if isinstance(file, ContainerArchive)]
         self._config = config
         self._facts = facts
         self._directory = directory
@@ -87,7 +88,7 @@ class Preparation:
         rootfs.mount(self._config.layers, directory, is_lasting=is_lasting, own=step)
         self._after_step("mount")
         with rootfs.opened(directory) as root_fd:
-            identity = self._identity = identify(self._config, root_fd)
+            self._identity = identify(self._config, root_fd)
             rootfs.clear_mount_points(root_fd, self._config.mounts, has_hostname=step is None)
             if step is None:
                 rootfs.add_standard_files(root_fd)
@@ -97,13 +98,18 @@ class Preparation:
                 for target in ("/etc/hosts", *targets, *(file.target for file in self._files)):
                     rootfs.ensure_directory(root_fd, posixpath.dirname(target))
             rootfs.ensure_directory(root_fd, self._config.working_dir)
+            unpacked = self._unpack_archives()
             rootfs.fill_volumes(root_fd, self._config, self._after_step)
         self._after_step("content")
-        mounts = binds.pin(self._config.mounts, directory)
+        mounts = binds.pin(self._config.mounts, directory) + unpacked
         self._after_step("binds")
         owner = own.first_id if own is not None else 0
         mounts += memoryfiles.lay(memoryfiles.owned(self._files, owner), directory, owner)
         mounts += joining.memory_mounts(self._config, directory, owner)
+        if self._archives:
+            from worker.runtime.archives import mountpoints  # noqa: PLC0415 -- late
+
+            mountpoints.create_mount_points(directory, mounts, self._config.working_dir)
         self._after_step("memory files")
         self._write_files()
         self._after_step("files")
@@ -112,13 +118,30 @@ class Preparation:
             shown, mounts = userns.stage(
                 self._config, directory, mounts, self._users, after_step=self._after_step
             )
+        self._write_bundle(shown, mounts)
+        self._after_step("bundle")
+
+    def _unpack_archives(self) -> list[ContainerMount]:
+        if not self._archives:
+            return []
+        from worker.runtime.archives.mounting import unpack_archives  # noqa: PLC0415 -- late
+
+        return unpack_archives(
+            self._archives, self._config, self._directory.path, self._identity, self._after_step
+        )
+
+    def _write_bundle(self, shown: Path, mounts: Sequence[ContainerMount]) -> None:
+        """Write `config.json`; `shown` is the container's directory as its root sees it."""
+        directory = self._directory.path
+        values = memoryfiles.read_secret_values(directory)
+        config = self._config if values is None else values.fill_config(self._config)
         self._seccomp = seccomp_of(self._config, self._facts)
         secret_env = [f"{f.variable}={f.data.decode()}" for f in self._files if f.variable]
         document = spec.build(
             msgspec.structs.replace(
-                self._config,
+                config,
                 mounts=tuple(map(_known, mounts)),
-                env=(*self._config.env, *secret_env),
+                env=(*config.env, *secret_env),
             ),
             msgspec.structs.replace(
                 self._facts,
@@ -133,19 +156,18 @@ class Preparation:
                 cgroup=self._cgroup,
                 namespaces=joining.joined_namespaces(self._config, directory.parent),
             ),
-            identity,
+            self._identity,
             self._seccomp,
         )
         annotations = self._filters.annotations(self._seccomp)
         if annotations:
             document["annotations"] = {**annotations, **self._config.annotations}
-        if secret_env:
+        if secret_env or values is not None:
             hidden = Path(memoryfiles.DIRECTORY, "config.json")
             write_private(directory / hidden, msgspec.json.encode(document))
             (directory / "config.json").symlink_to(hidden)
         else:
             self._directory.write("config.json", msgspec.json.encode(document))
-        self._after_step("bundle")
 
     def hand_over_streams(self, pid: int) -> None:
         """Let the user of the created process open its streams, as in `echo > /dev/stdout`.

@@ -58,7 +58,9 @@ async def start(
     if procfs.start_time(record.pid) != record.pid_started:
         raise RuntimeFailedError("cannot start an already stopped container")
     if await status(binaries, directory) not in {"running", "paused"}:
-        raise conmon.failure(finished.output.decode(errors="replace"), config)
+        raise conmon.failure(
+            directory.redact_text(finished.output.decode(errors="replace")), config
+        )
 
 
 def has_started(record: ProcessRecord | None) -> bool:

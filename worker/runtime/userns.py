@@ -275,7 +275,8 @@ def _has_own_ids(source: str, containers: Path) -> bool:
     """Tell whether something is in a container's file system in memory."""
     path = PurePosixPath(source)
     inside = path.relative_to(containers).parts if path.is_relative_to(containers) else ()
-    return len(inside) > 1 and inside[1] in {memoryfiles.DIRECTORY, joining.DIRECTORY}
+    in_memory = {memoryfiles.DIRECTORY, memoryfiles.ARCHIVES, joining.DIRECTORY}
+    return len(inside) > 1 and inside[1] in in_memory
 
 
 def map_if_possible(clone: int, namespace: int, *, is_recursive: bool) -> None:

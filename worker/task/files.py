@@ -9,11 +9,11 @@ import msgspec
 from gotext import template
 from gotext.functions import SERVICE_FUNCTIONS, Function
 from proto.errors import InvalidError
-from proto.names import path_of_file
+from proto.names import clean_target, path_of_file
 from proto.objects import FileTarget, contents_of, file_version_id
 from proto.sessions.assignments import Assignment, FileContent
 from worker.runtime.api import ContainerFile
-from worker.task.container import Templates
+from worker.task.container import PlannedMount, Templates
 
 EXPANDED_CHARACTERS_MAX = 1024 * 1024
 
@@ -54,7 +54,12 @@ def files_of(
     Raises:
         InvalidError: a template cannot be expanded, or an owner is not a number.
     """
-    asked = _asked(assignment)
+    asked, embedded = _asked(assignment), list[ContainerFile]()
+    if _has_own_labels(assignment):
+        from worker.task.embedded import convert_embedded  # noqa: PLC0415 -- late
+
+        embedded, names, env = convert_embedded(assignment.spec.task.container, contents, env)
+        asked = [file for file in asked if not (file.is_secret and file.file.name in names)]
     functions = _functions(asked, contents, env)
     # One budget for all files, as the daemon does nothing else meanwhile.
     budget = template.Budget()
@@ -67,7 +72,30 @@ def files_of(
             mode=one.file.mode & 0o7777,
         )
         for one in asked
-    )
+    ) + tuple(embedded)
+
+
+def list_archive_targets(assignment: Assignment, *, is_seed: bool) -> frozenset[str]:
+    """Return the clean targets of a task's seeds, or of its other archives."""
+    if not _has_own_labels(assignment):
+        return frozenset()
+    from proto.containers.archives import parse_archives  # noqa: PLC0415 -- late
+
+    archives = parse_archives(assignment.spec.task.container.labels)
+    return frozenset(clean_target(a.target) for a in archives if a.is_seed is is_seed)
+
+
+def drop_covered_mounts(
+    assignment: Assignment, planned: Sequence[PlannedMount]
+) -> tuple[PlannedMount, ...]:
+    """Leave out the volumes of the image whose place an archive takes."""
+    covered = list_archive_targets(assignment, is_seed=False)
+    return tuple(plan for plan in planned if clean_target(plan.mount.target) not in covered)
+
+
+def _has_own_labels(assignment: Assignment) -> bool:
+    """Tell whether a task may have embedded secrets, without loading their modules."""
+    return any(label.startswith("swarm.") for label in assignment.spec.task.container.labels)
 
 
 def _asked(assignment: Assignment) -> list[_Asked]:

@@ -1,0 +1,88 @@
+"""Gives a volume its first content from an archive. The caller holds the volume's lock.
+
+Other containers may use the volume meanwhile, so it is only reached through descriptors.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from pathlib import Path
+
+from proto.errors import InvalidError, RuntimeFailedError
+from proto.text import quoted
+from worker.files import beneath, filling, tree
+from worker.runtime.api import ContainerArchive, ContainerMount
+from worker.runtime.archives.unpacking import Owner, unpack_archive
+
+
+def seed_volume(
+    archive: ContainerArchive,
+    mount: ContainerMount,
+    scratch: Path,
+    owner: Owner,
+    after_step: Callable[[str], None],
+) -> None:
+    """Fill a volume that never had content, and create the mount's subpath if it is missing.
+
+    Raises:
+        SwarmError: the archive is invalid, or the disk has reported an error.
+    """
+    record = Path(mount.seed_record)
+    try:
+        with _open_folder(mount.source) as volume:
+            is_due = not filling.is_seeded(record) and filling.is_due(mount.source, record)
+            if is_due and archive.extract is not None:
+                unpack_archive(archive, scratch, owner)
+                if not scratch.is_dir():
+                    raise InvalidError(f"the seed for {quoted(mount.target)} is not a folder")
+                with _open_folder(str(scratch)) as content:
+                    filling.fill(content, volume, record, after_step)
+                tree.remove(scratch)
+            elif is_due and filling.is_begun(record):
+                raise RuntimeFailedError(
+                    f"the first copy into the volume at {quoted(mount.target)} was interrupted, "
+                    "and this task lacks the files: roll the stack back, or remove the volume"
+                )
+            if not filling.is_due(mount.source, record):
+                filling.mark_seeded(record)
+            elif not mount.read_only and os.fstat(volume).st_uid == 0:
+                # Whichever task comes first, an empty volume goes to the writer that needs it.
+                os.fchown(volume, *owner)
+            if mount.subpath:
+                _create_subpath(volume, mount.subpath, owner)
+    except OSError as error:
+        raise RuntimeFailedError(
+            f"cannot prepare the volume at {quoted(mount.target)}: {error.strerror}"
+        ) from error
+
+
+@contextmanager
+def _open_folder(path: str | bytes, parent: int | None = None) -> Iterator[int]:
+    flags = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+    folder = os.open(path, flags) if parent is None else beneath.open_plain(parent, path, flags)
+    try:
+        yield folder
+    finally:
+        os.close(folder)
+
+
+def _create_subpath(volume: int, subpath: str, owner: Owner) -> None:
+    try:
+        found = beneath.open_beneath(volume, subpath, os.O_PATH)
+    except FileNotFoundError:
+        names, create = os.fsencode(subpath).split(b"/"), partial(_create_folder, owner)
+        found = beneath.make_directories(volume, names, create, beneath.stop_at)
+    except OSError as error:
+        raise RuntimeFailedError(
+            f"subpath {quoted(subpath)} does not lead to a file or folder inside its volume"
+        ) from error
+    os.close(found)
+
+
+def _create_folder(owner: Owner, parent: int, name: bytes) -> None:
+    beneath.make_directory(parent, name)
+    with _open_folder(name, parent) as folder:
+        os.fchown(folder, *owner)

@@ -1,0 +1,72 @@
+"""Writes an archive into a directory that no container can reach yet.
+
+Each entry is new, and is created in a parent that was opened without following any link.
+"""
+
+from __future__ import annotations
+
+import os
+import posixpath
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from proto.errors import InvalidError
+from proto.text import quoted
+from worker.files import beneath
+from worker.runtime import rootfs
+from worker.runtime.api import ArchiveEntry, ContainerArchive
+
+_EMPTY_FOLDER = ArchiveEntry("", "folder", 0o755)
+
+
+class Owner(NamedTuple):
+    """The owner of new files."""
+
+    uid: int
+    gid: int
+
+
+def unpack_archive(archive: ContainerArchive, path: Path, owner: Owner) -> None:
+    """Create an archive's top entry as `path`, with all that is below it.
+
+    Raises:
+        InvalidError: the archive is damaged or too large.
+    """
+    with rootfs.opened(path.parent, ".") as root:
+        write = partial(_write_entry, root, path.name, owner)
+        try:
+            if archive.extract is None:
+                write(_EMPTY_FOLDER)
+            else:
+                archive.extract(write)
+        except InvalidError as error:
+            raise InvalidError(
+                f"cannot unpack the files for {quoted(archive.target)}: {error.message}"
+            ) from None
+
+
+def _write_entry(root: int, top: str, owner: Owner, entry: ArchiveEntry) -> None:
+    above, name = posixpath.split(f"./{top}/{entry.path}".rstrip("/"))
+    try:
+        parent = beneath.open_plain(root, os.fsencode(above), os.O_PATH | os.O_DIRECTORY)
+        try:
+            _create_entry(parent, name, entry)
+            os.chown(name, *owner, dir_fd=parent, follow_symlinks=False)
+        finally:
+            os.close(parent)
+    except OSError as error:
+        raise InvalidError(f"cannot create {quoted(entry.path)}: {error.strerror}") from error
+
+
+def _create_entry(parent: int, name: str, entry: ArchiveEntry) -> None:
+    if entry.kind == "link":
+        os.symlink(entry.link, name, dir_fd=parent)
+        return
+    if entry.kind == "folder":
+        os.mkdir(name, 0o700, dir_fd=parent)
+    else:
+        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+        with os.fdopen(os.open(name, flags, 0o600, dir_fd=parent), "wb") as file:
+            file.writelines(entry.chunks)
+    os.chmod(name, entry.mode, dir_fd=parent)
