@@ -653,7 +653,8 @@ class SwarmNode:
     ) -> tuple[list[str], list[list[str]]]:
         """Return the titles and the rows that ps(1) prints for a container's processes."""
         found = await self.standalone.runtime.processes(container_id)
-        return await listed_processes(found, options)
+        directory = self.standalone.runtime.directory_of(container_id)
+        return await listed_processes(found, options, directory)
 
     def files_of(self, container: ContainerSummary) -> AbstractAsyncContextManager[ContainerFiles]:
         """Provide the files of a container, which does not start or end by a user meanwhile."""

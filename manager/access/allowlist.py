@@ -133,6 +133,7 @@ LABELS: Mapping[str, Rule] = {
         "swarm.job.schedule swarm.job.zone swarm.placement.strategy swarm.publish.address "
         "swarm.publish.source swarm.stopped swarm.update.canary swarm.update.steps "
         "swarm.update.timeout swarm.versions.kept swarm.volume.stay swarm.volume.writers "
+        "swarm.archives swarm.variables "
         "swarm.route swarm.update.max-error-rise swarm.update.on-push swarm.update.poll "
         # `backupcommands.py` has a further rule for the last three.
         "swarm.backup swarm.backup.keep swarm.backup.max-pause swarm.backup.method "

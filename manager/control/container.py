@@ -61,6 +61,11 @@ def check_container(spec: ServiceSpec) -> None:
     templates = _Templates(spec)
     _check_environment(container, templates)
     _check_mounts(container.mounts, templates)
+    if container.labels:
+        from proto.containers import embedded  # noqa: PLC0415 -- late
+
+        embedded.check_embedded_secrets(container)
+        embedded.check_archive_targets(container)
     _check_stop(container)
     if container.healthcheck is not None:
         check_health(container.healthcheck)

@@ -30,6 +30,7 @@ from proto.objects import (
 from proto.services.choices import has_swap
 from proto.states import TaskState
 from scheduler import Difference, difference_of, differs_in_contents
+from scheduler.replacement import find_fixed_contents
 
 RENEWED_MAX = 200
 """How many tasks get another version in one transaction, so that no log entry is huge."""
@@ -82,7 +83,7 @@ def _way_back(service: Service) -> ServiceSpec | None:
         return None
     if not (status.state.is_active or status.state.is_paused):
         return None
-    renewed = with_contents(previous, lasting_contents(service))
+    renewed = with_contents(previous, lasting_contents(service) | find_fixed_contents(previous))
     if renewed == previous or differs_in_contents(previous, service.spec):
         return None
     return renewed
@@ -95,7 +96,7 @@ def _next(view: View, service: Service) -> tuple[ServiceSpec, list[Task]] | None
     for row in sorted(rows, key=lambda row: row.spec_version):
         if not view.tasks.count("spec_version", row.id):
             continue
-        renewed = with_contents(row.spec, present)
+        renewed = with_contents(row.spec, present | find_fixed_contents(row.spec))
         if renewed == row.spec or difference_of(row.spec, service.spec) is Difference.CONTENTS:
             continue
         tasks = [task for task in view.tasks.find("spec_version", row.id) if _is_running(task)]

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from proto.errors import PreconditionError
-from proto.levels import RESTORES_LEVEL, UNITS_LEVEL
+from proto.levels import COMPOSE_LEVEL, RESTORES_LEVEL, UNITS_LEVEL
 from proto.objects import ServiceSpec
 from proto.services.choices import BACKUP_CHECK_LABEL
 from proto.text import quoted
@@ -62,6 +62,10 @@ def require_label_level(labels: Mapping[str, str], cluster_level: int) -> None:
 
 def require_spec_level(spec: ServiceSpec, former: ServiceSpec | None, cluster_level: int) -> None:
     """Raise `PreconditionError` if a cluster cannot store a service's labels and options yet."""
+    if cluster_level < COMPOSE_LEVEL:
+        from proto.containers.nodelevel import require_container_level
+
+        require_container_level(spec.task.container, cluster_level)
     if cluster_level < UNITS_LEVEL:
         from proto.services.oldunits import find_service_rewrites
 

@@ -14,6 +14,7 @@ from proto.errors import SwarmError
 from proto.ids import TaskID
 from proto.text import system_reason
 from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
+from worker.runtime.api import RESTORE_PREFIX
 
 
 class ReadMarker(Message, frozen=True):
@@ -200,4 +201,4 @@ def describe_failure(error: SwarmError | OSError) -> Failed:
 
 def name_staging_volume(job_id: str) -> str:
     """Return the name of the volume that a restore fills before the swap."""
-    return f"swarm-restore-{job_id}"
+    return RESTORE_PREFIX + job_id

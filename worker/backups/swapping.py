@@ -44,6 +44,7 @@ def is_restored_by(volume: Volume, job_id: str) -> bool:
 
 def write_receipt(volume: Volume, job_id: str) -> None:
     """Do step 3."""
+    filling.mark_seeded(Path(volume.path).parent)
     replace_file(Path(volume.path).with_name(_RECEIPT), job_id.encode())
 
 
@@ -52,6 +53,7 @@ def exchange_content(staging: Volume, volume: Volume, former_name: str) -> None:
     new, old = Path(staging.path), Path(volume.path)
     mark = _Mark(new.stat().st_ino, volume.name, former_name)
     replace_file(new.with_name(_MARK), msgspec.json.encode(mark))
+    filling.mark_seeded(old.parent)  # The backup may be empty.
     kernel.exchange_paths(str(new), str(old))
     old.with_name(filling.MARK).unlink(missing_ok=True)
     sync_directory(old.parent)

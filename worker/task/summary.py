@@ -33,6 +33,7 @@ from worker.task.container import (
     labels_of,
     planned_mounts,
 )
+from worker.task.files import drop_covered_mounts
 from worker.task.machine import TaskMachine
 
 StateWord = Literal["created", "running", "paused", "restarting", "removing", "exited", "dead"]
@@ -149,6 +150,7 @@ def summary_of(
     labels = labels_of(assignment, image, node, prepared)
     status, state = machine.status, _state_of(machine)
     asked = assignment.spec.task.container
+    planned = planned_mounts(assignment, image, Templates(assignment, node))
     return ContainerSummary(
         id=container_id_of(machine.task_id),
         name=full_name(assignment),
@@ -176,9 +178,7 @@ def summary_of(
         health="" if machine.health is None else machine.health.value,
         health_results=machine.health_results,
         failing_streak=machine.failing_streak,
-        mounts=tuple(
-            one.shown for one in planned_mounts(assignment, image, Templates(assignment, node))
-        ),
+        mounts=tuple(one.shown for one in drop_covered_mounts(assignment, planned)),
     )
 
 
