@@ -60,14 +60,17 @@ class Docker:
         return self._engine.host.exec(*command, f"{INSIDE}/docker-compose", *words, timeout=300)
 
     def deploy(self, name):
+        """Bring a project up."""
         self._compose(name, "up", "-d")
 
     def execute(self, name, script):
+        """Return the output of a script in the service `app`."""
         container = self._compose(name, "ps", "-q", "app").stdout.strip()
         address = f"unix://{self._engine.socket}"
         return run("docker", "-H", address, "exec", container, "sh", "-c", script)
 
     def remove(self, name):
+        """Take a project down."""
         self._compose(name, "down")
 
 
@@ -80,13 +83,16 @@ class Swarm:
         self._laptop.mkdir()
 
     def deploy(self, name):
+        """Bring a project up."""
         script = f'mount --bind {self.root} {self._laptop}; cd {self._laptop}/{name}; exec "$@"'
         run("unshare", "--mount", "sh", "-ec", script, "sh", *self._client, "up", "--quiet")
 
     def execute(self, name, script):
+        """Return the output of a script in the service `app`."""
         return run(*self._client, "exec", f"{name}_app", "sh", "-c", script)
 
     def remove(self, name):
+        """Take a project down."""
         run(*self._client, "stack", "rm", name)
 
 
