@@ -109,7 +109,7 @@ class Preparation:
         if self._archives:
             from worker.runtime.archives import mountpoints  # noqa: PLC0415 -- late
 
-            mountpoints.create_mount_points(directory, mounts, self._config.working_dir)
+            mounts = mountpoints.create_mount_points(directory, mounts, self._config.working_dir)
         self._after_step("memory files")
         self._write_files()
         self._after_step("files")

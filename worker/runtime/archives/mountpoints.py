@@ -14,6 +14,8 @@ import stat
 from collections.abc import Sequence
 from pathlib import Path
 
+import msgspec
+
 from proto.containers.embedded import is_reserved_target
 from proto.errors import SettingsRefusedError
 from proto.names import clean_target
@@ -29,13 +31,16 @@ _STEPS_MAX = 256
 
 def create_mount_points(
     directory: Path, mounts: Sequence[ContainerMount], working_dir: str
-) -> None:
+) -> list[ContainerMount]:
     """Prepare the read-only mounts of the container in `directory` for what is below them.
+
+    Returns:
+        The mounts with resolved targets, since crun fails at a link that leads nowhere yet.
 
     Raises:
         SettingsRefusedError: a path leads through a file, or to a place of the runtime.
     """
-    view = _View(directory)
+    view, resolved = _View(directory), []
     for mount in from_above(mounts):
         target = view.resolve_path(clean_target(mount.target))
         is_moved = target != clean_target(mount.target)
@@ -46,7 +51,9 @@ def create_mount_points(
             )
         view.create_path(target, is_file=mount.type == "bind" and not Path(mount.source).is_dir())
         view.mounts[target] = mount
+        resolved.append(msgspec.structs.replace(mount, target=target))
     view.create_path(view.resolve_path(working_dir), is_file=False)
+    return resolved
 
 
 class _View:
@@ -55,6 +62,7 @@ class _View:
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self.mounts = {"/": ContainerMount("bind", "/", str(directory / "rootfs"))}
+        self.mounts |= {path: ContainerMount("tmpfs", path) for path in ("/dev", "/proc", "/sys")}
 
     def is_own(self, mount: ContainerMount) -> bool:
         """Tell whether a mount has this container's files in memory, or a project's data."""
