@@ -12,6 +12,7 @@ from proto.deployments.stacks import DEPLOYMENT_BYTES_MAX
 from proto.errors import InvalidError
 from proto.text import system_reason
 from stack.conversion import NODE_NETWORKS, Body, Conversion, Wanted
+from stack.references import is_variable_secret
 from stack.variables import Variables
 
 SECTIONS = ("secrets", "configs")
@@ -101,9 +102,10 @@ def _find_secret_variables(
     """Return the secret variables by the names of the secrets that the leader fills with them."""
     return {
         wanted.name: item["environment"]
-        for wanted, item in files.values()
+        for key, (wanted, item) in files.items()
         if wanted.body and "environment" in item
-        if isinstance(variables, Variables) and variables.is_secret(item["environment"])
+        if is_variable_secret(key)
+        or (isinstance(variables, Variables) and variables.is_secret(item["environment"]))
     }
 
 

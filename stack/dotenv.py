@@ -14,7 +14,7 @@ from proto.errors import InvalidError
 from proto.marks import override
 from proto.text import system_reason
 from stack.report import LimitError
-from stack.variables import ExpressionError, Variables, expand
+from stack.variables import ExpressionError, Variables, expand, refuse_references
 
 _SKIPPED = re.compile(r"(?:\s+|#[^\n]*)*")
 _NAME = re.compile(r"(?:export[ \t]+)?([\w.-]+)[ \t]*(?:([=:])[ \t]*|(?=\n|\Z))")
@@ -29,7 +29,7 @@ _VALUE = re.compile(
 _ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 _ESCAPES = {"n": "\n", "r": "\r", "t": "\t", "\\": "\\", '"': '"', "$": "$$"}
 _LINE = re.compile(r"[^\n]*")
-_SURROGATE = re.compile("[\ud800-\udfff]")
+_SURROGATE = re.compile("[\udc00-\udfff]")
 
 
 def read_dotenv(
@@ -47,7 +47,7 @@ def read_dotenv(
         InvalidError: a line is malformed.
     """
     found: dict[str, str] = {}
-    known = Variables(environment, found, stored)
+    known = Variables(environment, found, stored).with_references()
     text = text.removeprefix("\ufeff").replace("\r\n", "\n")
     at = _end(_SKIPPED.match(text))
     while at < len(text):
@@ -95,7 +95,7 @@ class OptionalDotenv(Mapping[str, str]):
             self._warn(f"{self._path} is skipped: {system_reason(error)}")
             return {}
         found: dict[str, str] = {}
-        known = Variables(self._environment, found, self._stored)
+        known = Variables(self._environment, found, self._stored).with_references()
         skipped, line, counted = [], 1, 0
         at = _end(_SKIPPED.match(text))
         while at < len(text):
@@ -145,7 +145,11 @@ class OptionalDotenv(Mapping[str, str]):
                 f"{self._path}: the value of {name} uses a variable that is not set; for a literal "
                 "dollar sign, use single quotes"
             )
-        return value
+        return refuse_references(value)
+
+    @override
+    def __contains__(self, name: object) -> bool:
+        return name in self._found
 
     @override
     def __iter__(self) -> Iterator[str]:

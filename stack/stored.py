@@ -4,12 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 
+from proto.deployments.gitwire import HOST_VARIABLE
 from proto.marks import override
+from stack.references import find_references
 from stack.variables import SecretVariableError, Variables
 
 
-class StoredVariables(Mapping[str, str]):
-    """Plain variables with their values, and secret ones, whose lookup is an error."""
+class StackSource(Mapping[str, str]):
+    """The base of mappings that hold a stack's own variables."""
+
+
+class StoredVariables(StackSource):
+    """Plain variables with their values, and secret ones, whose lookup raises an error."""
 
     def __init__(self, values: Mapping[str, str], secrets: Collection[str] = ()) -> None:
         """Take the plain variables, and the names of the secret ones."""
@@ -33,6 +39,33 @@ class StoredVariables(Mapping[str, str]):
     @override
     def __len__(self) -> int:
         return len(self._values) + len(self._secrets)
+
+
+def read_stand_in(variables: Variables) -> dict[str, str]:
+    """Return the stack's variables as the content of its `.env`; secret ones are references."""
+    own = Variables({}, *(s for s in variables.sources if isinstance(s, StackSource)))
+    referring = own.with_references()
+    found = {name: referring[name] for name in sorted(own) if name != HOST_VARIABLE}
+    variables.found.update(found)
+    variables.add(sum(len(name) + len(value) for name, value in found.items()))
+    return found
+
+
+def complete_dotenv(given: Mapping[str, str], variables: Variables) -> dict[str, str]:
+    """Add the stack's variables to a `.env` that only has changes; secret ones stay references."""
+    own = read_stand_in(variables)
+    return own | {k: v for k, v in given.items() if not find_references(own.get(k, ""))}
+
+
+def describe_overridden(variables: Variables, stored: Mapping[str, str]) -> list[str]:
+    """After a load, name the secret variables for which another value was taken."""
+    return [
+        f"the shell or an env file overrides the stack's secret variable {name}, and a spec that "
+        "uses that value shows it: unset it there to use the stored one"
+        for name in sorted(variables.found)
+        if Variables(stored).is_secret(name)
+        and not find_references(variables.with_references()[name])
+    ]
 
 
 def describe_lacking(variables: Variables, last_used: Collection[str]) -> list[str]:

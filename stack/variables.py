@@ -7,12 +7,14 @@ that begins no expression stands for itself.
 
 from __future__ import annotations
 
+import copy
 import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from proto.errors import InvalidError
 from proto.marks import override
+from stack.references import allows_references, find_references, format_reference, show_references
 from stack.report import LimitError
 
 _NAME = re.compile(r"[_a-zA-Z][_a-zA-Z0-9]*")
@@ -50,14 +52,26 @@ class ExpansionLimitError(ExpressionError, LimitError):
 
 
 class SecretVariableError(ExpressionError):
-    """A secret variable of the stack was looked up; only the leader has its value."""
+    """A secret variable of the stack was looked up; only the leader has its value.
 
-    def __init__(self, name: str) -> None:
+    Attributes:
+        text: the value that was looked up, with references to the secret variables in it.
+    """
+
+    def __init__(self, name: str, text: str = "") -> None:
         """Name the variable, and say how it can be used."""
         super().__init__(
-            f"the variable {name} is secret, so it can only feed a secret: define one with "
-            f"`environment: {name}`, and read it from /run/secrets"
+            f"the variable {name} is secret, so it can only feed a secret (`environment: {name}`), "
+            "or be used in a service's environment values, command, entrypoint and healthcheck test"
         )
+        self.text = text or format_reference(name)
+
+
+def refuse_references(text: str) -> str:
+    """Return a text, or raise `SecretVariableError` if it refers to a secret variable."""
+    if names := find_references(text):
+        raise SecretVariableError(names[0], text)
+    return text
 
 
 class Variables(Mapping[str, str]):
@@ -75,7 +89,9 @@ class Variables(Mapping[str, str]):
         """Create the variables; those of earlier files override those of later ones."""
         self._environment = environment
         self._files = files
+        self._fixed: Mapping[str, str] = {}
         self._added = [0]
+        self._has_references = False
         self.used: set[str] = set()
         self.unset: set[str] = set()
         self.found: set[str] = set()
@@ -83,22 +99,47 @@ class Variables(Mapping[str, str]):
 
     def with_file(self, file: Mapping[str, str]) -> Variables:
         """Return these variables with those of another file; their uses are counted together."""
-        found = Variables(self._environment, *self._files, file)
-        found._added, found.used, found.unset = self._added, self.used, self.unset
-        found.found, found.missing = self.found, self.missing
-        return found
+        view = copy.copy(self)
+        view._files = (*self._files, file)  # noqa: SLF001 -- of this class
+        return view
+
+    def with_value(self, name: str, value: str) -> Variables:
+        """Return these variables with one that overrides all others of its name."""
+        view = copy.copy(self)
+        view._fixed = {**self._fixed, name: value}  # noqa: SLF001 -- of this class
+        return view
+
+    def with_references(self) -> Variables:
+        """Return a view in which a secret variable gives a reference instead of an error."""
+        view = copy.copy(self)
+        view._has_references = True  # noqa: SLF001 -- of this class
+        return view
+
+    @property
+    def sources(self) -> tuple[Mapping[str, str], ...]:
+        """The environment and the files."""
+        return (self._fixed, self._environment, *self._files)
 
     @override
     def __getitem__(self, name: str) -> str:
-        value = self._environment.get(name)
+        try:
+            value = refuse_references(self._look_up(name))
+        except SecretVariableError as error:
+            if not self._has_references:
+                raise
+            value = error.text
+        self.found.add(name)
+        self.add(len(value))
+        return value
+
+    def _look_up(self, name: str) -> str:
+        value = self._fixed[name] if name in self._fixed else self._environment.get(name)
         if value is None:
             value = next(file[name] for file in (*self._files, {name: None}) if name in file)
             if value is None:
                 self.missing.add(name)
                 raise KeyError(name)
             self.used.add(name)
-        self.found.add(name)
-        self.add(len(value))
         return value
 
     def find_file(self, name: str) -> Mapping[str, str] | None:
@@ -106,17 +147,23 @@ class Variables(Mapping[str, str]):
         return next((file for file in self._files if name in file), None)
 
     def is_secret(self, name: str) -> bool:
-        """Tell whether a name stands for a secret variable of the stack, which counts as a use."""
+        """Tell whether a name stands for a secret variable of the stack, which counts as a use.
+
+        Raises:
+            SecretVariableError: a file has built its value from a secret variable.
+        """
         try:
-            self.get(name)
-        except SecretVariableError:
+            refuse_references(self.get(name, ""))
+        except SecretVariableError as error:
+            if error.text != format_reference(name):
+                raise
             self.found.add(name)
             return True
         return False
 
     @override
     def __iter__(self) -> Iterator[str]:
-        return iter({name for file in (self._environment, *self._files) for name in file})
+        return iter({name for file in self.sources for name in file})
 
     @override
     def __len__(self) -> int:
@@ -165,14 +212,17 @@ def expand_all(
     Raises:
         ExpressionError: see `expand`; its `path` says in which text.
     """
+    referring = variables.with_references() if isinstance(variables, Variables) else variables
 
     def expanded(item: Any, path: tuple[str | int, ...]) -> Any:
         if isinstance(item, dict):
             return {key: expanded(inner, (*path, key)) for key, inner in item.items()}
         if isinstance(item, list):
             return [expanded(inner, (*path, i)) for i, inner in enumerate(item)]
+        if not isinstance(item, str) or "$" not in item:
+            return item
         try:
-            return expand(item, variables) if isinstance(item, str) else item
+            return expand(item, referring if allows_references(path) else variables)
         except ExpressionError as error:
             error.path = path
             if fail is None:
@@ -262,7 +312,7 @@ class _Expansion:
         if not wants_other:
             return "" if operator.endswith("+") else value or ""
         if operator.endswith("?") and is_used:
-            reason = f": {other}" if other else ""
+            reason = f": {show_references(other)}" if other else ""
             raise ExpressionError(f"the required variable {name} is missing a value{reason}")
         return other
 

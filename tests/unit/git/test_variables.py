@@ -107,18 +107,22 @@ def test_shell_and_dotenv_override_stored_variables():
 @pytest.mark.parametrize(
     "text",
     [
-        "services: {web: {image: web, command: '${KEY}'}}",
-        "services: {web: {image: web, command: '${KEY:-x}'}}",
-        "services: {web: {image: web, command: '$FROM_DOTENV'}}",
-        "services: {web: {image: web, environment: [KEY]}}",
-        "services: {web: {image: web, env_file: bare.env}}",
+        "services: {web: {image: web, user: '${KEY}'}}",
+        "services: {web: {image: web, user: '${KEY:-x}'}}",
+        "services: {web: {image: web, user: '$FROM_DOTENV'}}",
+        "services: {web: {image: web, environment: [$KEY]}}",
+        "services: {web: {image: web, label_file: labels}}",
         "{services: {web: {image: web}}, configs: {c: {environment: KEY}}}",
+        "{services: {web: {image: web}}, secrets: {c: {environment: FROM_DOTENV}}}",
+        "{x-a: &a {user: $KEY}, services: {web: {image: web, <<: *a}}}",
+        "services: {web: {image: web, healthcheck: {interval: $KEY}}}",
+        "services: {web: {build: {args: {A: $KEY}}}}",
     ],
 )
-def test_secret_variable_is_refused_outside_a_secret(text):
+def test_secret_variable_is_refused_where_no_node_fills_it_in(text):
     """The error has the advice."""
     with pytest.raises(InvalidError, match="KEY is secret, so it can only feed a secret"):
-        load_with(text, dotenv="FROM_DOTENV=$KEY", files={"/bare.env": "KEY\n"})
+        load_with(text, dotenv="FROM_DOTENV=$KEY", files={"/labels": "a=$KEY\n"})
 
 
 @pytest.mark.parametrize(
