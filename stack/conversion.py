@@ -30,6 +30,7 @@ from stack.loading import Manifest
 from stack.names import DEFAULT_NETWORK as DEFAULT_NETWORK  # noqa: PLC0414 -- exported
 from stack.names import undefined, undefined_names
 from stack.ports import common_address
+from stack.references import is_variable_secret, name_variable_secret
 from stack.securityoptions import has_no_new_privileges
 
 NODE_NETWORKS = frozenset({"host", "none", "bridge"})
@@ -119,6 +120,8 @@ class Conversion:
         found = {}
         for key, item in self._manifest.get(section, {}).items():
             name = item.get("name") or self.scoped(key)
+            if is_variable_secret(key):
+                name = name_variable_secret(self._stack, key)
             body: Body | None = None
             if not item.get("external"):
                 body = {"Name": name, "Labels": self.labelled(item.get("labels"))}

@@ -26,8 +26,10 @@ from stack.mounts import absolute, is_relative
 from stack.names import used_names
 from stack.overrides import Effect, Override, Overrides, losses, service_losses, take_back
 from stack.reading import Reader, Spot, anything, fields, mapping, text, unknown_key
+from stack.references import bind_references
 from stack.report import LimitError, LoadError, Report
 from stack.servicefiles import labels_in, variables_in
+from stack.stored import complete_dotenv, read_stand_in
 from stack.variables import ExpressionError, SecretVariableError, Variables, expand_all
 
 Manifest = dict[str, Any]
@@ -69,6 +71,7 @@ class LoadSettings(msgspec.Struct, frozen=True, kw_only=True):
         expands: whether `$NAME` in the files stands for a variable.
         note_compose_file: is told the name and the text of each compose file that is read.
         warn: is told each warning.
+        is_dotenv_partial: whether `.env` only has changes to the stack's variables, as in the UI.
         builds_all: whether services with `build` are built even if they have an image.
         secret_values: those of the secret variables, for build secrets; only the leader has them.
         is_compose: whether the files mean what they do for Docker Compose, not for `docker stack`.
@@ -83,6 +86,7 @@ class LoadSettings(msgspec.Struct, frozen=True, kw_only=True):
     has_dotenv: bool = True
     note_compose_file: Callable[[str, str], None] = lambda _name, _text: None
     warn: Callable[[str], None] = lambda _message: None
+    is_dotenv_partial: bool = False
     builds_all: bool = False
     secret_values: Mapping[str, str] = {}
     is_compose: bool = False
@@ -145,6 +149,7 @@ def load(files: Sequence[tuple[str, str]], settings: LoadSettings) -> Manifest:
             name: _finished(name, service, progress) for name, service in services.items()
         }
         _count_definitions(manifest, progress)
+        bind_references(manifest, partial(_refuse_reference, progress))
     except InvalidError as error:
         raise LoadError([*report.problems, error.message]) from None
     if unset := settings.variables.unset:
@@ -157,6 +162,11 @@ def load(files: Sequence[tuple[str, str]], settings: LoadSettings) -> Manifest:
     if report.problems:
         raise LoadError(list(report.problems), manifest)
     return manifest
+
+
+def _refuse_reference(progress: _Progress, service: str, key: str, variable: str) -> None:
+    spot = progress.spots[service].at(key)
+    spot.fail(spot.wrong(f"cannot be expanded: {SecretVariableError(variable).message}"))
 
 
 def _check_build(build: Any, spot: Spot) -> None:
@@ -475,7 +485,7 @@ class _Loader:
 
     def _environment(self, name: str, service: dict[str, Any], spot: Spot) -> dict[str, str | None]:
         """Return a service's environment variables; its own override those from its files."""
-        variables = self._settings.variables
+        variables = self._settings.variables.with_references()
         found: dict[str, str | None] = {}
         for i, file in enumerate(service.get("env_file", ())):
             path = self._absolute(file.get("path", ""))
@@ -483,17 +493,34 @@ class _Loader:
             try:
                 content = self._settings.read(path)
             except OSError as error:
-                if file.get("required") != "no" or not isinstance(error, FileNotFoundError):
-                    here.fail(here.wrong(f"refers to the file {path}: {system_reason(error)}"))
+                found |= self._replace_env_file(file, path, error, here)
                 continue
             is_raw = file.get("format") == "raw"
-            found |= variables_in(content, self._name_of(path), variables, here, is_raw=is_raw)
+            read = variables_in(content, self._name_of(path), variables, here, is_raw=is_raw)
+            is_partial = self._settings.is_dotenv_partial and self._name_of(path) == DOT_ENV
+            found |= complete_dotenv(read, variables) if is_partial else read
         own = service.get("environment", {})
         known = self._progress.from_env_files
         known[name] = (known.get(name, set()) | found.keys()) - own.keys()
         for key, value in own.items():
             found[key] = value or variables.get(key, value)
         return found
+
+    def _replace_env_file(
+        self, file: dict[str, Any], path: str, error: OSError, spot: Spot
+    ) -> dict[str, str]:
+        """Return the stack's variables for its missing `.env`; report any other unreadable file."""
+        is_missing = isinstance(error, FileNotFoundError)
+        is_own = is_missing and self._name_of(path) == DOT_ENV
+        if is_own and (found := read_stand_in(self._settings.variables)):
+            spot.add_values(len(found))
+            spot.warn("does not exist, so the service gets all of the stack's variables")
+            return found
+        if file.get("required") != "no" or not is_missing:
+            how = "which stand in for it" if is_own else "and list their names under environment"
+            advice = f"; add it, or set the stack's variables, {how}" if is_missing else ""
+            spot.fail(spot.wrong(f"refers to the file {path}: {system_reason(error)}{advice}"))
+        return {}
 
     # --- networks, volumes, secrets and configs ---
 

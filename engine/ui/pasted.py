@@ -28,7 +28,7 @@ from stack.loading import DOT_ENV, LoadSettings, Manifest, load
 from stack.names import undefined_names
 from stack.report import LimitError, LoadError, Report
 from stack.stored import StoredVariables, describe_lacking
-from stack.variables import ExpressionError, Variables
+from stack.variables import ExpressionError, SecretVariableError, Variables
 from stack.warnings import warnings_of
 
 MAIN_FILE = "compose.yaml"
@@ -85,15 +85,16 @@ def converted(
     text, dotenv = files.text(f"{_DIRECTORY}/{MAIN_FILE}"), f"{_DIRECTORY}/{DOT_ENV}"
     secrets = {*memory.secrets, *asked.secret_variables}
     stored = StoredVariables(memory.values, secrets)
-    from_file = OptionalDotenv(
-        partial(files.text, dotenv), asked.variables, dotenv, warnings.append, stored
-    )
-    variables = Variables(asked.variables, from_file, stored)
+    # A new value of a secret variable must not reach a spec either.
+    first = Variables(asked.variables, StoredVariables({}, secrets))
+    from_file = OptionalDotenv(partial(files.text, dotenv), first, dotenv, warnings.append, stored)
+    variables = Variables(first, from_file, stored)
     settings = LoadSettings(
         directory=_DIRECTORY,
         home=f"{_DIRECTORY}/~",
         variables=variables,
         read=files.text,
+        is_dotenv_partial=True,
         profiles=frozenset(asked.profiles),
         note_compose_file=texts.__setitem__,
         warn=warnings.append,
@@ -107,6 +108,9 @@ def converted(
         for name, service in manifest["services"].items():
             problems += (f"service {name}: {why}" for why in undefined_names(manifest, service))
     problems += (*_needs_of_a_client(manifest), *_find_lacking(variables, memory))
+    hidden = secrets | _find_only_secret(manifest, texts.values())
+    given = list(_list_given(from_file, hidden, warnings.append))
+    _fill_new_secrets(manifest, given, secrets - asked.variables.keys())
     if not problems:
         warnings += (*warnings_of(manifest, allowed), *_keep(stack, manifest, files, existing))
         conversion = Conversion(stack, manifest, allowed)
@@ -121,8 +125,6 @@ def converted(
             problems += error.message.split("\n")
     places = _places(stack, manifest, text)
     lines = {subject: position.line for subject, position in places.items()}
-    hidden = secrets | _find_only_secret(manifest, texts.values())
-    given = list(_list_given(from_file, hidden, warnings.append))
     return WireConverted(
         _located(problems, places), _located(warnings, places), lines, deployment, given
     )
@@ -151,6 +153,14 @@ def _find_only_secret(manifest: Manifest, texts: Iterable[str]) -> set[str]:
     return names
 
 
+def _fill_new_secrets(manifest: Manifest, given: list[WireVariable], names: set[str]) -> None:
+    """Put the new values of secret variables into their secrets, so that the plan has them."""
+    values = {row.name: row.value for row in given if row.secret and row.name in names}
+    for item in manifest.get("secrets", {}).values():
+        if item.get("environment") in values:
+            item["content"] = values[item.pop("environment")]
+
+
 def _list_given(
     dotenv: Mapping[str, str], secrets: Collection[str], warn: Callable[[str], None]
 ) -> Iterator[WireVariable]:
@@ -159,6 +169,8 @@ def _list_given(
         for name in dotenv:
             try:
                 value = dotenv[name]
+            except SecretVariableError:
+                warn(f"{name} uses a secret variable and is not stored: set it in the compose file")
             except ExpressionError as error:
                 warn(error.message)
             else:

@@ -18,7 +18,7 @@ from proto.images.storenames import store_name
 from stack.conversion import Body, Conversion
 from stack.deployment import SECTIONS as SECTIONS  # noqa: PLC0414 -- exported
 from stack.deployment import check_size, objects_of
-from stack.stored import describe_lacking
+from stack.stored import describe_lacking, describe_overridden
 
 ALWAYS, CHANGED, NEVER = "always", "changed", "never"
 KEPT_VERSION_WARNING = """\
@@ -70,7 +70,8 @@ def deployment_request(
         and loaded.stored.answer
     ):
         body["Variables"] = sorted(variables.found)
-        for line in describe_lacking(variables, loaded.stored.answer["LastUsed"]):
+        lacking = describe_lacking(variables, loaded.stored.answer["LastUsed"])
+        for line in (*lacking, *describe_overridden(variables, loaded.stored)):
             console.warn(f"warning: {line}")
     body["Services"], unresolved = _services(console, flags, stack, specs, build())
     try:

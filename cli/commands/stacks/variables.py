@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from functools import cached_property
 from http import HTTPStatus
 from typing import Any
@@ -11,12 +11,12 @@ from cli.commands.stacks.plan import stack_path
 from cli.errors import DaemonError
 from cli.program import Console
 from proto.marks import override
-from stack.stored import StoredVariables
+from stack.stored import StackSource, StoredVariables
 
 _UNSUPPORTED = frozenset({HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED})
 
 
-class ClusterVariables(Mapping[str, str]):
+class ClusterVariables(StackSource):
     """A stack's variables. The daemon is asked at the first lookup."""
 
     def __init__(self, console: Console, find_name: Callable[[], str]) -> None:

@@ -163,11 +163,22 @@ def test_stored_variables_count_where_the_request_has_none():
     assert deployment.variables == ["KEY", "TITLE", "URL"]
 
 
-def test_a_secret_variable_cannot_be_interpolated():
+def test_a_secret_variable_becomes_a_placeholder():
     """That holds also for one that the client is about to store."""
     result = convert_known(StackMemory(secrets=("KEY",)), secret_variables=["URL"])
-    assert result.deployment is None
-    assert [(p.line, "URL is secret" in p.message) for p in result.problems] == [(4, True)]
+    container = result.deployment.services[0].spec["TaskTemplate"]["ContainerSpec"]
+    assert "URL=${secret:URL}" in container["Env"]
+    assert sorted(result.deployment.secret_variables.values()) == ["KEY", "URL"]
+
+
+def test_entered_variables_add_to_the_stored_ones_in_an_env_file():
+    """A new value of a secret one goes into its secret, and not into the spec."""
+    text = "services: {web: {image: web, env_file: .env, command: $KEY}}"
+    result = convert_known(StackMemory({"A": "1", "B": "1"}, ("KEY",)), "B=2\nKEY=new", text)
+    container = result.deployment.services[0].spec["TaskTemplate"]["ContainerSpec"]
+    assert container["Env"] == ["A=1", "B=2", "KEY=${secret:KEY}"]
+    assert container["Args"] == ["${secret:KEY}"]
+    assert [secret["Data"] for secret in result.deployment.secrets] == ["bmV3"]
 
 
 @pytest.mark.parametrize(

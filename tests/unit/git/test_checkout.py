@@ -104,7 +104,7 @@ def test_linked_dotenv_is_not_read(load):
         ({"compose.yml": WEB % "volumes: ['./www:/www']"}, "nodes have no checkout"),
         ({"compose.yml": BUILD % "context: 'https://git.test/a.git'"}, "a path in the repository"),
         ({"compose.yml": BUILD % "context: ., ssh: [default]"}, "no SSH agent"),
-        ({"compose.yml": WEB % "command: $KEY"}, "can only feed a secret"),
+        ({"compose.yml": WEB % "user: $KEY"}, "can only feed a secret"),
     ],
 )
 def test_what_cannot_work_is_explained(load, files, message):
