@@ -97,7 +97,9 @@ def list_republished_tasks(view: View, changes: Iterable[Change]) -> Iterator[Ta
         if (service_id := republished(change)) is not None:
             yield from view.tasks.find("service_id", service_id)
         if isinstance(change.new, Service) and (service_id or change.old is None):
-            has_new_ports |= bool(change.new.endpoint.ports)
+            has_new_ports |= bool(service_id or change.new.endpoint.ports)
+        elif isinstance(change.old, Service) and change.new is None:
+            has_new_ports |= bool(change.old.endpoint.ports)
     for service in view.services.find(*UPDATING) if has_new_ports else ():
         tasks = view.tasks.find("service_id", service.id)
         yield from (task for task in tasks if task.spec_version != service.spec_version)
@@ -213,18 +215,22 @@ def _assignment(view: View, task: Task) -> Assignment:
     if (node := view.nodes.get(task.node_id)) is not None:
         spec = limit_spec(spec, node.description.engine.feature_level)
     service = find_reachable(view, task.service_id)
-    allocated = service.endpoint.ports if service is not None else ()
     is_present = service is not None and service.spec_version == task.spec_version
-    if service and is_present and not (service.spec.endpoint and service.spec.endpoint.ports):
-        ports: tuple[PortConfig, ...] = ()  # Most are so, and comparing specs takes long.
-    else:
-        ports = with_allocated_numbers(
-            _ports_for(row.spec, service), allocated, is_kind_enough=True
-        )
-    if ports and service is not None:
-        return Assignment(task, spec, _yield_former_ports(view, service, ports))
+    # Most have no ports, and comparing specs takes long.
+    has_ports = service and (
+        not is_present or (service.spec.endpoint and service.spec.endpoint.ports)
+    )
+    if service and has_ports and (ports := list_task_ports(view, row.spec, service)):
+        return Assignment(task, spec, ports)
     # A node takes the spec's ports if it is given none.
     return Assignment(task, spec, tuple(map(_close, spec.endpoint.ports if spec.endpoint else ())))
+
+
+def list_task_ports(view: View, spec: ServiceSpec, service: Service) -> tuple[PortConfig, ...]:
+    """Return the ports of a task that was created from a version of its service's spec."""
+    wanted = _ports_for(spec, service)
+    ports = with_allocated_numbers(wanted, service.endpoint.ports, is_kind_enough=True)
+    return ports and _yield_former_ports(view, service, ports)
 
 
 def _close(port: PortConfig) -> PortConfig:

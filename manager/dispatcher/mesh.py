@@ -16,6 +16,7 @@ from operator import attrgetter
 
 import msgspec
 
+from manager.dispatcher.former_ports import find_former_ports, may_have_former_ports
 from manager.dispatcher.versioned_map import VersionedMap
 from manager.store.retiring import find_reachable, list_reachable
 from manager.store.tables import View
@@ -51,6 +52,11 @@ class MeshPorts:
         # Each service's weights, and when each port last changed in anything else.
         self._weights: dict[ServiceID, VersionedMap[NodeID, int]] = {}
         self._defined: dict[PortKey, int] = {}
+        # The services whose old tasks may have other ports, the IDs under which those appear,
+        # and the state from which to find them again, if they may have changed.
+        self._changing: set[ServiceID] = set()
+        self._former: set[ServiceID] = set()
+        self._unsettled: View | None = None
         self._outdated = {node.id for node in view.nodes if _is_outdated(node)}
         for service in list_reachable(view):
             checkpoint()
@@ -63,6 +69,11 @@ class MeshPorts:
 
     def put_service(self, view: View, service: Service, *, is_gone: bool = False) -> None:
         """Record that a service was created, changed or removed."""
+        self._changing.discard(service.id)
+        if not is_gone and may_have_former_ports(view, service):
+            self._changing.add(service.id)
+        if self._changing or self._former:
+            self._unsettled = view
         published = {} if is_gone else _ports_of(service, as_ranges=not self._outdated)
         if published == self._published.get(service.id, {}):
             return
@@ -86,6 +97,8 @@ class MeshPorts:
 
     def put_task(self, view: View, task: Task, *, is_gone: bool = False) -> None:
         """Record that a task was created, changed or removed."""
+        if task.service_id in self._changing:
+            self._unsettled = view
         serving = self._serving.get(task.service_id)
         if serving is None:
             return
@@ -100,8 +113,24 @@ class MeshPorts:
         if before != after or was_dead != (task.id in dead):
             self._stale.add(task.service_id)
 
+    def _put_former_ports(self, view: View) -> None:
+        self._stale |= self._former
+        self._published |= {group_id: {} for group_id in self._former}
+        self._former, self._unsettled = set(), None
+        services = filter(None, map(view.services.get, sorted(self._changing)))
+        for service, tasks in find_former_ports(view, services, is_serving):
+            ports = _ports_of(service, as_ranges=not self._outdated)
+            # The state may be ahead of the recorded changes, in which a service still has the port.
+            if all(ports.keys().isdisjoint(other.keys()) for other in self._published.values()):
+                self._former.add(service.id)
+                self._published[service.id] = ports
+                self._serving[service.id], self._dead[service.id] = tasks, {}
+        self._stale |= self._former
+
     def settle(self, version: int) -> bool:
         """Update `ports` with all recorded changes; return whether a port has changed."""
+        if self._unsettled is not None:
+            self._put_former_ports(self._unsettled)
         wanted: dict[PortKey, MeshPort | None] = {
             key: None
             for service_id in sorted(self._stale)

@@ -188,6 +188,14 @@ def _with_endpoint(tx: Transaction, service: Service) -> Service:
     try:
         refuse_disallowed(tx, service.spec, stored.spec)
         refuse_missing_image(tx, service.spec, stored.spec)
+        if service.spec.endpoint != stored.spec.endpoint and tx.feature_level >= SERVING_LEVEL:
+            from manager.orchestrator.port_swaps import unblock_rollbacks  # noqa: PLC0415 -- rare
+
+            # A trial first: if this rollback is refused, the others must stay as they are.
+            trial = Transaction(tx.to_view(), tx.now)
+            unblock_rollbacks(trial, stored, service.spec)
+            allocate_endpoint(trial, service.id, service.spec, stored.endpoint)
+            unblock_rollbacks(tx, stored, service.spec)
         endpoint = allocate_endpoint(tx, service.id, service.spec, stored.endpoint)
     except _ENDPOINT_REFUSED as error:
         return rollback_refused(stored, error.message)

@@ -66,6 +66,7 @@ from proto.states import TaskState
 from scheduler import must_be_replaced
 from scheduler.filters import names_replicated_driver
 
+ROLLBACK_REFUSED = "update paused because it cannot be rolled back: "
 _FAILURES = frozenset({TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE})
 _HELD = "; it "
 _WAITING = "; waiting for "
@@ -596,7 +597,7 @@ def rollback_refused(service: Service, reason: str) -> Service:
     status = msgspec.structs.replace(
         service.update_status,
         state=UpdateState.PAUSED,
-        message=f"update paused because it cannot be rolled back: {reason}",
+        message=ROLLBACK_REFUSED + reason,
     )
     return msgspec.structs.replace(service, update_status=status)
 
