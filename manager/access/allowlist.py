@@ -135,6 +135,8 @@ LABELS: Mapping[str, Rule] = {
         "swarm.update.timeout swarm.versions.kept swarm.volume.stay swarm.volume.writers "
         "swarm.archives swarm.variables "
         "swarm.route swarm.update.max-error-rise swarm.update.on-push swarm.update.poll "
+        "swarm.job.once swarm.volume.adopts swarm.volume.origin swarm.volumes.from "
+        "swarm.volumes.keep "
         # `backupcommands.py` has a further rule for the last three.
         "swarm.backup swarm.backup.keep swarm.backup.max-pause swarm.backup.method "
         "swarm.backup.schedule swarm.backup.dump swarm.backup.restore swarm.backup.check"

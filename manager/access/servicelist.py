@@ -83,6 +83,11 @@ def _attachment_violations(options: Mapping[str, str]) -> Iterator[str]:
             yield f"the network option {printable(name, 100)}"
 
 
+def _is_safe_tmpfs_option(option: str) -> bool:
+    name, _, value = option.partition("=")
+    return option in _SAFE_TMPFS_OPTIONS or (name in {"uid", "gid"} and value.isdecimal())
+
+
 def _is_plain_volume(driver: Driver) -> bool:
     return driver.name in {"", "local"} and not driver.options
 
@@ -123,9 +128,7 @@ SHARED_RULES: Rules = {
         "volume_driver": PLAIN_VOLUME._replace(test=_is_safe_volume),
         "tmpfs_options": Only(
             "tmpfs options other than exec and noexec",
-            lambda options: all(
-                len(words) == 1 and words[0] in _SAFE_TMPFS_OPTIONS for words in options
-            ),
+            lambda options: all(_is_safe_tmpfs_option("=".join(words)) for words in options),
         ),
     },
     Ulimit: {

@@ -7,10 +7,12 @@ from proto.containers.variables import VARIABLES_LABEL
 from proto.errors import PreconditionError
 from proto.levels import COMPOSE_LEVEL, FIRST_LEVEL
 from proto.objects import ContainerSpec
+from proto.services.choices import KEEP_VOLUMES
 
 # The container labels that nodes below `COMPOSE_LEVEL` would ignore, and what they stand for.
 _FEATURES = {
     ARCHIVES_LABEL: "project files",
+    KEEP_VOLUMES: "anonymous volumes that outlive updates",
     VARIABLES_LABEL: "secret variables",
 }
 

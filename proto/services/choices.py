@@ -332,6 +332,8 @@ SPECS_KEPT = Count(
 ClientSource = Literal["source", "masquerade", "local"]
 
 
+KEEP_VOLUMES = "swarm.volumes.keep"
+"""The container label with which anonymous volumes get names; see `proto.volumes.anonymous`."""
 VOLUME_WRITERS = Choice(
     "swarm.volume.writers",
     ("many", "one"),

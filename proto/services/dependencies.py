@@ -14,7 +14,14 @@ from enum import StrEnum
 from proto.errors import InvalidError
 
 DEPENDS_ON = "swarm.depends.on"
+RUNS_ONCE = "swarm.job.once"
+"""With `true`, a service is one-off, and each deployment runs it unless it is still running."""
 ORDER_SECONDS_MAX = 30.0
+
+
+def runs_once(labels: Mapping[str, str]) -> bool:
+    """Tell whether a service's labels ask for a run with each deployment."""
+    return labels.get(RUNS_ONCE) == "true"
 
 
 class Condition(StrEnum):

@@ -11,14 +11,15 @@ _PREFIX = "swarm."
 _NAMES = {
     "service": (
         "autoscale depends.on drain.delay drain.timeout endpoint.affinity file.signal file.update "
-        "job.deadline job.overlap job.schedule job.zone placement.strategy priority "
+        "job.deadline job.once job.overlap job.schedule job.zone placement.strategy priority "
         "publish.address publish.source route stopped update.canary update.max-error-rise "
         "update.on-push update.poll update.steps update.timeout versions.kept"
     ),
-    "container": "api.account api.socket devices gpus image.store ipc pid privileged uts",
+    "container": "api.account api.socket devices gpus image.store ipc pid privileged uts "
+    "volumes.from volumes.keep",
     "volume": (
         "backup backup.check backup.dump backup.keep backup.max-pause backup.method "
-        "backup.restore backup.schedule volume.stay volume.writers"
+        "backup.restore backup.schedule volume.adopts volume.origin volume.stay volume.writers"
     ),
     "node": "builder drain.order",
     "secret or config": "versions.kept",
