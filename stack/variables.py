@@ -120,12 +120,6 @@ class Variables(Mapping[str, str]):
         """The environment and the files."""
         return (self._fixed, self._environment, *self._files)
 
-    def with_value(self, name: str, value: str) -> Variables:
-        """Return these variables with one that overrides all others of its name."""
-        found = self.with_file({})
-        found._environment = {**self._environment, name: value}  # noqa: SLF001 -- its own class
-        return found
-
     @override
     def __getitem__(self, name: str) -> str:
         try:
