@@ -24,8 +24,8 @@ _PART = re.compile(
 _ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 
 
-def command_words(text: str) -> list[str]:
-    """Split a command line.
+def command_words(text: str, *, has_comments: bool = True) -> list[str]:
+    """Split a command line; for Docker Compose, `#` begins no comment.
 
     Raises:
         InvalidError: a quotation or an escape does not end.
@@ -34,7 +34,7 @@ def command_words(text: str) -> list[str]:
     is_in_word = False
     at = 0
     while at < len(text):
-        part = None if is_in_word else _COMMENT.match(text, at)
+        part = None if is_in_word or not has_comments else _COMMENT.match(text, at)
         if part is not None:
             at = part.end()
             continue
