@@ -20,6 +20,7 @@ from worker.runtime.api import ArchiveEntry, ContainerArchive
 
 # Bounds the work on headers and padding, before and after decompression.
 _STREAM_BYTES_MAX = 2 * UNPACKED_BYTES_MAX
+_DEPTH_MAX = 200
 _PERMISSIONS = 0o1777
 
 
@@ -106,4 +107,6 @@ def _check_path(member: tarfile.TarInfo) -> str:
     top, *names = member.name.split("/")
     if top != ROOT_NAME or "\0" in member.name or not {"", ".", ".."}.isdisjoint(names):
         raise InvalidError(f"the entry {quoted(member.name)} is not a plain path in {ROOT_NAME}")
+    if len(names) > _DEPTH_MAX:
+        raise InvalidError(f"the entry {quoted(member.name)} is over {_DEPTH_MAX} folders deep")
     return "/".join(names)

@@ -11,11 +11,15 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
+from disk.files import sync_directory
 from proto.errors import InvalidError, RuntimeFailedError
 from proto.text import quoted
 from worker.files import beneath, filling, tree
 from worker.runtime.api import ContainerArchive, ContainerMount
 from worker.runtime.archives.unpacking import Owner, unpack_archive
+
+# Marks a volume that a reader has seeded. Its first writer, who may be another user, takes it over.
+_UNCLAIMED = "unclaimed"
 
 
 def seed_volume(
@@ -33,30 +37,60 @@ def seed_volume(
     record = Path(mount.seed_record)
     try:
         with _open_folder(mount.source) as volume:
-            is_due = not filling.is_seeded(record) and filling.is_due(mount.source, record)
-            if is_due and archive.extract is not None:
-                unpack_archive(archive, scratch, owner)
-                if not scratch.is_dir():
-                    raise InvalidError(f"the seed for {quoted(mount.target)} is not a folder")
-                with _open_folder(str(scratch)) as content:
+            if not filling.is_seeded(record) and filling.is_due(mount.source, record):
+                if mount.read_only:
+                    (record / _UNCLAIMED).touch()
+                with _open_seed(archive, record, scratch, owner) as content:
                     filling.fill(content, volume, record, after_step)
-                tree.remove(scratch)
-            elif is_due and filling.is_begun(record):
-                raise RuntimeFailedError(
-                    f"the first copy into the volume at {quoted(mount.target)} was interrupted, "
-                    "and this task lacks the files: roll the stack back, or remove the volume"
-                )
-            if not filling.is_due(mount.source, record):
-                filling.mark_seeded(record)
-            elif not mount.read_only and os.fstat(volume).st_uid == 0:
-                # Whichever task comes first, an empty volume goes to the writer that needs it.
-                os.fchown(volume, *owner)
+            if not mount.read_only:
+                _claim_volume(volume, mount, owner)
             if mount.subpath:
                 _create_subpath(volume, mount.subpath, owner)
     except OSError as error:
         raise RuntimeFailedError(
             f"cannot prepare the volume at {quoted(mount.target)}: {error.strerror}"
         ) from error
+
+
+@contextmanager
+def _open_seed(
+    archive: ContainerArchive, record: Path, scratch: Path, owner: Owner
+) -> Iterator[int | None]:
+    """Provide the unpacked folder; None for an empty seed."""
+    if archive.extract is None:
+        if filling.is_begun(record):
+            raise RuntimeFailedError(
+                f"the first copy into the volume at {quoted(archive.target)} was interrupted, "
+                "and this task lacks the files: roll the stack back, or remove the volume"
+            )
+        yield None
+        return
+    unpack_archive(archive, scratch, owner)
+    if not scratch.is_dir():
+        raise InvalidError(f"the seed for {quoted(archive.target)} is not a folder")
+    with _open_folder(str(scratch)) as content:
+        yield content
+    tree.remove(scratch)
+
+
+def _claim_volume(volume: int, mount: ContainerMount, owner: Owner) -> None:
+    """Give a writer a volume that nobody has written to, whichever task came first."""
+    record = Path(mount.seed_record)
+    if filling.is_seeded(record):
+        return
+    if (record / _UNCLAIMED).exists():
+        reader = os.fstat(volume).st_uid
+        for _, folders, files, parent in os.fwalk(dir_fd=volume):
+            for name in (*folders, *files):
+                if os.lstat(name, dir_fd=parent).st_uid == reader:
+                    os.chown(name, *owner, dir_fd=parent, follow_symlinks=False)
+        os.fchown(volume, *owner)
+        (record / _UNCLAIMED).unlink()
+        sync_directory(record)
+    if not filling.is_due(mount.source, record):
+        filling.mark_seeded(record)
+    elif os.fstat(volume).st_uid == 0:
+        os.fchown(volume, *owner)
 
 
 @contextmanager
