@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from manager.control.anonymousvolumes import bind_adopted, list_adopted
 from manager.store import Transaction, View
 from manager.store.replicated import is_up, list_kept_names, list_local_names, list_mounted
 from manager.store.volumes import rows
@@ -38,6 +39,7 @@ def changes_volumes(view: View, service: Service, former: Service | None) -> boo
 
 def bind_volumes(tx: Transaction, service: Service) -> None:
     """Bind the mounts without a binding, so that tasks get what the deployment has announced."""
+    bind_adopted(tx, service)
     volumes = ServiceVolumes(tx.to_view(), service)
     for slot in volumes.slots[:_BOUND_SLOTS_MAX] if list_local_names(tx, service.spec.task) else ():
         for chosen in volumes.locate(slot).chosen:
@@ -220,9 +222,10 @@ def warn_of_anonymous(view: View, former: Service, service: Service | None) -> l
         and must_be_replaced(task, difference, wanted, view.nodes.get(task.node_id))
     }
     places: dict[str, list[str]] = {}
+    adopted = list_adopted(service.spec) if service else {}
     for row, binding in rows.list_bindings(view, former):
         has_data = row.content is VolumeContent.DATA and row.node_id in replaced
-        if row.target and binding.slots and has_data:
+        if row.target and binding.slots and has_data and row.name not in adopted:
             node = name_usable_node(view, wanted, row.node_id)
             places.setdefault(row.target, []).append(f"{row.name} on node {node}")
     for old in filter(None, map(view.nodes.get, sorted(replaced))):

@@ -31,6 +31,7 @@ from proto.objects import (
     is_job,
     spec_version_id,
 )
+from proto.services.choices import KEEP_VOLUMES
 from proto.services.restarts import is_replaced
 from proto.states import TaskState
 from scheduler import volumes_on_nodes
@@ -85,6 +86,11 @@ def note_volume_use(tx: Transaction, old: Task, new: Task) -> None:
         from manager.store.volumes.bindings import note_status
 
         note_status(tx, old, new)
+    is_rejected = new.status.state is TaskState.REJECTED and not old.status.state.is_terminal
+    if is_rejected and row is not None and KEEP_VOLUMES in row.spec.task.container.labels:
+        from manager.store.volumes.imagevolumes import note_rejection
+
+        note_rejection(tx, new)
 
 
 def homes_of(view: View, service: Service) -> dict[int, NodeID]:

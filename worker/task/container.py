@@ -44,6 +44,7 @@ from proto.objects import (
     Task,
     TaskSpec,
 )
+from proto.services.choices import KEEP_VOLUMES
 from worker.api import Assignment
 from worker.images.api import Image, ImageConfig
 from worker.options.config import (
@@ -94,6 +95,7 @@ __all__ = [
     "VolumeRequest",
     "anonymous_volume_name",
     "argv_of",
+    "check_kept_volumes",
     "container_config",
     "container_mount",
     "env_of",
@@ -304,6 +306,14 @@ def planned_mounts(
     """
     mounts = [_expanded(one, templates) for one in assignment.spec.task.container.mounts]
     return planned_of(mounts, image, container_id_of(assignment.task.id))
+
+
+def check_kept_volumes(spec: ContainerSpec, image: ImageConfig) -> None:
+    """Raise `InvalidError` if the leader has yet to name the volumes of a task's image."""
+    if KEEP_VOLUMES in spec.labels:
+        from proto.volumes.anonymous import check_image_volumes  # noqa: PLC0415 -- only then
+
+        check_image_volumes(spec, image.volumes)
 
 
 def named_volumes(assignment: Assignment, templates: Templates) -> frozenset[str]:

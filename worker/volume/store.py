@@ -250,6 +250,8 @@ class VolumeStore:
         known = self._read(request.name) if is_volume_name(request.name) else None
         if known is not None and known.replica_id:
             return _resolve_replicated(request, known, ownership, is_task=user == NOBODY)
+        if known is None and user == NOBODY and request.labels:
+            self._adopt(request, ownership)
         driver = request.driver or self._driver_of(request)
         if driver not in {request.driver, LOCAL_DRIVER} and not ownership.has_host_access:
             raise name_taken(request.name)
@@ -274,6 +276,18 @@ class VolumeStore:
                     self._write(msgspec.structs.replace(stored, mountpoint=path))
             return VolumePath(path=path, record=str(directory))
         return VolumePath(path=volume.path, record=str(directory))
+
+    def _adopt(self, request: VolumeRequest, ownership: Ownership) -> None:
+        """Rename the anonymous volume that a mount takes over; its container may still run."""
+        from proto.volumes.anonymous import parse_adoptions  # noqa: PLC0415 -- only with volumes
+
+        name = parse_adoptions(request.labels).get(request.name, "")
+        old = self._read(name) if is_volume_name(name) else None
+        if old is None or old.reaches_host or not old.access.belongs_to(ownership):
+            return
+        # After a crash in the middle of the rename, it already has the new record.
+        if old.owner or parse_adoptions(old.labels).get(request.name) == name:
+            self.rename(msgspec.structs.replace(old, owner=NOBODY), request.name, request.labels)
 
     def _driver_of(self, request: VolumeRequest) -> str:
         """Return who has a volume whose driver is not named; "" if nobody has it yet."""

@@ -1,0 +1,209 @@
+"""With Compose's meaning, anonymous volumes and those of images are named, and so kept."""
+
+import pytest
+from msgspec.structs import replace
+
+from manager.control.stacks.drift import history_of
+from manager.dispatcher.statuses import write_status
+from manager.store.replicated import is_up
+from manager.store.volumes.rows import find_spec
+from manager.store.volumes.slots import list_task_volumes
+from proto.containers.archives import ARCHIVES_LABEL, Archive, format_archives
+from proto.errors import InvalidError
+from proto.objects import (
+    GlobalMode,
+    Mount,
+    NodeState,
+    RestartCondition,
+    RestartPolicy,
+    TaskStatus,
+    UpdateConfig,
+)
+from proto.services.choices import KEEP_VOLUMES
+from proto.services.dependencies import DEPENDS_ON, RUNS_ONCE
+from proto.sessions.assignments import StatusUpdate
+from proto.states import TaskState
+from proto.volumes.anonymous import FROM_LABEL, check_image_volumes, parse_adoptions
+from tests.unit.serving.conftest import ServingWorld, app
+
+NEVER = RestartPolicy(condition=RestartCondition.NONE)
+
+
+class _ImageWorld(ServingWorld):
+    """An image with the tag `1-a-b` has the volumes /a and /b; `node` stands for the node's ID."""
+
+    def read_version(self, task):
+        return find_spec(self._latest, task).task.container.image.partition(":")[2]
+
+    def _report_tasks(self, tx):
+        self._latest = tx
+        for task in sorted(tx.tasks, key=lambda task: task.id):
+            container = find_spec(tx, task).task.container
+            is_due = task.status.state is TaskState.ASSIGNED and is_up(tx, task.node_id)
+            paths = container.image.replace("node", task.node_id).split("-")[1:]
+            try:
+                if is_due and KEEP_VOLUMES in container.labels:
+                    check_image_volumes(container, paths)
+            except InvalidError as error:
+                status = TaskStatus(state=TaskState.REJECTED, err=error.message)
+                write_status(tx, task.node_id, StatusUpdate(task.id, status))
+        super()._report_tasks(tx)
+
+    def list_volumes(self, name="db"):
+        return sorted(
+            bound.volume.id
+            for task in self.list_tasks(name)
+            if task.status.state is TaskState.RUNNING
+            for bound in list_task_volumes(self.view, find_spec(self.view, task), task)
+        )
+
+    def list_mounts(self, name="db"):
+        return self.service(name).spec.task.container.mounts
+
+
+@pytest.fixture
+async def world():
+    """Three nodes."""
+    return await _ImageWorld().start()
+
+
+def _kept(version, *mounts, name="db", own=None, **rest):
+    spec = app(name, version, **rest)
+    labels = {KEEP_VOLUMES: "replica", **(own or {})}
+    container = replace(spec.task.container, mounts=mounts, labels=labels)
+    return replace(spec, task=replace(spec.task, container=container))
+
+
+@pytest.mark.parametrize("mode", [{"replicas": 3}, {"mode": GlobalMode()}])
+async def test_each_replica_keeps_its_volumes(world, mode):
+    """Learning them is no update, failure or revision."""
+    await world.deploy(first := _kept("1-data", Mount(target="/own"), **mode))
+    assert len(set(volumes := world.list_volumes())) == 6
+    assert (len(world.view.tasks), world.service("db").update_status) == (3, None)
+    assert await world.deploy(first) == ""
+    assert world.take_events() == ["start db 1-data"] * 3
+    await world.deploy(_kept("2-data", Mount(target="/own"), **mode))
+    await world.settle()
+    assert len(history_of(world.view, "shop")) == 2
+    assert world.list_volumes() == volumes
+    await world.roll_back()
+    await world.settle()
+    await world.lose_tasks("down")
+    assert (world.list_volumes(), world.list_running("db")) == (volumes, ["1-data"] * 3)
+
+
+async def test_task_waits_for_its_node_also_after_a_removal(world):
+    """A service without volumes moves."""
+    await world.deploy(_kept("1-data", on="w2"))
+    volumes = world.list_volumes()
+    await world.remove_stack()
+    await world.deploy(_kept("1-data"), _kept("1", name="web"))
+    assert world.list_volumes() == volumes
+    for node in world.locate("db", "web"):
+        await world.change_node(node, NodeState.DOWN)
+    await world.settle()
+    assert "is on node w2" in world.locate("db")[0]
+    assert is_up(world.view, world.locate("web")[0])
+
+
+async def test_updates_follow_the_image_with_one_writer(world):
+    """A volume that an image drops returns with a rollback."""
+    update = UpdateConfig(order="start-first")
+    await world.deploy(_kept("1-a-b", update=update))
+    volumes = world.list_volumes()
+    await world.deploy(_kept("2-b-c", update=update))
+    assert world.take_events() == ["start db 1-a-b", "stop db 1-a-b", "start db 2-b-c"]
+    assert [mount.target for mount in world.list_mounts()] == ["/b", "/c"]
+    assert world.read_status("db") == "update completed"
+    await world.roll_back()
+    assert world.list_volumes() == volumes
+
+
+async def test_nodes_with_different_images_settle(world):
+    """The spec gets the volumes of all."""
+    await world.deploy(_kept("1-node", mode=GlobalMode()))
+    assert len(world.list_volumes()) == 9
+
+
+async def test_too_many_volumes_reject_the_task(world):
+    """The error has the remedy."""
+    await world.deploy(_kept("-".join(map(str, range(40))), restart=NEVER))
+    assert ["list them under volumes" in task.status.err for task in world.view.tasks] == [True]
+
+
+async def test_project_files_replace_a_volume_of_the_image(world):
+    """They are no mount of the spec."""
+    await world.deploy(_kept("1-etc"))
+    await world.deploy(_kept("1-etc", own={ARCHIVES_LABEL: format_archives([Archive("/etc", ())])}))
+    assert (world.list_mounts(), world.read_status("db")) == ((), "update completed")
+
+
+async def test_volumes_from_shares_those_of_the_image(world):
+    """The borrower starts once, on the same node."""
+    lender = _kept("1-www", Mount(target="/own"), own={KEEP_VOLUMES: "shared"}, on="w2")
+    web = _kept("1", name="web", own={FROM_LABEL: "db:ro"}, labels={DEPENDS_ON: "db=started"})
+    await world.deploy(web, lender)
+    await world.deploy(web, lender)
+    assert world.list_volumes("web") == world.list_volumes()
+    assert [mount.read_only for mount in world.list_mounts("web")] == [True, True]
+    assert world.take_events() == ["start db 1-www", "start web 1"]
+
+
+async def test_naming_a_volume_is_refused_with_a_working_remedy(world):
+    """Giving it up without a replacement gets a warning."""
+    await world.deploy(_kept("1", Mount(target="/data"), replicas=2))
+    volumes = world.list_volumes()
+    with pytest.raises(InvalidError, match="would replace it") as caught:
+        await world.deploy(_kept("1", Mount(source="data", target="/data/"), replicas=2))
+    name = caught.value.message.split('"')[1]
+    await world.deploy(_kept("1", Mount(source=name, target="/data"), replicas=2))
+    assert world.list_volumes() == volumes
+    await world.roll_back()
+    assert "is left behind" in await world.deploy(_kept("1", replicas=2))
+
+
+async def test_switch_adopts_the_volumes_of_containers(world):
+    """A rollback to the other meaning keeps them."""
+    await world.deploy(app("db", "1-data", on="w2"))
+    await world.fill("w2", "a" * 64, target="/data", task_id=world.list_tasks("db")[0].id)
+    with pytest.raises(InvalidError, match="deploy once without that mount"):
+        await world.deploy(_kept("1-data", Mount(source="data", target="/data")))
+    assert "deleted" not in await world.deploy(_kept("1-data"))
+    (volume,), (mount,) = world.list_volumes(), world.list_mounts()
+    assert parse_adoptions(mount.volume_labels) == {volume.removeprefix("w2/"): "a" * 64}
+    await world.roll_back()
+    assert world.list_volumes() == [volume]
+
+
+def _once(version):
+    return _kept(version, restart=NEVER, labels={RUNS_ONCE: "true"})
+
+
+async def test_one_off_runs_with_each_deployment_only(world):
+    """Its image's volume costs it no attempt, and services that depend on it are updated."""
+    for version in "112":
+        await world.deploy(
+            _once("exits-data"), app("web", version, labels={DEPENDS_ON: "db=started"})
+        )
+        assert world.take_events().count("start db exits-data") == 1
+        assert world.list_running("web") == [version]
+    assert len(history_of(world.view, "shop")) == 2
+    await world.lose_tasks("down")
+    assert world.list_running("web") == ["2"]
+    await world.roll_back()
+    assert world.list_running("web") == ["1"]
+    assert "start db exits-data" not in world.take_events()
+
+
+async def test_one_off_server_survives_deployments_and_rollbacks(world):
+    """After a crash, the next deployment starts it."""
+    await world.deploy(_once("1"))
+    await world.deploy(_once("1"))
+    assert world.take_events() == ["start db 1"]
+    await world.deploy(_once("crashes"))
+    await world.roll_back()
+    assert world.list_running("db") == ["1"]
+    await world.lose_tasks()
+    assert world.list_running("db") == []
+    await world.deploy(_once("1"))
+    assert world.list_running("db") == ["1"]
