@@ -13,6 +13,7 @@ from stack.reading import (
     Reader,
     Spot,
     anything,
+    by_meaning,
     choice,
     cpus,
     fields,
@@ -57,6 +58,13 @@ def _swap(value: Any, spot: Spot) -> str:
     return "-1" if value in (-1, "-1") else size(value, spot)
 
 
+def _read_lender(value: Any, spot: Spot) -> str:
+    item = text(value, spot).removeprefix("service:")
+    if item.partition(":")[2] not in {"", "ro", "rw"}:
+        raise spot.wrong("must be a service of this stack, as NAME or NAME:ro")
+    return item
+
+
 IGNORED: Mapping[str, Reader] = {
     "annotations": pairs("="),
     "attach": flag,
@@ -75,7 +83,7 @@ _REFUSED = {
     "provider": "run it as a service with an image",
     "use_api_socket": "mount /var/run/docker.sock",
     "volume_driver": "use the driver key of a top-level volume",
-    "volumes_from": "use a top-level volume that both services mount",
+    "volumes_from": "use a top-level volume that both services mount, or `swarm up`",
 }
 _SHARED = ("network_mode", "ipc", "pid")
 _EQUIVALENTS: Mapping[str, tuple[Reader, tuple[str, ...]]] = {
@@ -92,6 +100,9 @@ CONTAINER_KEYS: Mapping[str, Reader] = {
     **IGNORED,
     **dict.fromkeys(_REFUSED, anything),
     **{key: reader for key, (reader, _) in _EQUIVALENTS.items()},
+    "cpu_period": by_meaning(stack=word, compose=natural),
+    "cpu_quota": by_meaning(stack=word, compose=whole),
+    "volumes_from": by_meaning(stack=anything, compose=items(_read_lender)),
     "dns_opt": texts,
     "group_add": items(word, is_unique=True),
     "label_file": one_or_more,

@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any, NamedTuple
 
 from gotext.units import parse_nano_cpus
+from proto.containers.hostaccess import ALLOWABLE
 from proto.deployments.stacks import IMAGE_LABEL as IMAGE_LABEL  # noqa: PLC0414 -- exported
 from proto.errors import InvalidError
 from proto.images.references import parse_reference, with_tag
@@ -21,7 +22,8 @@ from proto.services.dependencies import DEPENDS_ON
 from proto.text import whole_number
 from proto.units.durations import parse_duration
 from stack.capabilities import effective_capabilities
-from stack.compose.meaning import PROJECT_MOUNT
+from stack.compose.lowering import lower_manifest
+from stack.compose.meaning import PROJECT_MOUNT, is_compose
 from stack.dependencies import apply_one_off_policies, dependencies_label, in_order
 from stack.duplicates import duplicated, file_target
 from stack.hostaccess import host_labels
@@ -48,6 +50,7 @@ class Wanted(NamedTuple):
     body: Body | None
 
 
+_TMPFS_KEYS = {"size": "SizeBytes", "mode": "Mode", "options": "Options"}
 _SUBNET_KEYS = {
     "subnet": "Subnet",
     "gateway": "Gateway",
@@ -61,6 +64,9 @@ class Conversion:
 
     def __init__(self, stack: str, manifest: Manifest, allowed: Collection[str] = ()) -> None:
         """Create the conversion; `allowed` is what the cluster lets services have of its nodes."""
+        if is_compose(manifest):
+            # The leader refuses what it does not allow, so nothing is dropped here.
+            manifest, allowed = lower_manifest(stack, manifest), ALLOWABLE
         self._allowed = allowed
         self._stack = stack
         self._manifest = manifest
@@ -246,7 +252,8 @@ class Conversion:
                 "Dir": service.get("working_dir"),
                 "User": service.get("user"),
                 "Groups": service.get("group_add"),
-                "Privileges": {"NoNewPrivileges": True} if has_no_new_privileges(service) else None,
+                "Privileges": _compact({"NoNewPrivileges": has_no_new_privileges(service)})
+                | service.get("privileges", {}),
                 "Mounts": [self._mount(volume) for volume in service.get("volumes", ())]
                 + [{"Type": "tmpfs", "Target": target} for target in _tmpfs(service)],
                 "StopGracePeriod": parse_duration(grace) if grace else None,
@@ -342,9 +349,8 @@ class Conversion:
             case "tmpfs":
                 if source:
                     raise InvalidError("invalid tmpfs source, source must be empty")
-                size = volume.get("tmpfs", {}).get("size")
-                if size:
-                    mount["TmpfsOptions"] = {"SizeBytes": size}
+                options = volume.get("tmpfs", {}).items()
+                mount["TmpfsOptions"] = {_TMPFS_KEYS[key]: value for key, value in options if value}
             case _:
                 raise InvalidError(
                     f"volume type {kind!r} at {mount['Target']} is not supported: "

@@ -16,15 +16,17 @@ from proto.services.updatesteps import UPDATE_STEPS, check_update_steps
 from proto.text import printable, quoted
 from stack.buildkey import checked_build, long_form
 from stack.compose.meaning import PROJECT_MOUNT
+from stack.compose.tmpfs import parse_tmpfs
 from stack.containerkeys import CONTAINER_KEYS, RESERVED_DEVICE, device
 from stack.dependencies import CONDITIONS
-from stack.mounts import ignored_options, parse_volume
+from stack.mounts import ignored_options, is_relative, parse_volume
 from stack.portkeys import PORTS_MAX as PORTS_MAX  # noqa: PLC0414 -- exported
 from stack.portkeys import ports
 from stack.reading import (
     Reader,
     Spot,
     anything,
+    by_meaning,
     choice,
     command,
     cpus,
@@ -58,6 +60,9 @@ _ORDERS = choice("start-first", "stop-first")
 
 def _volume(value: Any, spot: Spot) -> dict[str, Any]:
     if not isinstance(value, str):
+        is_own = isinstance(value, dict) and is_relative(str(value.get("source")))
+        if spot.is_compose and is_own and isinstance(value.get("bind"), dict):
+            value = value | {"bind": value["bind"] | {"create_host_path": False}}  # It is implied.
         found: dict[str, Any] = _LONG_VOLUME(value, spot)
         if found.get("type") == PROJECT_MOUNT:
             raise spot.at("type").wrong("must be volume, bind or tmpfs")
@@ -84,6 +89,7 @@ def _open_fields(table: dict[str, Reader]) -> Reader:
     return read
 
 
+_TMPFS_SIZE: dict[str, Reader] = {"size": lambda value, spot: int(size(value, spot) or 0)}
 _LONG_VOLUME = fields(
     {
         "type": text,
@@ -98,7 +104,9 @@ _LONG_VOLUME = fields(
             }
         ),
         "volume": _open_fields({"nocopy": flag, "subpath": text}),
-        "tmpfs": _open_fields({"size": lambda value, spot: int(size(value, spot) or 0)}),
+        "tmpfs": by_meaning(
+            stack=_open_fields(_TMPFS_SIZE), compose=_open_fields(_TMPFS_SIZE | {"mode": file_mode})
+        ),
         "image": ignored(anything, _NOT_FOR_SERVICES),
     },
     required=("type",),
@@ -168,8 +176,19 @@ def _environment(value: Any, spot: Spot) -> dict[str, str | None]:
 def _tmpfs(value: Any, spot: Spot) -> list[str]:
     found = one_or_more(value, spot)
     if any(":" in target for target in found):
-        spot.ignore("the text after ':' in tmpfs", "for a size, use volumes with type: tmpfs")
+        spot.note_difference("the text after ':' in tmpfs is ignored")
+    try:
+        for item in found if spot.is_compose else ():
+            parse_tmpfs(item)
+    except InvalidError as error:
+        raise spot.wrong(f"is not valid: {error.message}") from None
     return found
+
+
+def _read_entrypoint(value: Any, spot: Spot) -> list[str]:
+    """For Compose an empty one removes that of the image, as one empty word does in the API."""
+    found = command(value, spot)
+    return [""] if spot.is_compose and value is not None and not found else found
 
 
 def _test(value: Any, spot: Spot) -> list[str]:
@@ -300,7 +319,7 @@ SERVICE_KEYS: dict[str, Reader] = {
     "dns": one_or_more,
     "dns_search": one_or_more,
     "domainname": text,
-    "entrypoint": command,
+    "entrypoint": _read_entrypoint,
     "env_file": _env_files,
     "environment": _environment,
     "expose": items(word, is_unique=True),
@@ -327,7 +346,7 @@ SERVICE_KEYS: dict[str, Reader] = {
     "restart": text,
     "secrets": items(_file_use),
     "security_opt": texts,
-    "shm_size": word,
+    "shm_size": by_meaning(stack=word, compose=size),
     "stdin_open": flag,
     "stop_grace_period": duration,
     "stop_signal": text,

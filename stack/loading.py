@@ -6,7 +6,7 @@ The caller provides the function that reads files, and the environment variables
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -16,7 +16,11 @@ from proto.errors import InvalidError
 from proto.text import did_you_mean, quoted, system_reason
 from stack import keys, versions
 from stack.buildkey import is_built, with_absolute_paths
-from stack.compose.meaning import IS_COMPOSE, MOUNT_CHOICES, PROJECT_MOUNT
+from stack.compose.differences import note_differences
+from stack.compose.finishing import finish_manifest, imply_dependencies, prefer_build
+from stack.compose.meaning import MOUNT_CHOICES, PROJECT_MOUNT
+from stack.compose.merging import merge_files
+from stack.compose.projectname import PROJECT_NAME, find_project_name
 from stack.containerkeys import refusals, with_equivalents
 from stack.dependencies import Mentions, checked_dependencies, mentions_of
 from stack.document import read_document, value_count
@@ -28,7 +32,7 @@ from stack.overrides import Effect, Override, Overrides, losses, service_losses,
 from stack.reading import Reader, Spot, anything, fields, mapping, text, unknown_key
 from stack.references import bind_references
 from stack.report import LimitError, LoadError, Report
-from stack.servicefiles import labels_in, variables_in
+from stack.servicefiles import labels_in, read_compose_variables, variables_in
 from stack.stored import complete_dotenv, read_stand_in
 from stack.variables import ExpressionError, SecretVariableError, Variables, expand_all
 
@@ -50,6 +54,7 @@ _TOP: Mapping[str, Reader] = {
 }
 _MERGED = frozenset({"services", *_SECTIONS})
 _NO_EFFECT = "is empty, so the earlier value stays: use !reset to remove it"
+_PROFILES = "COMPOSE_PROFILES"
 DOT_ENV = ".env"
 """The file of variables that is read by itself."""
 
@@ -75,6 +80,7 @@ class LoadSettings(msgspec.Struct, frozen=True, kw_only=True):
         builds_all: whether services with `build` are built even if they have an image.
         secret_values: those of the secret variables, for build secrets; only the leader has them.
         is_compose: whether the files mean what they do for Docker Compose, not for `docker stack`.
+        stack: the stack's name if it is known, for Compose's variable `COMPOSE_PROJECT_NAME`.
     """
 
     directory: str
@@ -90,6 +96,7 @@ class LoadSettings(msgspec.Struct, frozen=True, kw_only=True):
     builds_all: bool = False
     secret_values: Mapping[str, str] = {}
     is_compose: bool = False
+    stack: str = ""
 
 
 class _Services(NamedTuple):
@@ -110,12 +117,14 @@ class _Progress:
         from_env_files: by service, the names of the variables that its `env_file` has set.
         mentions: where the files say which service depends on which.
         spots: where each service is defined last.
+        loaders: the loader of the file that defines each service first.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_compose: bool) -> None:
         self.open: list[str] = []
         self.included_count = 0
-        self.report = Report()
+        self.report = Report(is_compose=is_compose)
+        self.loaders: dict[str, _Loader] = {}
         self.from_env_files: dict[str, set[str]] = {}
         self.mentions: Mentions = {}
         self.spots: dict[str, Spot] = {}
@@ -132,15 +141,16 @@ def load(files: Sequence[tuple[str, str]], settings: LoadSettings) -> Manifest:
         LoadError: files are not valid. Each error has the file, the line, the column and the path
             of the key, as far as they are known.
     """
-    progress = _Progress()
+    progress = _Progress(is_compose=settings.is_compose)
     report = progress.report
     try:
-        manifest = _Loader(settings, progress).files(files)
         if settings.is_compose:
-            manifest[IS_COMPOSE] = True
+            settings = _apply_compose_variables(files, settings)
+        manifest = _Loader(settings, progress).files(files)
         services, disabled = _by_profiles(manifest["services"], settings.profiles)
-        for remark in _profile_remarks(manifest["services"], disabled, settings):
-            report.warn(remark)
+        _check_profiles(manifest["services"], disabled, settings, report)
+        for name, service in services.items() if settings.is_compose else ():
+            progress.loaders[name].complete_service(name, service)
         services = checked_dependencies(services, disabled, progress.mentions)
         for name, service in services.items():
             if is_built(service, everything=settings.builds_all):
@@ -148,6 +158,7 @@ def load(files: Sequence[tuple[str, str]], settings: LoadSettings) -> Manifest:
         manifest["services"] = {
             name: _finished(name, service, progress) for name, service in services.items()
         }
+        _apply_meaning(manifest, settings, progress)
         _count_definitions(manifest, progress)
         bind_references(manifest, partial(_refuse_reference, progress))
     except InvalidError as error:
@@ -169,6 +180,25 @@ def _refuse_reference(progress: _Progress, service: str, key: str, variable: str
     spot.fail(spot.wrong(f"cannot be expanded: {SecretVariableError(variable).message}"))
 
 
+def _apply_compose_variables(
+    files: Sequence[tuple[str, str]], settings: LoadSettings
+) -> LoadSettings:
+    variables, profiles = settings.variables, settings.profiles
+    if not profiles and _PROFILES in set(variables):
+        profiles = frozenset(map(str.strip, variables[_PROFILES].split(","))) - {""}
+    name = settings.stack or find_project_name(files, variables, settings.directory)
+    variables = variables.with_value(PROJECT_NAME, name)
+    return msgspec.structs.replace(settings, variables=variables, profiles=profiles)
+
+
+def _apply_meaning(manifest: Manifest, settings: LoadSettings, progress: _Progress) -> None:
+    if settings.is_compose:
+        finish_manifest(manifest, progress.spots, progress.report)
+        settings.variables.found.discard(PROJECT_NAME)  # Nobody has to supply it.
+    else:
+        note_differences(manifest["services"], progress.report)
+
+
 def _check_build(build: Any, spot: Spot) -> None:
     try:
         keys.BUILD(build, spot)
@@ -180,7 +210,8 @@ def _finished(name: str, service: dict[str, Any], progress: _Progress) -> dict[s
     """Check a service after all files are merged, and give it the keys that a cluster knows."""
     spot = progress.spots[name]
     for key, reason in refusals(service):
-        spot.fail(spot.at(key).wrong(reason))
+        if key != "volumes_from" or not spot.is_compose:
+            spot.fail(spot.at(key).wrong(reason))
     return with_equivalents(service, lambda line: progress.report.warn(f"service {name}: {line}"))
 
 
@@ -207,15 +238,15 @@ def _by_profiles(
     return active, disabled
 
 
-def _profile_remarks(
-    services: Mapping[str, Any], disabled: Mapping[str, Any], settings: LoadSettings
-) -> Iterator[str]:
-    """Yield why services that the user may expect are left out; --prune would remove them."""
+def _check_profiles(
+    services: Mapping[str, Any], disabled: Mapping[str, Any], settings: LoadSettings, report: Report
+) -> None:
+    """Say why services that the user may expect are left out; --prune would remove them."""
     known = {name for service in services.values() for name in service.get("profiles", ())}
     for name in sorted(settings.profiles - known - {"*"}):
-        yield f"no service has the profile {quoted(name)}{did_you_mean(name, known)}"
-    if disabled and not settings.profiles and "COMPOSE_PROFILES" in set(settings.variables):
-        yield "COMPOSE_PROFILES is ignored: use --profile"
+        report.warn(f"no service has the profile {quoted(name)}{did_you_mean(name, known)}")
+    if disabled and not settings.profiles and _PROFILES in set(settings.variables):
+        report.note_difference(f"{_PROFILES} is ignored: use --profile")
 
 
 class _Loader:
@@ -226,6 +257,7 @@ class _Loader:
         self._settings = settings
         self._progress = progress
         self._parent = parent
+        self._merge = merge_files if settings.is_compose else merged
         # The services of files that others extend, with the loader for their paths.
         self._bases: dict[str, tuple[_Loader, _Services]] = {}
 
@@ -255,8 +287,8 @@ class _Loader:
         for path in take_back(earlier, listed, lambda key: progress.from_env_files.get(key, ())):
             progress.report.warn(f"{name}: {'.'.join(map(str, path))} {_NO_EFFECT}")
         for loss in losses(earlier, later):
-            progress.report.warn(f"{name}: {loss}")
-        return merged(earlier, later) | self._merge_mount_choices(earlier, later)
+            progress.report.note_difference(f"{name}: {loss}")
+        return self._merge(earlier, later) | self._merge_mount_choices(earlier, later)
 
     def _merge_mount_choices(self, earlier: Manifest, later: Manifest) -> Manifest:
         if not self._settings.is_compose:
@@ -321,7 +353,7 @@ class _Loader:
             # What an earlier item of the list says wins.
             choices = self._merge_mount_choices(more, included)
             included = (
-                merged({key: more[key] for key in more if key in _MERGED}, included) | choices
+                self._merge({key: more[key] for key in more if key in _MERGED}, included) | choices
             )
         if includes:
             extensions = {key: item for key, item in found.items() if key.startswith("x-")}
@@ -379,6 +411,7 @@ class _Loader:
         found: dict[str, Any] = {}
         for name, service in services.raw.items():
             spot = self._progress.spots[name] = services.spot.at(name)
+            self._progress.loaders.setdefault(name, self)
             try:
                 found[name] = self._service(name, self.extended(services, name), spot)
             except InvalidError as error:
@@ -394,7 +427,7 @@ class _Loader:
         """Return a service with what it inherits from the one that it extends."""
         spot = services.spot.at(name)
         raw = {key: item for key, item in services.raw[name].items() if key != "extends"}
-        own = self._with_paths(keys.SERVICE(raw, spot))
+        own = self._with_paths(keys.SERVICE(raw, spot), spot)
         base = services.raw[name].get("extends")
         if self._parent and "build" in own:
             own["build"] = with_absolute_paths(own["build"], self._absolute, is_whole=base is None)
@@ -418,16 +451,19 @@ class _Loader:
             )
         inherited = loader.extended(others, wanted["service"], (*chain, link))
         here.add_values(value_count(inherited))
-        if inherited.pop("depends_on", {}).keys() - own.get("depends_on", {}).keys():
-            here.warn("does not inherit depends_on: repeat it in this service")
+        dropped = {} if spot.is_compose else inherited.pop("depends_on", {})
+        if dropped.keys() - own.get("depends_on", {}).keys():
+            here.note_difference("extends does not inherit depends_on")
+        written = others.raw[wanted["service"]].get("depends_on") if spot.is_compose else None
+        self._progress.mentions |= mentions_of(name, written, here)
         base_manifest = {"services": {name: inherited}}
         overrides: list[Override] = (spot.overrides or {}).get(spot.path, [])
         inner = [override for override in overrides if override.path != spot.path]
         for path in take_back(base_manifest, inner, lambda _name: ()):
             spot._replace(path=path).warn(_NO_EFFECT)
         for loss in service_losses(inherited, own):
-            here.warn(f"has an effect that may be unexpected: {loss}")
-        result: dict[str, Any] = merged({"services": {"": inherited}}, {"services": {"": own}})
+            here.note_difference(f"with extends, {loss}")
+        result: dict[str, Any] = self._merge({"services": {"": inherited}}, {"services": {"": own}})
         extended: dict[str, Any] = result["services"][""]
         return extended
 
@@ -442,7 +478,7 @@ class _Loader:
             self._bases[path] = loader, _Services(name, raw, top.at("services"))
         return self._bases[path]
 
-    def _with_paths(self, service: dict[str, Any]) -> dict[str, Any]:
+    def _with_paths(self, service: dict[str, Any], spot: Spot) -> dict[str, Any]:
         """Return a service whose paths do not depend on the directory of its file.
 
         Those of the stack's own files stay as they are written, as in Docker's client.
@@ -454,16 +490,33 @@ class _Loader:
                 service["label_file"] = list(map(self._absolute, service["label_file"]))
             for volume in service.get("volumes", ()):
                 if volume.get("type") == "bind" and volume.get("source"):
-                    self._resolve_bind(volume)
+                    self._resolve_bind(volume, spot)
         return service
 
-    def _resolve_bind(self, volume: dict[str, Any]) -> None:
-        if self._settings.is_compose and is_relative(volume["source"]):
-            volume["type"] = PROJECT_MOUNT
+    def _resolve_bind(self, volume: dict[str, Any], spot: Spot) -> None:
+        if is_relative(volume["source"]):
+            volume["type"] = PROJECT_MOUNT if spot.is_compose else "bind"
+            spot.note_difference("a relative mount is not uploaded, and must exist on each node")
         volume["source"] = self._absolute(volume["source"])
 
-    def _service(self, name: str, service: dict[str, Any], spot: Spot) -> dict[str, Any]:
-        """Resolve paths of a service, and read its files of environment variables and labels."""
+    def complete_service(self, name: str, service: dict[str, Any]) -> None:
+        """Do what Docker Compose does for an active service after all files are merged."""
+        spot = self._progress.spots[name]
+        try:
+            self._read_service_files(name, service, spot)
+        except InvalidError as error:
+            spot.fail(error)
+        imply_dependencies(name, service, spot, self._progress.mentions)
+        prefer_build(service, self._exists)
+
+    def _exists(self, path: str) -> bool:
+        try:
+            self._settings.read(self._absolute(path))
+        except (OSError, InvalidError) as error:
+            return not isinstance(error, FileNotFoundError)  # A build reports any other error.
+        return True
+
+    def _read_service_files(self, name: str, service: dict[str, Any], spot: Spot) -> None:
         try:
             environment = self._environment(name, service, spot)
         except ExpressionError as error:
@@ -475,12 +528,17 @@ class _Loader:
             path, here = self._absolute(file), spot.at("label_file")
             labels = labels_in(self._text(path, here), path, self._settings.variables, here)
             service["labels"] = labels | service.get("labels", {})
+
+    def _service(self, name: str, service: dict[str, Any], spot: Spot) -> dict[str, Any]:
+        """Resolve paths of a service, and read its files of environment variables and labels."""
+        if not spot.is_compose:
+            self._read_service_files(name, service, spot)
         for i, volume in enumerate(service.get("volumes", ())):
             if volume.get("type") == "bind":
                 source = volume.get("source")
                 if not source:
                     raise spot.at("volumes").at(i).wrong("is a bind mount without a source")
-                self._resolve_bind(volume)
+                self._resolve_bind(volume, spot)
         return service
 
     def _environment(self, name: str, service: dict[str, Any], spot: Spot) -> dict[str, str | None]:
@@ -496,14 +554,23 @@ class _Loader:
                 found |= self._replace_env_file(file, path, error, here)
                 continue
             is_raw = file.get("format") == "raw"
-            read = variables_in(content, self._name_of(path), variables, here, is_raw=is_raw)
+            if spot.is_compose and not is_raw:
+                earlier = {k: v for k, v in (found | service.get("environment", {})).items() if v}
+                read = read_compose_variables(
+                    content, self._name_of(path), variables, here, earlier
+                )
+            else:
+                read = variables_in(content, self._name_of(path), variables, here, is_raw=is_raw)
             is_partial = self._settings.is_dotenv_partial and self._name_of(path) == DOT_ENV
             found |= complete_dotenv(read, variables) if is_partial else read
         own = service.get("environment", {})
         known = self._progress.from_env_files
         known[name] = (known.get(name, set()) | found.keys()) - own.keys()
         for key, value in own.items():
-            found[key] = value or variables.get(key, value)
+            is_given = value or (spot.is_compose and value is not None)
+            found[key] = value if is_given else variables.get(key, value)
+            if value == "" and found[key]:
+                spot.note_difference(f"the empty {key} takes its value from the shell or .env")
         return found
 
     def _replace_env_file(
@@ -543,7 +610,8 @@ class _Loader:
                     raise spot.wrong("has different names in name and external: remove one of them")
                 item["name"] = external["name"]
             item["external"] = True
-            item.setdefault("name", name)
+            if not spot.is_compose:  # There, another file may still name it.
+                item.setdefault("name", name)
         elif section in {"secrets", "configs"}:
             self._settle_file(section, item, spot)
 
@@ -565,7 +633,7 @@ class _Loader:
                 raise spot.wrong(f"cannot be read: {SecretVariableError(name).message}")
         elif name is not None and variables.get(name) is None:
             raise spot.wrong(f"uses the variable {quoted(name)}, which is not set")
-        if not sources or sources == ["file"]:
+        if (not sources and not spot.is_compose) or sources == ["file"]:
             path = item.get("file", "")
             if path.startswith("~/"):
                 path = self._absolute(path)

@@ -30,6 +30,7 @@ Reader = Callable[[Any, "Spot"], Any]
 
 _TRUE = frozenset({"1", "true", "y", "yes", "on"})
 _FALSE = frozenset({"0", "false", "n", "no", "off"})
+_INTEGER_BITS = 63
 _WHOLE = re.compile(r"[-+]?[0-9]{1,18}")
 _OCTAL = re.compile(r"(?:0o)?([0-7]{1,11})")
 _MODES_WITHOUT_ZERO = frozenset({400, 440, 444, 500, 550, 555, 600, 640, 644, 660, 700, 750, 755})
@@ -52,6 +53,16 @@ class Spot(NamedTuple):
     def at(self, key: str | int) -> Spot:
         """Return the spot of an item of this value."""
         return Spot(self.positions, (*self.path, key), self.report, self.overrides)
+
+    @property
+    def is_compose(self) -> bool:
+        """Whether the value is read with Docker Compose's meaning."""
+        return self.report is not None and self.report.is_compose
+
+    def note_difference(self, difference: str) -> None:
+        """Report that this value of a service would mean something else for Docker Compose."""
+        if self.report is not None:
+            self.report.note_difference(difference, "".join(map(str, self.path[1:2])))
 
     def fail(self, error: InvalidError) -> None:
         """Report an error, so that reading can go on."""
@@ -157,9 +168,11 @@ def port(value: Any, spot: Spot) -> int | None:
 def plain_whole(value: Any, spot: Spot) -> int:
     """Read a whole number, but not from a text."""
     if isinstance(value, float) and value.is_integer():
-        return int(value)
+        value = int(value)
     if isinstance(value, bool) or not isinstance(value, int):
         raise spot.wrong(f"must be an integer, not {_kind(value)}")
+    if value.bit_length() > _INTEGER_BITS:
+        raise spot.wrong("is out of range: it must fit in a 64-bit integer")
     return value
 
 
@@ -218,6 +231,11 @@ def size(value: Any, spot: Spot) -> str:
     except InvalidError as error:
         raise spot.wrong(f"must be a size such as 64m: {error.message}") from None
     return str(found) if found else ""
+
+
+def by_meaning(*, stack: Reader, compose: Reader) -> Reader:
+    """Return the reader of a key that `docker stack` and Docker Compose read differently."""
+    return lambda value, spot: (compose if spot.is_compose else stack)(value, spot)
 
 
 def ignored(reader: Reader, remark: str) -> Reader:
@@ -303,7 +321,7 @@ def command(value: Any, spot: Spot) -> list[str]:
         if len(value) > COMMAND_CHARACTERS_MAX:
             raise spot.wrong(f"has more than {COMMAND_CHARACTERS_MAX} characters: use a list")
         try:
-            return command_words(value)
+            return command_words(value, has_comments=not spot.is_compose)
         except InvalidError as error:
             raise spot.wrong(f"cannot be split into words: {error.message}") from None
     found: list[str] = items(text)(value, spot)
@@ -408,9 +426,10 @@ def _note_empty(written: Any, content: Any, spot: Spot) -> None:
     """Record what a value whose long form is empty does to that of an earlier file."""
     is_zero = content == "" and written not in ("", None)
     is_no_command = written == [] and spot.path[-1] in {"command", "entrypoint"}
-    if content is False or is_zero or is_no_command:
+    is_cleared = written == "" or (written is None and spot.path[-1] in {"command", "entrypoint"})
+    if content is False or is_zero or is_no_command or (is_cleared and spot.is_compose):
         spot.override(Effect.REMOVES)
-    elif is_empty(written):
+    elif is_empty(written) and not spot.is_compose:
         spot.override(Effect.NOTHING)
 
 

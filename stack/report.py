@@ -12,6 +12,7 @@ VALUES_MAX = 500_000
 CHARACTERS_PER_VALUE = 34
 """For each so many characters a text counts as one value more, so the limit is also 16 MiB."""
 PROBLEMS_MAX = 100
+_SERVICES_SHOWN = 3
 TOO_MANY = f"there are more than {VALUES_MAX} values"
 
 
@@ -42,14 +43,17 @@ class Report:
         warnings: the same for warnings.
         ignored: the keys that have no effect, each with a remark.
         values_left: how many more values the files may have.
+        is_compose: whether the files are read with Docker Compose's meaning.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_compose: bool = False) -> None:
         """Begin with nothing to say."""
         self.problems: dict[str, None] = {}
         self.warnings: dict[str, None] = {}
         self.ignored: dict[str, str] = {}
         self.values_left = VALUES_MAX
+        self.is_compose = is_compose
+        self._differences: dict[str, set[str]] = {}
 
     def add(self, error: InvalidError) -> None:
         """Record an error, so that reading can go on.
@@ -67,6 +71,19 @@ class Report:
         """Record a warning, once."""
         self.warnings[message] = None
 
+    def note_difference(self, difference: str, service: str = "") -> None:
+        """Record what would not be so with Compose's meaning; all of that is one warning."""
+        if not self.is_compose:
+            self._differences.setdefault(difference, set()).update([service] if service else ())
+
+    def _describe_differences(self) -> list[str]:
+        lines = ["this stack has the meaning of `docker stack`. Unlike with `swarm up`:"]
+        for difference, services in self._differences.items():
+            more = ", ..." if len(services) > _SERVICES_SHOWN else ""
+            names = ", ".join(sorted(services)[:_SERVICES_SHOWN])
+            lines.append(f"  - {difference} ({names}{more})" if names else f"  - {difference}")
+        return ["\n".join(lines)] if self._differences else []
+
     def count(self, values: int, where: str) -> None:
         """Count values that the files stand for.
 
@@ -80,4 +97,4 @@ class Report:
     def lines(self) -> list[str]:
         """Return all warnings."""
         ignored = (f"{key} is ignored: {remark}" for key, remark in sorted(self.ignored.items()))
-        return [*self.warnings, *ignored]
+        return [*self.warnings, *ignored, *self._describe_differences()]

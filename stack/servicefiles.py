@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 
 from proto.errors import InvalidError
 from proto.text import printable
@@ -13,6 +14,7 @@ from stack.report import LimitError
 from stack.variables import SecretVariableError, Variables
 
 NAMES_SHOWN_MAX = 5
+_BARE_NAME = re.compile(r"^\ufeff?[ \t]*(?:export[ \t]+)?([\w.-]+)[ \t\r]*$", re.MULTILINE)
 # What Docker Compose would remove from a value or replace in it.
 _COMPOSE_SYNTAX = re.compile(r"""^\s*["']| #|\$\{""")
 
@@ -47,11 +49,22 @@ def variables_in(
     names = [] if is_raw else [name for name in found if _COMPOSE_SYNTAX.search(found[name])]
     if names and spot.report is not None:
         more = " and others" if len(names) > NAMES_SHOWN_MAX else ""
-        spot.report.warn(
-            f"{path}: env_file keeps quotes, comments and ${{…}} as part of a value, unlike Docker "
-            f"Compose; check {printable(', '.join(names[:NAMES_SHOWN_MAX]), 200)}{more}"
+        spot.note_difference(
+            f"{path}: env_file keeps quotes, comments and ${{…}} as part of a value; "
+            f"check {printable(', '.join(names[:NAMES_SHOWN_MAX]), 200)}{more}"
         )
     return found
+
+
+def read_compose_variables(
+    text: str, path: str, variables: Variables, spot: Spot, earlier: Mapping[str, str]
+) -> dict[str, str]:
+    """Read an `env_file` as Docker Compose does; values may also use the `earlier` variables."""
+    variables.add(len(text))
+    spot.add_values(text.count("\n"))
+    found = read_dotenv(text, variables, path, earlier)
+    names = (name for name in _BARE_NAME.findall(text) if name not in found)
+    return found | {name: value for name in names if (value := variables.get(name)) is not None}
 
 
 def labels_in(text: str, path: str, variables: Variables, spot: Spot) -> dict[str, str]:

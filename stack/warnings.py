@@ -8,7 +8,10 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
+from proto.containers.hostaccess import ALLOWABLE
 from proto.services.labelhints import warn_of_labels
+from stack.compose.lowering import lower_manifest
+from stack.compose.meaning import is_compose
 from stack.containerkeys import IGNORED
 from stack.dependencies import apply_one_off_policies
 from stack.duplicates import duplicated
@@ -37,6 +40,8 @@ def warnings_of(manifest: Manifest, allowed: Collection[str] = ()) -> Iterator[s
 
     `allowed` is what the cluster lets services have of its nodes.
     """
+    if is_compose(manifest):
+        manifest, allowed = lower_manifest("", manifest), ALLOWABLE
     services = apply_one_off_policies(manifest["services"])
     used = {key for service in services.values() for key in service}
     ignored = {
@@ -90,8 +95,3 @@ def _remarks(service: Mapping[str, Any]) -> Iterator[str]:
         yield "it has an image, so it is built only with --build or with pull_policy: build"
     if has_no_new_privileges(service) and ignored_security_options(service):
         yield "of security_opt, only no-new-privileges is applied"
-    if service.get("network_mode") in {"host", "none"}:
-        mode = service["network_mode"]
-        yield f"to use the network {mode}, declare it as external and list it under networks"
-    if service.get("restart") == "no" and "restart_policy" not in service.get("deploy", {}):
-        yield "its tasks are restarted; to prevent that, set deploy.restart_policy.condition: none"

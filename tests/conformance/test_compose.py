@@ -122,13 +122,14 @@ def lines_of_changes(old, new):
     return list(lines_of(changes_of(old, new)))
 
 
-def requests_of(directory, texts):
+def requests_of(directory, texts, **more):
     """Return what a deployment would send, in a form that does not depend on spelling."""
     settings = LoadSettings(
         directory=str(directory),
         home="/home/u",
         variables=Variables(VARIABLES),
         read=lambda path: Path(path).read_text(),
+        **more,
     )
     manifest = load([(f"{i}.yml", text) for i, text in enumerate(texts)], settings)
     conversion = Conversion("shop", manifest, ("devices",))

@@ -1,0 +1,26 @@
+"""Finds the value of the variable `COMPOSE_PROJECT_NAME`. Pure."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections.abc import Sequence
+
+from stack.document import read_document
+from stack.report import Report
+from stack.variables import Variables, expand
+
+PROJECT_NAME = "COMPOSE_PROJECT_NAME"
+
+
+def find_project_name(
+    files: Sequence[tuple[str, str]], variables: Variables, directory: str
+) -> str:
+    """Return the variable itself, else the last `name` in the files, else that of the directory."""
+    if PROJECT_NAME in set(variables) and variables[PROJECT_NAME]:
+        return variables[PROJECT_NAME]
+    for path, text in reversed(files):
+        value = read_document(text, path, Report()).value
+        if isinstance(value, dict) and (name := expand(str(value.get("name") or ""), variables)):
+            return name
+    return re.sub(r"[^a-z0-9_-]", "", posixpath.basename(directory).lower()).lstrip("_-")
