@@ -8,6 +8,7 @@ from aiohttp import web
 
 from engine.requests import backend_of
 from proto.objects import Service, ServiceSpec
+from proto.services.choices import KEEP_VOLUMES
 
 
 async def refresh_volumes(
@@ -20,7 +21,8 @@ async def refresh_volumes(
     if not changed and not any(mount.type == "volume" for mount in mounts):
         return
     view = backend_of(request).control().view()
-    if any(has_volumes(view, spec) for spec in (*specs, *(row.spec for row in changed))):
+    keeps = any(KEEP_VOLUMES in spec.task.container.labels for spec in specs)
+    if keeps or any(has_volumes(view, spec) for spec in (*specs, *(row.spec for row in changed))):
         from engine.reach.inventory import refresh_for_specs  # noqa: PLC0415 -- only then
 
         await refresh_for_specs(request, specs, changed)

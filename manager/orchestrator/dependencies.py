@@ -56,7 +56,7 @@ from proto.objects import (
     ownership_of,
     spec_version_id,
 )
-from proto.services.dependencies import ORDER_SECONDS_MAX, Condition, dependencies_of
+from proto.services.dependencies import ORDER_SECONDS_MAX, Condition, dependencies_of, runs_once
 from proto.services.updates import UPDATE_GATE_FAILED
 from proto.states import TaskState
 from scheduler import has_eligible
@@ -327,6 +327,8 @@ def _is_up(
     tasks = list(view.tasks.find("service_id", other.id))
     if condition is Condition.COMPLETED or is_job(other.spec.mode):
         return has_completed(view, other)
+    if runs_once(other.spec.labels) and not any(map(is_wanted, tasks)):
+        return _is_met(view, other, condition)  # It has ended, and nothing restarts it.
     return any(_is_healthy(task, is_for_ever=False) and is_heard(task.node_id) for task in tasks)
 
 
@@ -358,7 +360,10 @@ def _is_met(view: View, other: Service, condition: Condition) -> bool:
     if condition is Condition.COMPLETED:
         return has_completed(view, other)
     if condition is not Condition.HEALTHY:
-        return any(task.status.pid or task.status.running_at for task in tasks)
+        return any(
+            task.status.pid or task.status.running_at or task.status.state is TaskState.COMPLETE
+            for task in tasks
+        )
     is_for_ever = (
         not is_job(other.spec.mode) and other.spec.task.restart.condition is RestartCondition.ANY
     )

@@ -51,6 +51,7 @@ from worker.task.container import (
     NodeFacts,
     PlannedMount,
     Templates,
+    check_kept_volumes,
     container_config,
     container_mount,
     named_places,
@@ -312,6 +313,7 @@ class Runner:
         else:
             image, pull_error = found
         self._images_held[task_id] = image.id
+        check_kept_volumes(assignment.spec.task.container, image.config)
         file_ids = file_ids_of(assignment)
         with self.waits.on(task_id, "its secrets and configs from a manager"):
             contents = await self._cancellable(task_id, self._contents.get(file_ids))

@@ -195,6 +195,7 @@ def load_stack(
         note_compose_file=texts.__setitem__,
         warn=_warner(console),
         builds_all=flags.is_on("build") or flags.is_on("watch"),
+        stack=find_name(),
         is_compose=flags.is_on("compose") or _has_compose_meaning(console, find_name()),
     )
     manifest, problems = _load_manifest(files, settings, find_name() if settings.is_compose else "")

@@ -71,6 +71,7 @@ from proto.objects import (
 )
 from proto.services.schedules import schedule_of
 from proto.text import printable
+from proto.volumes.anonymous import keeps_volumes
 
 if TYPE_CHECKING:
     from manager.trust.review import Review
@@ -210,11 +211,12 @@ class _Application:
         present = sorted(tx.services.find("stack", self._stack), key=lambda row: row.spec.name)
         if not any(has_volumes(tx, service.spec) for service in (*present, *pruned)):
             return []
-        from manager.control import volumes  # noqa: PLC0415 -- only then
+        from manager.control import anonymousvolumes, volumes  # noqa: PLC0415 -- only then
 
         changed = (row for row in present if volumes.changes_volumes(tx, row, former.get(row.id)))
         lost = (text for row in pruned for text in volumes.warn_of_anonymous(tx, row, None))
-        return [*lost, *volumes.warn_of_splits(tx, changed)]
+        left = (text for row in pruned for text in anonymousvolumes.check_left_data(tx, row, None))
+        return [*lost, *left, *volumes.warn_of_splits(tx, changed)]
 
     def _attempt(self, noun: str, name: str, step: Callable[..., str], *arguments: object) -> None:
         """Run a step for one object, which returns its problem or raises it."""
@@ -350,6 +352,7 @@ class _Application:
         elif former is not None:
             # A revision names its networks, so an unchanged template would look like a new one.
             spec = service_changes.completed_spec(tx, spec, former)
+        spec = self._keep_anonymous_volumes(service, spec)
         spec = authored(
             *(tx, spec, former),
             is_rollback=bool(self._deployment.restores and former),
@@ -365,6 +368,21 @@ class _Application:
         else:
             self._update_service(service, spec, wanted)
         return ""
+
+    def _keep_anonymous_volumes(self, service: Service | None, spec: ServiceSpec) -> ServiceSpec:
+        specs = (spec, service.spec) if service else (spec,)
+        if not any(keeps_volumes(row.task.container) for row in specs):
+            return spec
+        from manager.control import anonymousvolumes  # noqa: PLC0415 -- only then
+
+        tx, is_rollback = self._tx, bool(self._deployment.restores)
+        deployed = {wanted.spec.name: wanted.spec for wanted in self._deployment.services}
+        spec = anonymousvolumes.name_volumes(tx, spec, deployed)
+        if service is not None:
+            self._warnings += anonymousvolumes.check_left_data(
+                tx, service, spec, is_rollback=is_rollback
+            )
+        return spec
 
     def _create_service(self, spec: ServiceSpec, wanted: WantedService) -> None:
         tx = self._tx
@@ -388,7 +406,8 @@ class _Application:
 
     def _plan_run(self, service: Service) -> Service:
         service = self._mark_one_off(service)
-        return oneoffs.skip_run(service) if self._deployment.skips_one_offs else service
+        skips = self._deployment.skips_one_offs and not oneoffs.is_server(self._tx, service)
+        return oneoffs.skip_run(service) if skips else service
 
     def _update_service(self, service: Service, spec: ServiceSpec, wanted: WantedService) -> None:
         tx, auth = self._tx, wanted.registry_auth
@@ -416,6 +435,8 @@ class _Application:
             is_due = is_due and (service.is_one_off or spec.name in self._changed)
         elif self._runs_again(spec) or find_final_failure(self._tx, service):
             is_due = True
+        else:
+            is_due = is_due or oneoffs.is_due_again(self._tx, service)
         if is_due:
             self._write_service(service, oneoffs.force_run(spec), wanted)
         return ""

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from manager.control.oneoffs import is_server
 from manager.control.service_changes import is_paused_by_failure
 from manager.control.stacks.state import (
     StackState,
@@ -25,6 +26,7 @@ from proto.objects import (
 )
 from proto.routing.routes import closed_ports
 from proto.states import TaskState
+from proto.volumes.anonymous import keeps_volumes
 
 FOUND = "changed outside a deployment"
 
@@ -74,12 +76,16 @@ def has_failed(view: View, revision: StackRevision, *, is_replaced: bool = False
         version = view.spec_versions.get(spec_version_id(service.id, service.spec_version))
         if not is_same or version is None:
             continue
+        # The volumes of its image are added to a spec after the deployment.
+        is_later = version.created_at > revision.created_at
+        is_amended = is_later and keeps_volumes(service.spec.task.container)
+        is_new = is_amended or version.created_at == revision.created_at
         if service.is_one_off:
             has_tasks = view.tasks.count("service_id", service.id)
             is_cut_short = is_replaced and has_tasks and not has_completed(view, service)
-            if is_cut_short or find_final_failure(view, service):
+            if (is_cut_short and not is_server(view, service)) or find_final_failure(view, service):
                 return True
-        elif version.created_at == revision.created_at and _has_never_worked(view, service):
+        elif is_new and _has_never_worked(view, service):
             return True
     return False
 
@@ -110,4 +116,8 @@ def history_of(view: View, stack: str) -> list[StackRevision]:
 
 def has_same_tasks(old: ServiceSpec, new: ServiceSpec) -> bool:
     """Tell whether the templates of two specs differ by a restart at most."""
+    if keeps_volumes(new.task.container):
+        from manager.store.volumes.anonymous import strip_names  # noqa: PLC0415 -- only then
+
+        old, new = strip_names(old), strip_names(new)
     return replace(old.task, force_update=new.task.force_update) == new.task

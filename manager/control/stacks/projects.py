@@ -33,6 +33,7 @@ from proto.objects import (
     VolumeContent,
 )
 from proto.states import TaskState
+from proto.volumes.anonymous import ORIGIN_LABEL
 
 LEVEL_PROBLEM = f"Compose's meaning needs feature level {COMPOSE_LEVEL}: upgrade all managers"
 
@@ -158,6 +159,8 @@ def _find_left_data(view: View, deployment: Deployment) -> Iterator[str]:
         }
         binds = _list_binds(view, service)
         for mount in service.spec.task.container.mounts:
+            if name in wanted and ORIGIN_LABEL in mount.volume_labels:
+                continue  # `manager.control.anonymousvolumes` carries it over.
             is_volume = mount.type == "volume" and mount.source not in {"", *empty}
             if mount.source not in places and (is_volume or mount.target in binds):
                 yield (
