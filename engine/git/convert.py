@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from manager.alerts.messages import format_time
-from manager.git.previews import find_expiry, list_hosts
+from manager.git.previews import find_expiry, has_compose_meaning, list_hosts
 from manager.git.specs import list_fingerprints
 from manager.proxy.table import proxy_settings
 from manager.store import View
@@ -40,6 +42,8 @@ def convert_deployment(row: GitDeployment, failed: frozenset[int]) -> WireGitDep
         removed_services=row.removed_services,
         left_volumes=row.left_volumes,
         opened_ports=row.opened_ports,
+        files=row.files,
+        mounts=row.mounts,
     )
 
 
@@ -86,7 +90,8 @@ def _list_warnings(source: StackSource) -> list[str]:
 
 def convert_source(view: View, source: StackSource, failed: frozenset[int]) -> WireSource:
     """Describe what a stack follows, without its drift and its webhook's secret."""
-    spec, credentials = source.spec, source.credentials
+    spec = replace(source.spec, compose=has_compose_meaning(view, source))
+    credentials = source.credentials
     account, rows = view.accounts.get(source.account_id), list_deployments(view, source.id)
     return WireSource(
         stack=source.id,

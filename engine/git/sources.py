@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import msgspec
 from aiohttp import web
-from cryptography.hazmat.primitives import serialization
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from engine.gate.rights import rights_of
 from engine.gate.state import transact, view_of
 from engine.git.convert import convert_deployment, convert_source
+from engine.git.keys import PendingKeys, name_owner
 from engine.git.variables import get_stack_name
 from engine.requests import (
     attempt_of,
@@ -19,6 +18,7 @@ from engine.requests import (
     flag,
     json_response,
 )
+from engine.shared import SHARED
 from engine.stackplan import described
 from manager.control.admission import knows_stack
 from manager.control.stacks.drift import history_of
@@ -33,19 +33,9 @@ from proto.deployments.gitwire import FollowChange, WireGitLog
 from proto.errors import NotFoundError, UnauthorizedError
 from proto.objects import StackSource
 from proto.text import printable
-from proto.world import external, get_world
+from proto.world import get_world
 
 _INSPECT = "stack.inspect"
-
-
-@external
-def _create_key() -> settings.KeyPair:
-    key, encoding = Ed25519PrivateKey.generate(), serialization.Encoding
-    private = key.private_bytes(
-        encoding.PEM, serialization.PrivateFormat.OpenSSH, serialization.NoEncryption()
-    )
-    public = key.public_key().public_bytes(encoding.OpenSSH, serialization.PublicFormat.OpenSSH)
-    return private.decode(), public.decode()
 
 
 def _find_failed_revisions(view: View, stack: str) -> frozenset[int]:
@@ -94,7 +84,10 @@ async def follow(request: web.Request) -> web.StreamResponse:
     """Let a stack follow a repository, or change how it does."""
     stack, change = get_stack_name(request), await body_decoder(FollowChange)(request)
     rng = get_world().secure_rng
-    await transact(request, lambda tx: settings.follow(tx, stack, change, rng, _create_key))
+    keys, owner = request.app[SHARED].get(PendingKeys), name_owner(request, stack, change)
+    change, pair = await keys.prepare(owner, change)
+    await transact(request, lambda tx: settings.follow(tx, stack, change, rng, lambda: pair))
+    keys.forget(owner)
     return await _describe(request, "stack.deploy")
 
 

@@ -16,13 +16,16 @@ from engine.requests import body_decoder, flag, json_response
 from engine.routes.stacks import ANY_STACK
 from manager.store.sources import create_unfollowed_error
 from proto.deployments.gitwire import (
+    REVIEW_PATH,
     SOURCES_PATH,
     WEBHOOK_BYTES_MAX,
     WEBHOOK_PATH,
     FollowChange,
+    ReviewRequest,
     VariablesChange,
     WireGitDeployment,
     WireGitLog,
+    WireReview,
     WireSource,
     WireVariables,
 )
@@ -31,6 +34,7 @@ from proto.late import LateName, call_late
 from proto.objects import StackSource
 
 if TYPE_CHECKING:
+    import engine.git.review
     import engine.git.sources
     import engine.git.variables
 else:
@@ -130,6 +134,24 @@ ROUTES = (
         ),
     ),
     Route(
+        *("POST", REVIEW_PATH, call_late(engine.git.review.review)),
+        *("stack.deploy", ANY_STACK),
+        place=Place.LEADER,
+        retry=Kind.REPEATABLE,
+        body=Body(body_decoder(ReviewRequest)),
+        audited_query=("collection",),
+        audit_details=lambda request, asked: {
+            "git": "review",
+            **_describe_follow(request, asked.source),
+        },
+        doc=Doc(
+            "Read a repository, and tell what following it would deploy; it changes nothing.",
+            query=_COLLECTION,
+            request=ReviewRequest,
+            response=WireReview,
+        ),
+    ),
+    Route(
         *("DELETE", f"{_STACK}/follow", call_late(engine.git.sources.unfollow)),
         *("stack.deploy", ANY_STACK),
         place=Place.LEADER,
@@ -147,7 +169,7 @@ ROUTES = (
         },
         doc=Doc(
             "Have the newest commit built and deployed again.",
-            query={"force": "With 1, even if its compose file or a variable is missing."},
+            query={"force": "With 1, despite a missing file or variable, or a new meaning."},
             response=WireSource,
         ),
     ),

@@ -18,10 +18,14 @@ from engine.requests import asked_of, backend_of, json_response
 from engine.routes.distribution import described_image
 from engine.shared import SHARED
 from engine.ui.conversions import Conversions, in_child
+from manager.control.admission import knows_stack
+from manager.control.stacks.projects import describe_project
 from manager.control.stacks.variables import read_variables
+from proto.deployments.projects import WireStoredProject
 from proto.deployments.stacks import check_stack_name
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.images.references import has_host, parse_reference
+from proto.levels import COMPOSE_LEVEL
 
 RESOLVE_SECONDS_MAX = 60.0
 
@@ -40,7 +44,10 @@ async def convert(request: web.Request) -> web.StreamResponse:
     ]
     known = read_variables(view, stack)
     is_deployed = any(map(view.shows, view.services.find("stack", stack)))
-    memory = StackMemory(dict(known.values), known.secrets, known.last_used, is_deployed)
+    project = None
+    if view.feature_level >= COMPOSE_LEVEL:
+        project = describe_project(view, stack) if knows_stack(view, stack) else WireStoredProject()
+    memory = StackMemory(dict(known.values), known.secrets, known.last_used, is_deployed, project)
     job = msgspec.json.encode((stack, asked, view.require_cluster().spec.allowed, existing, memory))
     async with request.app[SHARED].get(Conversions).turn(principal_of(request).id):
         output = await in_child(job)

@@ -18,6 +18,7 @@ import msgspec
 from engine.convert.compose import StackMemory, WireCompose, WireConverted, WireProblem
 from engine.convert.stack import WireDeployment
 from proto.deployments.gitwire import WireVariable
+from proto.deployments.projects import WireProject
 from proto.errors import InvalidError
 from stack.buildkey import is_built
 from stack.conversion import Conversion
@@ -26,6 +27,8 @@ from stack.document import Path, Position, read_document
 from stack.dotenv import OptionalDotenv
 from stack.loading import DOT_ENV, LoadSettings, Manifest, load
 from stack.names import undefined_names
+from stack.project.planning import plan_project
+from stack.project.texts import TextFolder
 from stack.report import LimitError, LoadError, Report
 from stack.stored import StoredVariables, describe_lacking
 from stack.variables import ExpressionError, SecretVariableError, Variables
@@ -61,6 +64,11 @@ class _Files:
     def has(self, path: str) -> bool:
         return posixpath.normpath(path) in self._texts
 
+    def open_folder(self) -> TextFolder:
+        """Leave out the compose file and the variables, which would replace a mounted `.`."""
+        own = {f"{_DIRECTORY}/{MAIN_FILE}", f"{_DIRECTORY}/{DOT_ENV}"}
+        return TextFolder({path: text for path, text in self._texts.items() if path not in own})
+
     def content(self, path: str) -> bytes:
         return self.text(path).encode()
 
@@ -88,7 +96,8 @@ def converted(
     # A new value of a secret variable must not reach a spec either.
     first = Variables(asked.variables, StoredVariables({}, secrets))
     from_file = OptionalDotenv(partial(files.text, dotenv), first, dotenv, warnings.append, stored)
-    variables = Variables(first, from_file, stored)
+    is_compose = _has_compose_meaning(asked, memory)
+    variables = Variables(first, from_file, stored, {"PWD": "."} if is_compose else {})
     settings = LoadSettings(
         directory=_DIRECTORY,
         home=f"{_DIRECTORY}/~",
@@ -98,9 +107,10 @@ def converted(
         profiles=frozenset(asked.profiles),
         note_compose_file=texts.__setitem__,
         warn=warnings.append,
+        is_compose=is_compose,
     )
     problems: list[str] = []
-    deployment = None
+    deployment = project = None
     try:
         manifest = load([(MAIN_FILE, text)], settings)
     except LoadError as error:
@@ -111,12 +121,17 @@ def converted(
     hidden = secrets | _find_only_secret(manifest, texts.values())
     given = list(_list_given(from_file, hidden, warnings.append))
     _fill_new_secrets(manifest, given, secrets - asked.variables.keys())
+    if is_compose and memory.project:
+        plan = plan_project(stack, manifest, _DIRECTORY, memory.project, files.open_folder())
+        manifest, project = plan.manifest, WireProject("", plan.mounts, False, plan.replaced_binds)
+        problems += plan.problems
+        warnings += plan.warnings
     if not problems:
         warnings += (*warnings_of(manifest, allowed), *_keep(stack, manifest, files, existing))
         conversion = Conversion(stack, manifest, allowed)
         try:
             body, specs = objects_of(conversion, variables, files.content)
-            body["Variables"] = sorted(variables.found)
+            body |= {"Variables": sorted(variables.found), "Project": msgspec.to_builtins(project)}
             body["Services"] = [{"Spec": spec, "KeepImage": True} for spec in specs.values()]
             check_size(stack, body := body | {"ComposeFiles": texts, "Prune": asked.prune})
             problems += conversion.faults()
@@ -128,6 +143,11 @@ def converted(
     return WireConverted(
         _located(problems, places), _located(warnings, places), lines, deployment, given
     )
+
+
+def _has_compose_meaning(asked: WireCompose, memory: StackMemory) -> bool:
+    meaning = memory.project.meaning if memory.project else "stack"
+    return meaning == "compose" if meaning else asked.compose_meaning
 
 
 def _find_lacking(variables: Variables, memory: StackMemory) -> list[str]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from manager.control.stacks.projects import judge_project
 from manager.control.stacks.request import Deployment, refuse
 from manager.git.accounts import assign_free_hosts
 from manager.git.confinement import find_preview_problems
@@ -48,6 +49,9 @@ class CommitSteps:
             routes = (read_routes(wanted.spec.labels)[0] for wanted in deployment.services)
             hosts = [route.host for found in routes for route in found]
             assign_free_hosts(tx, hosts, source.id, source.collection)
+        if not deployment.is_confirmed and (question := judge_project(tx, deployment).question):
+            remedy = f"confirm that with `swarm stack redeploy --force {source.id}`"
+            refuse(source.id, [f"{question}: {remedy}"])
         self._before = list(tx.services.find("stack", source.id))
         return f"commit {row.commit[:SHORT_COMMIT]}"
 

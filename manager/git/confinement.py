@@ -35,6 +35,11 @@ def find_preview_problems(deployment: Deployment, host: str) -> Iterator[str]:
         "secret": {ref.secret_name for container in containers for ref in container.secrets},
         "config": {ref.config_name for container in containers for ref in container.configs},
     }
+    # No file chooses these names. They are cut short, and a volume's first content is sent once.
+    mounts = deployment.project.mounts if deployment.project else ()
+    parts = {part for mount in mounts for part in mount.parts}
+    defined["secret"] -= parts
+    used["secret"] -= parts
     for noun, names in defined.items():
         foreign = {name for name in names if not name.startswith(f"{deployment.stack}_")}
         for name in sorted(foreign | (used.get(noun, set()) - names)):

@@ -26,7 +26,7 @@ from proto.deployments.gitwire import (
     UNCHANGED,
     JobOutcome,
 )
-from proto.levels import SERVING_LEVEL
+from proto.levels import COMPOSE_LEVEL, SERVING_LEVEL
 from proto.objects import GitDeployment, NodeState, StackSource
 
 SOURCES_MAX = 1_000
@@ -137,6 +137,9 @@ def finish(
             tx.update(replace(source, pending=source.pending or RETRY))
     if tx.feature_level >= SERVING_LEVEL:
         row = replace(row, warnings=shorten_list(outcome.warnings))
+    if tx.feature_level >= COMPOSE_LEVEL:
+        mounts = outcome.mounts if row.revision else ()
+        row = replace(row, files=shorten_list(outcome.files), mounts=shorten_list(mounts))
     tx.update(replace(row, finished_at=tx.now))
     if source.spec.previews and row.cause == FOLLOW:
         wake(tx, row.stack)  # Previews wait for the stack's host.

@@ -8,12 +8,13 @@ from manager.access.actions import HOST_ACCESS
 from manager.access.resolve import checked_account, rights_of_account
 from manager.control.stacks.state import decode_state
 from manager.control.stacks.variables import get_variables
-from manager.git.previews import list_hosts
+from manager.git.previews import has_compose_meaning, list_hosts
 from manager.git.specs import format_ref
 from manager.store import View
 from manager.store.revisions import revisions_of
 from manager.store.sources import get_source
 from proto.deployments.gitwire import CommitJob, CommitResult
+from proto.deployments.projects import name_repository
 from proto.errors import DeniedError, PreconditionError
 from proto.objects import GitCredentials, StackSource
 
@@ -70,6 +71,7 @@ def create_job(
     # After a change by hand, both the running revision and that of the last commit count.
     last = [row for row in revisions if row.number in {revisions[0].number, source.revision}]
     files = (decode_state(row.data).compose_files for row in last)
+    origin = name_repository(spec.url, spec.directory)
     return CommitJob(
         stack=source.id,
         collection=source.collection,
@@ -89,4 +91,5 @@ def create_job(
         last_files=next((dict(found) for found in files if found), {}),
         last_variables=tuple(sorted({name for row in last for name in row.variables})),
         is_forced=is_forced,
+        origin=origin if has_compose_meaning(view, source) else "",
     )

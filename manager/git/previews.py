@@ -21,6 +21,7 @@ from manager.control.access.collections import remove_collection
 from manager.control.access.lookup import refuse_full
 from manager.control.images.retention import forget_expired
 from manager.control.registry.retention import expire_tag
+from manager.control.stacks.projects import find_project
 from manager.control.stacks.variables import STACKS_COLLECTION, get_variables, store_variables
 from manager.git import accounts
 from manager.git.deployments import SOURCES_MAX, delete_source, start_if_due, wake
@@ -63,6 +64,11 @@ def list_hosts(view: View, source: StackSource) -> tuple[str, ...]:
     ]
     routes.sort(key=lambda r: (bool(r.options.redirect), "*" in r.host, len(r.host), r.host))
     return tuple(dict.fromkeys(filter(None, (source.spec.host, *(r.host for r in routes)))))
+
+
+def has_compose_meaning(view: View, source: StackSource) -> bool:
+    """Tell whether commits get Compose's meaning: on request, or because the stack has it."""
+    return source.spec.compose or find_project(view, source.id) is not None
 
 
 def find_expiry(parent: StackSource, preview: StackSource) -> float:
@@ -133,6 +139,7 @@ def _derive_spec(view: View, parent: StackSource, branch: str, host: str = "") -
         host=host,
         port=spec.port,
         service=spec.service,
+        compose=has_compose_meaning(view, parent),
     )
 
 

@@ -13,6 +13,7 @@ from manager.access.resolve import rights_of_account
 from manager.control.access.lookup import refuse_full
 from manager.control.admission import check_deployment_place, knows_stack, require_on_stack
 from manager.control.stacks.holders import require_source_rights
+from manager.control.stacks.projects import LEVEL_PROBLEM
 from manager.control.stacks.variables import STACKS_COLLECTION, get_variables, store_variables
 from manager.git import accounts, previews
 from manager.git.deployments import SOURCES_MAX, delete_source, wake
@@ -27,6 +28,7 @@ from manager.store.sources import (
 from proto.access.collections import ROOT, parse_collection
 from proto.deployments.gitwire import FOLLOW, FORCE, REDEPLOY, FollowChange
 from proto.errors import InvalidError, PreconditionError
+from proto.levels import COMPOSE_LEVEL
 from proto.objects import GitCredentials, SourceSpec, StackSource
 from proto.text import quoted
 from proto.world import SecureRandom
@@ -68,6 +70,7 @@ def follow(
     if old is not None and old.parent:
         raise PreconditionError(f"stack {stack} is a preview: change stack {old.parent} instead")
     spec = apply_change(SourceSpec() if old is None else old.spec, change)
+    _check_level(tx, spec)
     if old is None:
         old = _create_source(tx, stack, rng)
     require_source_rights(tx, old)
@@ -95,6 +98,11 @@ def follow(
     wake(tx, stack, clears_error=True)
 
 
+def _check_level(view: View, spec: SourceSpec) -> None:
+    if spec.compose and view.feature_level < COMPOSE_LEVEL:
+        raise PreconditionError(LEVEL_PROBLEM)
+
+
 def _get_requested(view: View) -> str:
     caller = caller_of(view)
     return parse_collection(caller.requested) if caller and caller.requested else ""
@@ -103,7 +111,7 @@ def _get_requested(view: View) -> str:
 def _list_inputs(source: StackSource) -> object:
     """Return what decides about the result of a deployment."""
     spec = source.spec
-    what = (spec.url, spec.branch, spec.tag, spec.directory, spec.files)
+    what = (spec.url, spec.branch, spec.tag, spec.directory, spec.files, spec.compose)
     return (*what, spec.host, spec.port, spec.service, source.account_id)
 
 

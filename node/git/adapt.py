@@ -21,15 +21,17 @@ DEFAULT_PORT = 80
 _PREVIEW_OOM_SCORE = 900
 """When a node runs out of memory, the kernel kills builds first, and then previews."""
 _EXPOSE = re.compile(r"^[ \t]*EXPOSE[ \t]+([0-9]{1,5})\b", re.IGNORECASE | re.MULTILINE)
+_ARG = re.compile(r"^[ \t]*ARG[ \t]+(\w+)", re.IGNORECASE | re.MULTILINE)
+_HTTP_PORT, _HTTPS_PORT = "80", "443"
 _HOST = re.compile(r"[^/:,]*")
 
 
 def write_compose_file(job: CommitJob) -> str:
     """Return the file of a repository that has only a Dockerfile. It gets all variables."""
     lines = ["services:", "  app:", "    build: ."]
-    if job.values:
+    if names := sorted(job.values | job.secrets if job.origin else job.values):
         lines.append("    environment:")
-        lines += (f'      "{name}": "${{{name}}}"' for name in sorted(job.values))
+        lines += (f'      "{name}": "${{{name}}}"' for name in names)
     if job.secrets:
         lines += (f"    secrets: {json.dumps(sorted(job.secrets))}", "secrets:")
         lines += (f'  "{name}": {{environment: "{name}"}}' for name in sorted(job.secrets))
@@ -46,6 +48,17 @@ def is_generated_file(text: str) -> bool:
         secrets=dict.fromkeys(re.findall(r'\{environment: "(\w+)"\}', text), ""),
     )
     return text == write_compose_file(job)
+
+
+def pass_variables_to_build(manifest: Manifest, job: CommitJob, dockerfile: str) -> Iterator[str]:
+    """Give a lone Dockerfile build arguments and build secrets; yield warnings."""
+    for service in manifest["services"].values():
+        service["build"] |= {"args": dict.fromkeys(job.values), "secrets": sorted(job.secrets)}
+    for name in sorted(job.secrets.keys() & _ARG.findall(dockerfile)):
+        yield (
+            f"ARG {name} does not get the secret variable, which would stay in the image: use "
+            f"RUN --mount=type=secret,id={name},env={name}"
+        )
 
 
 def name_images(manifest: Manifest, job: CommitJob) -> None:
@@ -75,6 +88,36 @@ def _set_labels(service: dict[str, Any], labels: dict[str, str]) -> None:
     service["deploy"] = service.get("deploy", {}) | {"labels": labels}
 
 
+def list_routes(service: dict[str, Any]) -> list[str]:
+    """Return the routes of a service, as they are written."""
+    texts = route_labels(_get_labels(service)).values()
+    return [route for text in texts for route in split_routes(text)]
+
+
+def _list_front_ends(services: dict[str, Any]) -> Iterator[list[str]]:
+    """Yield those that publish port 80, then those with ports that depend on a built service."""
+    published = {name: service for name, service in services.items() if service.get("ports")}
+    yield [
+        name
+        for name, service in published.items()
+        if any(str(port.get("published")) == _HTTP_PORT for port in service["ports"])
+    ]
+    yield [
+        name
+        for name, service in published.items()
+        if any("build" in services.get(other, ()) for other in service.get("depends_on", ()))
+    ]
+
+
+def drop_proxy_ports(manifest: Manifest) -> Iterator[str]:
+    """Leave the ports 80 and 443 of routed services to the proxy; yield notes."""
+    for name, service in manifest["services"].items():
+        for port in list(service.get("ports", ())) if list_routes(service) else ():
+            if (number := str(port.get("published"))) in {_HTTP_PORT, _HTTPS_PORT}:
+                service["ports"].remove(port)
+                yield f"service {name}: port {number} is not published: the proxy serves its host"
+
+
 def add_route(manifest: Manifest, job: CommitJob, read_dockerfile: Callable[[Any], str]) -> None:
     """Route the job's host, unless the files have routes.
 
@@ -88,6 +131,7 @@ def add_route(manifest: Manifest, job: CommitJob, read_dockerfile: Callable[[Any
         return
     groups = (
         list(services),
+        *(_list_front_ends(services) if job.origin else ()),
         *([name for name in services if services[name].get(key)] for key in ("build", "ports")),
     )
     name = job.service or next((group[0] for group in groups if len(group) == 1), "")
@@ -102,6 +146,8 @@ def add_route(manifest: Manifest, job: CommitJob, read_dockerfile: Callable[[Any
         *(str(port).partition("/")[0] for port in service.get("expose", ())),
         *reversed(_EXPOSE.findall(read_dockerfile(service["build"]) if "build" in service else "")),
     ]
+    if job.origin:  # The proxy speaks plain HTTP with tasks.
+        ports.sort(key=lambda port: str(port) == _HTTPS_PORT)
     port = job.port or next(filter(None, ports), DEFAULT_PORT)
     _set_labels(service, _get_labels(service) | {ROUTE_LABEL: f"{job.host}:{port}"})
 

@@ -8,12 +8,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from cli.build.options import is_remote
+from cli.commands.stacks.folder import OUTSIDE, is_inside
 from cli.files.contentfile import read_text
 from proto.errors import InvalidError
 from stack.builds import ServiceBuild
 from stack.loading import Manifest
+from stack.report import LoadError
 
-_OUTSIDE = "it is outside the repository"
 _IMAGE_CONTEXT = "docker-image://"
 
 
@@ -26,45 +27,42 @@ class Checkout:
 
     def contains(self, path: str) -> bool:
         """Tell whether an absolute path stays inside, with all symbolic links followed."""
-        if "\0" in path or not Path(path).is_absolute():
-            return False
-        # The kernel resolves it: `realpath` takes a link for a file once the path is very long.
-        try:
-            descriptor = os.open(path, os.O_PATH | os.O_CLOEXEC)
-        except OSError:  # It cannot be read either. Whether a file outside exists must not show.
-            return Path(os.path.realpath(path)).is_relative_to(self._root)
-        try:
-            return Path(f"/proc/self/fd/{descriptor}").readlink().is_relative_to(self._root)
-        except OSError:
-            return False
-        finally:
-            os.close(descriptor)
+        return is_inside(self._root, path)
 
     def check(self, what: str, path: str) -> None:
         """Reject a path that leads outside."""
         if not self.contains(path):
-            raise InvalidError(f"{what} {path} cannot be read: {_OUTSIDE}")
+            raise InvalidError(f"{what} {path} cannot be read: {OUTSIDE}")
 
     def read(self, path: str) -> str:
         """Return the text of a file; raises `OSError`."""
         if not self.contains(path):
-            raise PermissionError(errno.EACCES, _OUTSIDE)
+            raise PermissionError(errno.EACCES, OUTSIDE)
         return read_text(path)
 
     def check_manifest(self, manifest: Manifest) -> None:
-        """Reject files outside, and bind mounts of the checkout, which no node has."""
-        for section in ("secrets", "configs"):
-            for key, item in manifest.get(section, {}).items():
-                if "file" in item:
-                    self.check(f"{section.removesuffix('s')} {key}: the file", item["file"])
+        """Reject files outside, and bind mounts of the checkout, which no node has.
+
+        Raises:
+            LoadError: with all of them. They are taken out, so that the rest can be checked.
+        """
+        problems = []
+        for noun in ("secret", "config"):
+            for key, item in manifest.get(f"{noun}s", {}).items():
+                if "file" in item and not self.contains(item["file"]):
+                    path, item["content"] = item.pop("file"), OUTSIDE
+                    problems.append(f"{noun} {key}: the file {path} cannot be read: {OUTSIDE}")
         for name, service in manifest["services"].items():
-            for volume in service.get("volumes", ()):
+            for volume in list(service.get("volumes", ())):
                 source = Path(volume.get("source", ""))
                 if volume.get("type") == "bind" and source.is_relative_to(self._root.parent.parent):
-                    raise InvalidError(
+                    service["volumes"].remove(volume)
+                    problems.append(
                         f"service {name}: the bind mount at {volume.get('target')} has a relative "
-                        "source, but nodes have no checkout: use a config, or COPY it"
+                        "source, but nodes have no checkout: follow with --compose, or COPY it"
                     )
+        if problems:
+            raise LoadError(problems, manifest)
 
     def check_build(self, name: str, build: ServiceBuild) -> None:
         """Reject a build that would read outside. Links within a context are sent, not followed."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 import json
 import stat
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from cli.build.sources import Sources
@@ -18,6 +18,7 @@ from cli.commands.stacks.platforms import resolve_targets
 from cli.errors import CommandError
 from cli.parsing.flags import Flags
 from cli.program import Console
+from node.git.checkout import Checkout
 from proto.deployments.gitwire import CommitJob
 from proto.errors import SwarmError
 from proto.images.references import with_tag
@@ -41,6 +42,16 @@ def _hash_inputs(build: ServiceBuild, needed: list[str], root: str) -> str:
                 with Path(directory.root, path).open("rb") as file:
                     digest.update(hashlib.file_digest(file, "sha256").digest())
     return digest.hexdigest()
+
+
+def find_missing_inputs(job: CommitJob, builds: Mapping[str, ServiceBuild]) -> Iterator[str]:
+    """Yield a problem for each build whose context, Dockerfile or secret cannot be read."""
+    for name, build in builds.items():
+        try:
+            Checkout(job.root).check_build(name, build)
+            Sources(convert_build(build))
+        except SwarmError as error:
+            yield f"service {name}: {error.message.removeprefix(f'service {name}: ')}"
 
 
 def build_changed(

@@ -10,7 +10,9 @@ import msgspec
 
 from cli.program import Console
 from node.git.deploy import deploy_commit
+from node.git.loading import Notes
 from node.git.removal import remove_stack
+from node.git.review import review_commit
 from proto.access.collections import COLLECTION_PARAMETER
 from proto.deployments.gitwire import CommitJob, JobOutcome
 from proto.errors import SwarmError, reason_of
@@ -26,18 +28,23 @@ def main() -> None:
     os.chdir(socket.parent)  # The whole path may be too long for a socket's address.
     console = Console.at(f"unix://{socket.name}")
     console.engine.common_query = {COLLECTION_PARAMETER: job.collection}
-    warnings: list[str] = []
+    notes = Notes()
     try:
-        if job.root:
-            outcome = JobOutcome(unchanged=deploy_commit(console, job, warnings))
+        if job.review:
+            outcome = review_commit(console, job)
+        elif job.root:
+            outcome = JobOutcome(unchanged=deploy_commit(console, job, notes=notes))
         else:
             remove_stack(console, job.stack)
             outcome = JobOutcome()
     except (SwarmError, OSError) as error:
         text = reason_of(error).replace("Error response from daemon: ", "")
         outcome = JobOutcome(error=text.encode(errors="replace").decode())
-    valid = tuple(text.encode(errors="replace").decode() for text in warnings)
-    outcome = msgspec.structs.replace(outcome, warnings=valid)
+    warnings, files, mounts = (
+        tuple(text.encode(errors="replace").decode() for text in texts)
+        for texts in (notes.warnings, notes.files, notes.mounts)
+    )
+    outcome = msgspec.structs.replace(outcome, warnings=warnings, files=files, mounts=mounts)
     output.write(msgspec.json.encode(outcome))
     output.flush()
     sys.stderr.flush()

@@ -10,6 +10,8 @@ from typing import Any
 import msgspec
 from typing_extensions import override
 
+from proto.deployments.projects import WireStoredProject
+
 SOURCES_PATH = "/git/v1/stacks"
 WEBHOOK_PATH = "/.well-known/swarm/git/"
 """With a stack's name, the path of its webhook: on the API port, and on each host of the proxy."""
@@ -22,6 +24,9 @@ SIGNATURE_HEADERS = (
 )
 WEBHOOK_BYTES_MAX = 2 * 1024 * 1024
 HOST_VARIABLE = "STACK_HOST"
+REVIEW_PATH = "/stacks/v1/{name}/review"
+READING_SECONDS_MAX = 120.0
+"""The time to fetch and read a repository for a review."""
 
 INTERVAL_SECONDS, INTERVAL_SECONDS_MIN, INTERVAL_SECONDS_MAX = 60.0, 1.0, 86_400.0
 PREVIEWS, PREVIEWS_MAX = 5, 50
@@ -33,7 +38,7 @@ FAILED, CANCELLED = "failed", "cancelled"
 PUSH, RETRY, FOLLOW, REDEPLOY = "push", "retry", "follow", "redeploy"
 """Its causes. The last two are a user's, and deploy even what has not changed."""
 FORCE = "force"
-"""The cause of a `REDEPLOY` that accepts a missing compose file or variable."""
+"""The cause of a `REDEPLOY` that accepts a missing compose file or variable, or a new meaning."""
 DISPLACED = "displaced"
 """The cause of the entry that says why a preview was stopped for production."""
 
@@ -77,7 +82,7 @@ class FollowChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
     If these have no route, `Host` is routed to `Port` of `Service`. `Previews` is a pattern of
     branches, whose stacks get hosts below `PreviewDomain`, and expire `PreviewSeconds` after their
     last commit. `Account` names a service account; by default one is created. Previews raise alerts
-    only with `PreviewAlerts`.
+    only with `PreviewAlerts`. `Compose` gives the stack Compose's meaning.
     """
 
     url: str | None = msgspec.field(default=None, name="URL")
@@ -97,6 +102,7 @@ class FollowChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
     previews_max: int | None = None
     preview_seconds: float | None = None
     preview_alerts: bool | None = None
+    compose: bool | None = None
 
     @override
     def __repr__(self) -> str:
@@ -107,7 +113,8 @@ class FollowChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
 class WireGitDeployment(_Wire, frozen=True, kw_only=True):
     """A deployment of a commit: `running`, `deployed`, `unchanged`, `failed` or `cancelled`.
 
-    `LeftVolumes` are those that the stack no longer mounts; they keep their data.
+    `LeftVolumes` are those that the stack no longer mounts; they keep their data. `Files` are the
+    compose files that were read, and `Mounts` says what became of each mounted path.
     """
 
     id: int = msgspec.field(name="ID")
@@ -125,6 +132,8 @@ class WireGitDeployment(_Wire, frozen=True, kw_only=True):
     removed_services: tuple[str, ...] = ()
     left_volumes: tuple[str, ...] = ()
     opened_ports: tuple[str, ...] = ()
+    files: tuple[str, ...] = ()
+    mounts: tuple[str, ...] = ()
 
 
 class WireGitLog(WireGitDeployment, frozen=True, kw_only=True):
@@ -182,10 +191,63 @@ class WireSource(_Wire, frozen=True, kw_only=True):
     previews_max: int
     preview_seconds: float
     preview_alerts: bool = False
+    compose: bool = False
     preview_stacks: list[WirePreview]
     waiting_branches: tuple[str, ...]
     parent: str
     warnings: list[str] = []
+
+
+class ReviewRequest(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """What a stack would follow, and the variables that would be set before."""
+
+    source: FollowChange
+    variables: list[WireVariable] = []
+
+
+class WireReviewedService(_Wire, frozen=True, kw_only=True):
+    """A service of a repository. It has no `Image` if it is built."""
+
+    name: str
+    image: str
+    ports: list[str]
+    routes: list[str]
+
+
+class WireNeededVariable(_Wire, frozen=True, kw_only=True):
+    """A variable without a value. It is `Required` if a file uses it without a default."""
+
+    name: str
+    required: bool
+    example: str
+
+
+class WireReview(_Wire, frozen=True, kw_only=True):
+    """What following a repository would deploy. `Commit` is "" if it cannot be fetched.
+
+    `Files` are the compose files that would be merged, and `Candidates` all in the directory.
+    `DevelopmentFiles` are those of `Files` whose names suggest settings for development.
+    """
+
+    commit: str = ""
+    subject: str = ""
+    deploy_key: str = ""
+    host_keys: list[str] = []
+    files: list[str] = []
+    candidates: list[str] = []
+    development_files: list[str] = []
+    services: list[WireReviewedService] = []
+    variables: list[WireNeededVariable] = []
+    mounts: list[str] = []
+    problems: list[str] = []
+    warnings: list[str] = []
+
+
+class ReviewFacts(msgspec.Struct, frozen=True):
+    """What a review knows of the cluster, since its process has no API socket."""
+
+    project: WireStoredProject = WireStoredProject()
+    allowed: tuple[str, ...] = ()
 
 
 class CommitResult(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -206,6 +268,8 @@ class CommitJob(msgspec.Struct, frozen=True, kw_only=True):
         last_files: the compose files from which the stack was deployed, by name.
         last_variables: the names of the variables that had values then.
         is_forced: whether the commit is deployed even if it lacks those.
+        origin: the project's, if the stack has Compose's meaning; otherwise "".
+        review: with it, the checkout is only described.
     """
 
     stack: str
@@ -226,6 +290,8 @@ class CommitJob(msgspec.Struct, frozen=True, kw_only=True):
     last_files: dict[str, str] = {}
     last_variables: tuple[str, ...] = ()
     is_forced: bool = False
+    origin: str = ""
+    review: ReviewFacts | None = None
 
     @override
     def __repr__(self) -> str:
@@ -234,8 +300,16 @@ class CommitJob(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class JobOutcome(msgspec.Struct, frozen=True, kw_only=True):
-    """What that process answers: an error, or the result if there was nothing to deploy."""
+    """What that process answers: an error, or the result if there was nothing to deploy.
+
+    Attributes:
+        trial: after a review, the request for a dry run, if the files amount to one.
+    """
 
     error: str = ""
     unchanged: CommitResult | None = None
     warnings: tuple[str, ...] = ()
+    files: tuple[str, ...] = ()
+    mounts: tuple[str, ...] = ()
+    review: WireReview | None = None
+    trial: dict[str, Any] | None = None

@@ -49,6 +49,7 @@ class SourceSpec(Stored, frozen=True):
     previews_max: int = PREVIEWS
     preview_seconds: float = PREVIEW_SECONDS
     preview_alerts: bool = False
+    compose: bool = False
 
 
 class GitCredentials(Stored, frozen=True):
@@ -127,6 +128,7 @@ class GitDeployment(Stored, frozen=True):
         cause, state: words of `proto.deployments.gitwire`.
         log: the end of its output, compressed; `log_offset` characters came before that.
         warnings, removed_services, left_volumes, opened_ports: see `manager.git.results`.
+        files, mounts: the compose files that were read, and what became of each mounted path.
     """
 
     id: str
@@ -149,6 +151,8 @@ class GitDeployment(Stored, frozen=True):
     removed_services: tuple[str, ...] = ()
     left_volumes: tuple[str, ...] = ()
     opened_ports: tuple[str, ...] = ()
+    files: tuple[str, ...] = ()
+    mounts: tuple[str, ...] = ()
 
 
 class PolledTag(Stored, frozen=True):

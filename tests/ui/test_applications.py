@@ -134,3 +134,19 @@ def test_a_member_edits_a_compose_file_and_keeps_its_variables(site, new_tab):
         "TOKEN": True,
     }
     assert faults == []
+
+
+def test_a_pasted_application_keeps_the_meaning_of_compose(site, admin):
+    """Its data folder is a volume, also after an edit."""
+    text = "services: {web: {image: 'web:1', volumes: ['./data:/data'], environment: {A: one}}}"
+    fill_application(admin, "Compose file", {"Application name": "pasted"})
+    admin.write_compose(text)
+    admin.button("Review and create").click()
+    expect(admin.dialog).to_contain_text("./data: new volume")
+    assert admin.submit() == "swarm up -c compose.yaml pasted"
+    admin.link("Edit").click()
+    admin.write_compose(text.replace("one", "two"))
+    admin.button("Review plan").click()
+    expect(admin.dialog).to_contain_text("./data: volume pasted_")
+    admin.submit()
+    assert site.get("/stacks/v1/pasted/project")["Meaning"] == "compose"

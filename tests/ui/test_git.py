@@ -140,7 +140,10 @@ def test_a_dockerfile_with_a_wrong_token_a_failed_build_drift_and_a_preview(site
     repository = create_site(server, "blog", TOKEN)
     values = {"Repository": repository.url, "Access token": "wrong", "Host name": "blog.test"}
     fill_application(admin, "Git repository", values)
-    admin.act("Review and create")
+    admin.button("Review and create").click()
+    expect(admin.dialog).to_contain_text("asks for a valid token")
+    admin.fill({"Create it despite the problems": True})
+    admin.dialog.get_by_role("button", name="Create").click()
     expect(admin.main).to_contain_text("asks for a valid token")
     faults = faults_of(admin, "git-unreadable")
     admin.act("Git settings", {"Access token": TOKEN, "Check every": "1s"})
@@ -186,8 +189,11 @@ def test_a_member_gets_a_deploy_key_and_follows_another_address(site, server, ne
     alice = signed_in(new_tab, "alice")
     values = {"Repository": f"ssh://git@{CLIENT_ADDRESS}:2222/notes.git", "Variables": "A=1"}
     fill_application(alice, "Git repository", values | {"Host name": "alice.test"})
-    alice.act("Review and create")
-    expect(alice.main).to_contain_text(re.compile("needs this deploy key.*ssh-ed25519 AAAA"))
+    alice.button("Review and create").click()
+    key = alice.dialog.get_by_text("ssh-ed25519 AAAA").inner_text()
+    alice.fill({"Create it despite the problems": True})
+    alice.dialog.get_by_role("button", name="Create").click()
+    expect(alice.main).to_contain_text(key)
     assert alice.act("Try again") == "swarm stack redeploy notes"
     alice.act("Git settings", {"Repository": create_site(server, "notes").url})
     expect(step(alice, "Address")).to_contain_text(re.compile("Live.*alice.test"))

@@ -1,5 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { applyAnswers } from "../src/pages/applications/answers";
 import { BLANK, composeImage, suggestName } from "../src/pages/applications/application";
 import { addRouteLabel, listServices } from "../src/pages/applications/composetext";
 
@@ -66,4 +67,28 @@ test("a name is suggested by the last part of an address", () => {
 test("what a user has typed stays text in an image's compose file", () => {
   const text = composeImage({ ...BLANK, image: 'a"\n  $B' }, [], "");
   assert.equal(text, 'services:\n  app:\n    image: "a\\"\\n  $$B"\n');
+});
+
+test("the answers to a review become variables, secrets and files", () => {
+  const Variables = ["TITLE", "DB_PASSWORD", "SALT", "API_KEY"].map((Name) => ({ Name }));
+  const apply = (answers) =>
+    applyAnswers({ ...BLANK, variables: "A=1" }, { Variables, Files: ["a.yml", "b.yml"] }, answers);
+  assert.deepEqual(apply({ file: "a.yml", service: "", "value TITLE": "" }), {});
+  assert.deepEqual(apply({ file: "c.yml" }), { files: "c.yml" });
+  assert.deepEqual(
+    apply({
+      "value TITLE": '"$5" #1',
+      "value DB_PASSWORD": "x",
+      "kind SALT": "random",
+      "skip b.yml": "on",
+    }),
+    {
+      variables: 'A=1\nTITLE="\\"\\$5\\" #1"',
+      secrets: [
+        { name: "DB_PASSWORD", value: "x" },
+        { name: "SALT", value: "" },
+      ],
+      files: "a.yml",
+    },
+  );
 });

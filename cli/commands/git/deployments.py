@@ -17,6 +17,8 @@ from cli.program import Console, Spec
 _COLUMNS = ("ID", "Commit", "Author", "Result", "Revision", "Started", "Subject")
 _FIELDS = ("Cause", "State", "Error", "RolloutFailed", "StartedAt", "FinishedAt")
 _NOTES = {
+    "Files": "Compose file",
+    "Mounts": "Mount",
     "Warnings": "Warning",
     "RemovedServices": "Removed service",
     "LeftVolumes": "Volume left behind",

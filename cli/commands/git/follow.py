@@ -35,6 +35,7 @@ _FIELDS = {
     "Tag": Flag("tag", "string", "Tag to follow instead of a branch"),
     "Directory": Flag("directory", "path", "Directory of the stack in the repository"),
     "Files": Flag("compose-file", "strings", "Compose file in that directory", "c", many=True),
+    "Compose": Flag("compose", "", "Give the files the meaning that they have for Docker Compose"),
     "IntervalSeconds": Flag(
         "interval", "duration", "Time between polls (default 1m)", parse=_parse_seconds
     ),
@@ -51,7 +52,7 @@ _FIELDS = {
     ),
 }
 _DETACH = Flag("detach", "", "Exit immediately instead of showing the deployment", "d")
-_FORCE = Flag("force", "", "Deploy even if the compose file or a variable's value is missing")
+_FORCE = Flag("force", "", "Accept a missing compose file or variable, or a new meaning or project")
 
 
 def _follow(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -138,6 +139,7 @@ def _show(console: Console, flags: Flags, arguments: list[str]) -> None:
     fields = {
         "Repository": f"{source['URL']}, {_describe_ref(source)}",
         "Directory": source["Directory"],
+        "Meaning": "Docker Compose's" if source.get("Compose") else "",
         "State": source["State"],
         "Error": source["Error"] and f"{source['Error']} (first {ago(console, since)})",
         "Commit": source["Commit"] and f"{source['Commit']}, revision {source['Revision']}",

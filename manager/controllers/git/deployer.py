@@ -26,6 +26,12 @@ SOCKET = "api.sock"
 _VARIABLES = {"HOME": "/nonexistent", "DOCKER_CONFIG": "/nonexistent", "PYTHONUTF8": "1"}
 
 
+async def start_deployer(module: str) -> asyncio.subprocess.Process:
+    """Start a process that waits for its job."""
+    program = Program(module, variables=_VARIABLES, memory_bytes=MEMORY_BYTES_MAX)
+    return await start_child(program, stderr=asyncio.subprocess.PIPE)
+
+
 @contextlib.asynccontextmanager
 async def open_deployer(
     context: Context, source: StackSource, credential: str, directory: Path
@@ -33,16 +39,13 @@ async def open_deployer(
     """Provide a process that waits for its job, and a new directory with its API socket."""
     await asyncio.to_thread(tree.remove, directory)
     directory.mkdir(mode=0o700, parents=True)
-    program = Program(
-        context.services.find_deployer(), variables=_VARIABLES, memory_bytes=MEMORY_BYTES_MAX
-    )
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(asyncio.to_thread, tree.remove, directory)
         listener = stack.enter_context(bind_socket(directory / SOCKET, 0o600))
         tasks: set[asyncio.Task[None]] = set()
         tasks.add(asyncio.create_task(_accept(context, source, credential, listener, tasks)))
         stack.push_async_callback(lambda: cancel_tasks(list(tasks)))
-        process = await start_child(program, stderr=asyncio.subprocess.PIPE)
+        process = await start_deployer(context.services.find_deployer())
         stack.push_async_callback(end_child, process)
         yield process
 

@@ -81,6 +81,8 @@ async def deploy(context: Context, source: StackSource, row: GitDeployment) -> N
         error=output.clean(outcome.error),
         unchanged=outcome.unchanged,
         warnings=tuple(map(output.clean, outcome.warnings)),
+        files=tuple(map(output.clean, outcome.files)),
+        mounts=tuple(map(output.clean, outcome.mounts)),
     )
 
     def finish(tx: Transaction) -> None:

@@ -92,7 +92,7 @@ class Gitea:
         """Push to the repository with the name of a local one."""
         host = GITEA_URL.replace("//", f"//{GITEA_USER}:{GITEA_PASSWORD}@")
         url = f"{host}/{GITEA_USER}/{repository.path.name}.git"
-        command = ["git", "-c", "http.proxy=", "-C", str(repository.path), "push", "-q", url, *refs]
+        command = ["env", "no_proxy=*", "git", "-C", str(repository.path), "push", "-q", url, *refs]
         subprocess.run(self._enter(command), check=True, timeout=60)
 
 
@@ -105,7 +105,7 @@ def run_gitea(enter):
         (home / "app.ini").write_text(
             f"RUN_USER = nobody\nWORK_PATH = {home}\n"
             f"[server]\nHTTP_ADDR = {CLIENT_ADDRESS}\nROOT_URL = {GITEA_URL}\n"
-            "DISABLE_SSH = true\nOFFLINE_MODE = true\n"
+            "DISABLE_SSH = true\nOFFLINE_MODE = true\nLFS_START_SERVER = true\n"
             "[database]\nDB_TYPE = sqlite3\n[security]\nINSTALL_LOCK = true\n"
             "[webhook]\nALLOWED_HOST_LIST = private\n[cron.update_checker]\nENABLED = false\n"
         )

@@ -1,5 +1,8 @@
 """Stacks from Gitea and from OpenSSH, on a manager and a worker. `make git-peers` runs this."""
 
+import base64
+import json
+
 import pytest
 
 from lab.switch import CLIENT_ADDRESS
@@ -41,9 +44,39 @@ def test_deploy_key_and_pinned_host_key(cluster, tmp_path):
     cluster.stack("rm", "wiki")
 
 
+def test_key_of_a_review_fetches_submodules_and_lfs(cluster, tmp_path):
+    """The stack then has that key. The SSH server grants the access to LFS."""
+    server = SSHServer(tmp_path, cluster.lab.switch().enter)
+    repository, theme = cluster.create_repository("art", "granted"), cluster.server.create("theme")
+    repository.track_in_lfs("page")
+    repository.commit({"Dockerfile": f"{DOCKERFILE}COPY theme/style /", "page": "picture"})
+    repository.add_submodule("theme", "../theme", theme.commit({"style": ""}))
+    for made in (repository, theme):
+        made.git("clone", "-q", "--bare", ".", server.root / "srv" / made.path.name)
+    header = {"Authorization": f"Basic {base64.b64encode(b'key:granted').decode()}"}
+    grant = json.dumps({"href": f"{repository.url}/info/lfs", "header": header})
+    program = server.root / "usr/bin/git-lfs-authenticate"
+    program.write_text(f"#!/bin/sh\n[ \"$*\" = '/srv/art download' ] && echo '{grant}'\n")
+    program.chmod(0o755)
+    url = f"ssh://root@{CLIENT_ADDRESS}:{server.port}/srv/art"
+
+    def review():
+        return cluster.api("m1", "POST", "/stacks/v1/art/review", {"Source": {"URL": url}})
+
+    with server.run():
+        first = review()
+        assert "rejects the deploy key" in first["Problems"][0]
+        (server.root / "etc/authorized_keys").write_text(f"{first['DeployKey']}\n")
+        assert review()["Problems"] == []
+        cluster.stack("follow", "art", "--git", url, "--host", "art.example.com")
+        cluster.await_page("art.example.com", "picture")
+    cluster.stack("rm", "art")
+
+
 def test_gitea_with_a_token_and_its_webhooks(cluster):
-    """Only webhooks start polls here: for a push, a new branch and its deletion."""
+    """Only webhooks start polls here: for a push, a new branch and its deletion. It has LFS."""
     repository = cluster.create_repository("docs")
+    repository.track_in_lfs("page")
     repository.commit({"Dockerfile": DOCKERFILE, "page": "one"})
     with run_gitea(cluster.lab.switch().enter) as gitea:
         assert gitea.call("/user/repos", {"name": "docs", "private": True})

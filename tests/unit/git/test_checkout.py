@@ -5,9 +5,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.git.adapt import write_compose_file
+from node.git.adapt import list_routes, write_compose_file
 from node.git.deploy import load_commit
-from proto.deployments.gitwire import CommitJob
+from proto.deployments.gitwire import CommitJob, ReviewFacts
 from proto.errors import SwarmError
 
 PRIVATE = "not-for-commits"
@@ -189,3 +189,27 @@ def test_lost_variable_is_refused_unless_forced(load, files):
 def test_variable_with_a_default_or_another_source_is_not_lost(load, files):
     """Nor is one that only a comment or a literal names."""
     assert list(load(files, last_variables=("KEY",))) == ["web"]
+
+
+def test_all_problems_of_the_files_come_at_once(load):
+    """Each bind mount is named."""
+    text = WEB % "volumes: ['./a:/a', './b:/b'], portz: 1" + "\nsecrets: {s: {file: OUT/env}}"
+    with pytest.raises(SwarmError, match=r"(?s)portz.*outside.*at /a.*at /b.*--compose"):
+        load({"compose.yml": text})
+
+
+@pytest.mark.parametrize(
+    ("other", "routes"),
+    [
+        ("ports: ['443:443', '80:80']", {"other": ["app.test:80"]}),
+        ("ports: ['8080:81'], depends_on: [app]", {"other": ["app.test:81"]}),
+        ("ports: ['8080:80']", {"app": ["app.test:3000"]}),
+    ],
+)
+def test_host_of_a_project_goes_to_its_front_end(load, other, routes):
+    """Not to a tool that merely has a web port."""
+    text = f"services: {{app: {{build: ., expose: [3000]}}, other: {{image: a, {other}}}}}"
+    job = {"host": "app.test", "adds_route": True, "origin": "a/b", "review": ReviewFacts()}
+    services = load({"compose.yml": text}, **job)
+    assert {name: list_routes(row) for name, row in services.items() if list_routes(row)} == routes
+    assert bool(services["other"]["ports"]) == ("8080" in other)

@@ -437,6 +437,7 @@ export interface DeployedService {
   Spec: Record<string, unknown>;
   RegistryAuth: string;
   KeepImage: boolean;
+  Unbuilt: boolean;
 }
 
 export interface Deployment {
@@ -450,6 +451,7 @@ export interface Deployment {
   Variables: string[];
   SecretVariables: Record<string, string>;
   Commit: CommitResult | null;
+  Project: Project | null;
 }
 
 export interface DeploymentMark {
@@ -560,6 +562,8 @@ export interface GitDeployment {
   RemovedServices: string[];
   LeftVolumes: string[];
   OpenedPorts: string[];
+  Files: string[];
+  Mounts: string[];
 }
 
 export interface GitLog {
@@ -578,6 +582,8 @@ export interface GitLog {
   RemovedServices: string[];
   LeftVolumes: string[];
   OpenedPorts: string[];
+  Files: string[];
+  Mounts: string[];
   Log: string;
   LogOffset: number;
 }
@@ -755,6 +761,12 @@ export interface Named {
   Value?: string;
 }
 
+export interface NeededVariable {
+  Name: string;
+  Required: boolean;
+  Example: string;
+}
+
 export interface Network {
   Collection?: string;
   Id: string;
@@ -853,6 +865,7 @@ export interface Plan {
   Changes: Change[];
   Services: Deployed[];
   Warnings: string[];
+  Question: string;
 }
 
 export interface Platform {
@@ -944,6 +957,23 @@ export interface ProgressLine {
   stream?: string;
   error?: string;
   aux?: BuiltImage;
+}
+
+export interface Project {
+  Origin: string;
+  Mounts: ProjectMount[];
+  Confirmed: boolean;
+  ReplacedBinds: string[];
+}
+
+export interface ProjectMount {
+  Source: string;
+  Kind: "files" | "volume" | "host";
+  Volume: string;
+  Subpath: string;
+  HostPath: string;
+  Parts: string[];
+  Note: string;
 }
 
 export interface Proxy {
@@ -1053,6 +1083,28 @@ export interface RestartPolicy {
   Delay?: number;
   MaxAttempts: number;
   Window?: number;
+}
+
+export interface Review {
+  Commit: string;
+  Subject: string;
+  DeployKey: string;
+  HostKeys: string[];
+  Files: string[];
+  Candidates: string[];
+  DevelopmentFiles: string[];
+  Services: ReviewedService[];
+  Variables: NeededVariable[];
+  Mounts: string[];
+  Problems: string[];
+  Warnings: string[];
+}
+
+export interface ReviewedService {
+  Name: string;
+  Image: string;
+  Ports: string[];
+  Routes: string[];
 }
 
 export interface Revision {
@@ -1273,6 +1325,7 @@ export interface Source {
   PreviewsMax: number;
   PreviewSeconds: number;
   PreviewAlerts: boolean;
+  Compose: boolean;
   PreviewStacks: Preview[];
   WaitingBranches: string[];
   Parent: string;

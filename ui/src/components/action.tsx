@@ -16,15 +16,15 @@ const AFFECTED_SHOWN_MAX = 12;
 export interface Action<K extends string = never> {
   title: string;
   /** The text of the button that runs it. */
-  verb: string;
+  verb: string | ((values: Record<K, string>) => string);
   description?: ComponentChildren;
   danger?: boolean;
   wide?: boolean;
   fields?: Record<K, FieldSpec>;
   /** The objects that are removed, stopped or changed with it. */
   affects?: readonly string[];
-  /** More content, below the fields. */
-  preview?: (values: Record<K, string>) => ComponentChildren;
+  /** More content, below the fields. It may have fields of its own, which `set` their values. */
+  preview?: (values: Record<K, string>, set: (name: K, value: string) => void) => ComponentChildren;
   command: (values: Record<K, string>) => string;
   /**
    * Sends the requests. A text that it returns is shown as a toast. An element replaces the form,
@@ -48,6 +48,7 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
     error?: string;
     result?: ComponentChildren;
   }>({});
+  const set = (name: K, value: string) => setValues((old) => ({ ...old, [name]: value }));
   const isOpen = useRef(true);
   useEffect(
     () => () => {
@@ -95,11 +96,11 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
               key={name}
               {...field}
               value={values[name]}
-              onChange={(value) => setValues((old) => ({ ...old, [name]: value }))}
+              onChange={(value) => set(name, value)}
             />
           ))}
           {action.affects && <Affected names={action.affects} />}
-          {action.preview?.(values)}
+          {action.preview?.(values, set)}
           <div class="field">
             <span class="caption">On the command line</span>
             <Command text={action.command(values)} />
@@ -109,7 +110,7 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
         <footer>
           <Button onClick={closeDialog}>Cancel</Button>
           <Button submit kind={action.danger ? "danger" : "primary"} busy={state.isBusy}>
-            {action.verb}
+            {typeof action.verb === "string" ? action.verb : action.verb(values)}
           </Button>
         </footer>
       </form>

@@ -133,7 +133,7 @@ async def check_out_submodules(
         await git("config", "--local", "--", key, git.choose_address(url))
     entries = await git.list_entries("ls-files", "--stage")
     paths = {entry.partition("\t")[2] for entry in entries if entry.startswith("160000 ")}
-    clones = []
+    clones: list[Clone] = []
     for key, url in written.items():
         path, chosen = declared.get(f"{key.removesuffix('.url')}.path", ""), git.choose_address(url)
         if path not in paths:

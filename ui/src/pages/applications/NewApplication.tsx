@@ -59,9 +59,16 @@ export function NewApplication() {
     setState({ isBusy: true });
     try {
       const name = application.name.trim() || suggested;
-      await reviewApplication(kind, { ...application, name }, () => {
-        kept = BLANK;
-      });
+      await reviewApplication(
+        kind,
+        { ...application, name },
+        {
+          change,
+          clear: () => {
+            kept = BLANK;
+          },
+        },
+      );
       setState({});
     } catch (error) {
       setState({ error: messageOf(error) });
@@ -116,6 +123,7 @@ function GitSource(props: PartProps) {
         <Field {...GIT_FIELDS.branch} {...bind(props, "branch")} />
         <Field {...GIT_FIELDS.directory} {...bind(props, "directory")} />
       </div>
+      <Field {...GIT_FIELDS.files} {...bind(props, "files")} />
     </>
   );
 }
@@ -142,6 +150,7 @@ function ComposeSource({ application, change }: PartProps) {
       collection,
       compose,
       variables,
+      isCompose: true,
       secretNames: secrets.map(({ name }) => name.trim()),
     }),
     [name, collection, compose, variables, secrets],
@@ -163,7 +172,7 @@ function ComposeSource({ application, change }: PartProps) {
       </section>
       <p class="muted">
         For a file that needs other files or profiles, use the{" "}
-        <a href="/ui/stacks/-/new">full editor</a>.
+        <a href="/ui/stacks/-/new?meaning=compose">full editor</a>.
       </p>
     </>
   );
@@ -177,10 +186,9 @@ function Variables(props: PartProps & { kind: Kind }) {
       Add secret
     </Button>
   );
-  const without = "variables become the environment, and secret ones files in /run/secrets.";
   const notes = {
-    git: `Without a compose file, ${without}`,
-    image: capitalize(without),
+    git: "The review asks for those that the repository needs. They stand in for an uncommitted .env file.",
+    image: "Variables become the environment, and secret ones files in /run/secrets.",
     compose: "",
   };
   return (

@@ -12,6 +12,8 @@ export interface Application {
   token: string;
   branch: string;
   directory: string;
+  /** The compose files in that directory, one on each line. */
+  files: string;
   compose: string;
   image: string;
   /** The folder of an image's container that is kept in a volume. */
@@ -26,7 +28,7 @@ export interface Application {
 }
 
 export const BLANK: Application = {
-  ...{ name: "", collection: "", git: "", token: "", branch: "", directory: "" },
+  ...{ name: "", collection: "", git: "", token: "", branch: "", directory: "", files: "" },
   ...{ compose: "", image: "", dataPath: "", variables: "", secrets: [] },
   ...{ host: "", service: "", port: "" },
 };

@@ -1,22 +1,23 @@
 // Checks a new application, and opens the dialog that creates it.
 
-import { post } from "@/api/client";
-import type { Problem, Variable } from "@/api/wire";
+import { get, isAbsence, post } from "@/api/client";
+import type { Problem, Review, Variable } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Facts } from "@/components/Card";
 import { Code } from "@/components/Code";
 import { Notice } from "@/components/Notice";
-import { changedValues } from "@/lib/edits";
+import { changedValues, checked } from "@/lib/edits";
 import { capitalize } from "@/lib/format";
 import { servicesByStack } from "@/live/store";
 import { navigate } from "@/router/location";
 import { href, path } from "@/router/match";
 import { isFollowed, saveSource } from "../git/data";
 import { buildRequest, formatFollowCommand, readValues } from "../git/settings";
+import { shortCommit } from "../git/status";
 import { checkRoute } from "../proxy/labels";
 import { convert } from "../stacks/check";
 import { newestRevision } from "../stacks/Deploy";
-import { blankDraft, deployCommand } from "../stacks/draft";
+import { blankDraft, deployCommand, describeMounts } from "../stacks/draft";
 import { formatSetCommands } from "../variables/commands";
 import {
   fetchVariables,
@@ -24,15 +25,18 @@ import {
   parseVariables,
   saveVariables,
 } from "../variables/variables";
+import { type Answers, applyAnswers } from "./answers";
 import { type Application, composeImage, type Kind } from "./application";
 import { addRouteLabel, listServices } from "./composetext";
+import { RepositoryReview } from "./RepositoryReview";
 
 const DEFAULT_PORT = "80";
 
 interface Creation {
   description: string;
   variables: Variable[];
-  facts: Record<string, string>;
+  facts: Record<string, string | undefined>;
+  review?: Review;
   compose?: string;
   warnings?: Problem[];
   command: string;
@@ -65,8 +69,21 @@ async function readVariables(application: Application, stored: Variable[]): Prom
   return all;
 }
 
-function prepareGit(application: Application, variables: Variable[]): Creation {
-  const { name, collection, git, token, branch, directory, service, port } = application;
+/** Until all managers are upgraded, a cluster has neither Compose's meaning nor reviews. */
+async function supportsProjects(name: string): Promise<boolean> {
+  try {
+    return Boolean(await get(path`/stacks/v1/${name}/project`));
+  } catch (error) {
+    if (isAbsence(error)) return false;
+    throw error;
+  }
+}
+
+const hasValue = ({ Secret, Value }: Variable) => !Secret || Value;
+
+async function prepareGit(application: Application, variables: Variable[]): Promise<Creation> {
+  const { name, collection, git, token, branch, directory, files, service, port } = application;
+  const isCompose = await supportsProjects(name);
   const host = application.host.trim().replace(/^https?:\/\/|\/$/g, "");
   const defaults = readValues();
   const values = changedValues(defaults, {
@@ -78,13 +95,29 @@ function prepareGit(application: Application, variables: Variable[]): Creation {
     host,
     service,
     port,
+    files,
+    compose: checked(isCompose),
   });
+  const asked = { Source: buildRequest(values), Variables: variables.filter(hasValue) };
+  const review = isCompose
+    ? await post<Review>(path`/stacks/v1/${name}/review`, asked, { query: { collection } })
+    : undefined;
   return {
     description: "The cluster builds and deploys the newest commit now, and each new one after it.",
     variables,
-    facts: { Repository: git, Branch: branch, Directory: directory, "Host name": host },
+    facts: {
+      Repository: git,
+      Branch: branch,
+      Directory: directory,
+      "Host name": host,
+      Commit: review?.Commit && `${shortCommit(review.Commit)} ${review.Subject}`,
+      "Host keys": review?.HostKeys.join("\n"),
+      "Compose files": review?.Files.join(", "),
+      Mounts: review?.Mounts.join("\n"),
+    },
+    review,
     command: formatFollowCommand(name, values, collection),
-    send: () => saveSource(name, buildRequest(values), collection),
+    send: () => saveSource(name, asked.Source, collection),
   };
 }
 
@@ -107,7 +140,7 @@ async function prepareCompose(
   const secrets = given.filter(({ Secret }) => Secret);
   const draft = {
     ...blankDraft(name),
-    ...{ compose, collection, variables: application.variables },
+    ...{ compose, collection, variables: application.variables, isCompose: true },
     secretNames: secrets.map(({ Name }) => Name),
   };
   const found = await convert(draft, true);
@@ -115,7 +148,7 @@ async function prepareCompose(
   return {
     description: "The stack keeps this compose file, and you can edit it later.",
     variables: [...found.Variables, ...secrets],
-    facts: {},
+    facts: { Mounts: describeMounts(found) },
     compose,
     warnings: found.Warnings,
     command: deployCommand(draft),
@@ -127,7 +160,7 @@ async function prepareCompose(
 export async function reviewApplication(
   kind: Kind,
   application: Application,
-  onCreated: () => void,
+  form: { change: (part: Partial<Application>) => void; clear: () => void },
 ): Promise<void> {
   const { name, collection } = application;
   await checkNameIsFree(name);
@@ -137,23 +170,28 @@ export async function reviewApplication(
   const given = await readVariables(application, stored);
   const creation =
     kind === "git"
-      ? prepareGit(application, given)
+      ? await prepareGit(application, given)
       : await prepareCompose(kind, application, given);
-  const { variables, compose, warnings = [] } = creation;
+  const { variables, compose, review, warnings = [] } = creation;
   const names = variables.map(({ Name, Secret }) => (Secret ? `${Name} (secret)` : Name));
-  const changed = variables.filter(({ Secret, Value }) => !Secret || Value);
+  const changed = variables.filter(hasValue);
   const replaced = stored.filter((old) =>
     changed.some(({ Name, Value }) => Name === old.Name && Value !== old.Value),
   );
   const kept = stored.filter((old) => !replaced.includes(old)).map(({ Name }) => Name);
-  openAction({
+  const findEdits = (answers: Answers) =>
+    review ? applyAnswers(application, review, answers) : {};
+  const isReady = (answers: Answers) =>
+    !Object.keys(findEdits(answers)).length && (!review?.Problems.length || answers.anyway);
+  openAction<string>({
     title: `Create ${name}`,
-    verb: "Create",
+    verb: (answers) => (isReady(answers) ? "Create" : "Review again"),
     wide: true,
     description: creation.description,
     affects: replaced.map(({ Name }) => `The stored variable ${Name}, whose value is replaced`),
-    preview: () => (
+    preview: (answers, set) => (
       <>
+        {review && <RepositoryReview {...{ application, review, answers, set }} />}
         <Facts
           of={{
             ...creation.facts,
@@ -170,11 +208,17 @@ export async function reviewApplication(
       </>
     ),
     command: () => [...formatSetCommands(scope, changed), creation.command].join(" &&\n"),
-    run: async () => {
+    run: async (answers) => {
+      if (!isReady(answers)) {
+        const edits = findEdits(answers);
+        form.change(edits);
+        await reviewApplication(kind, { ...application, ...edits }, form);
+        return undefined;
+      }
       await checkNameIsFree(name);
       await saveVariables(scope, changed);
       await creation.send();
-      onCreated();
+      form.clear();
       navigate(href`/stacks/${name}/deployments`);
       return undefined;
     },

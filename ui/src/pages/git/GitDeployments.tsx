@@ -2,7 +2,7 @@ import { GitCommitHorizontal } from "lucide-preact";
 import { useResource } from "@/api/resource";
 import type { GitDeployment, GitLog, Source } from "@/api/wire";
 import { StatusBadge } from "@/components/Badge";
-import { Card } from "@/components/Card";
+import { Card, Facts } from "@/components/Card";
 import { CopyButton } from "@/components/Code";
 import { Empty } from "@/components/Empty";
 import { Loaded, Notice } from "@/components/Notice";
@@ -90,6 +90,12 @@ function Log({ stack, deployment }: { stack: string; deployment: GitDeployment }
     >
       {failure && <Notice tone="bad">{capitalize(failure)}</Notice>}
       {notes.length > 0 && <Notice tone="warn">{notes.join("\n")}</Notice>}
+      <Facts
+        of={{
+          "Compose files": deployment.Files?.join(", "),
+          Mounts: deployment.Mounts?.join("\n"),
+        }}
+      />
       {error && <Notice tone="warn">{capitalize(error)}</Notice>}
       {Boolean(data?.LogOffset) && <small>Only the end of this log is kept.</small>}
       {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard has to scroll it */}

@@ -59,6 +59,7 @@ export function SourceSettings({ stack, source, denied }: Props) {
               ),
               Directory: source.Directory,
               "Compose files": source.Files.join("\n"),
+              Meaning: source.Compose && "Docker Compose's",
               "Deployed commit": source.Commit && <code>{shortCommit(source.Commit)}</code>,
               Checked: `Every ${durationText(source.IntervalSeconds)}`,
               "Access token": source.HasToken && "Stored",

@@ -39,7 +39,11 @@ export function redeploy(source: Source): void {
     description: `The newest commit of ${describeRef(source)} is built and deployed with the present variables. This undoes changes that were made by hand.`,
     affects: source.Drift.map(({ Kind, Name }) => `The ${Kind} ${Name}, which was changed by hand`),
     fields: {
-      force: { kind: "checkbox", label: "Even if the compose file or a variable is missing" },
+      force: {
+        kind: "checkbox",
+        label: "Even if the compose file or a variable is missing",
+        hint: "This also confirms a switch to Docker Compose's meaning, or to another project.",
+      },
     },
     command: ({ force }) => cli("stack redeploy", Boolean(force) && "--force", stack),
     run: async ({ force }) => {

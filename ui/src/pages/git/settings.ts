@@ -3,7 +3,7 @@
 import type { Source } from "@/api/wire";
 import type { FieldSpec } from "@/components/Field";
 import { cli, flag } from "@/lib/command";
-import { ifGiven, setting } from "@/lib/edits";
+import { checked, ifGiven, setting, toggle } from "@/lib/edits";
 import { lines } from "@/lib/pairs";
 import { durationText, parseDuration } from "@/lib/units";
 
@@ -32,7 +32,12 @@ export const FIELDS = {
     label: "Compose files",
     kind: "lines",
     placeholder: "compose.yaml",
-    hint: "One on each line, if they have other names than the usual ones.",
+    hint: "One on each line; by default the usual one and its override file.",
+  },
+  compose: {
+    label: "Read the files as Docker Compose does",
+    kind: "checkbox",
+    hint: "Mounted files travel, and data folders become volumes. A running stack switches with a forced deployment, and does not switch back.",
   },
   host: {
     label: "Host name",
@@ -64,6 +69,7 @@ export function readValues(source?: Source): Values {
     tag: source?.Tag ?? "",
     directory: source?.Directory ?? "",
     files: source?.Files.join("\n") ?? "",
+    compose: checked(Boolean(source?.Compose)),
     host: source?.Host ?? "",
     service: source?.Service ?? "",
     port: `${source?.Port || ""}`,
@@ -83,6 +89,7 @@ export function buildRequest(values: Partial<Values>) {
     Tag: text("tag"),
     Directory: text("directory"),
     Files: ifGiven(values.files, lines),
+    Compose: ifGiven(values.compose, Boolean),
     Host: text("host"),
     Service: text("service"),
     Port: ifGiven(values.port, Number),
@@ -97,7 +104,7 @@ export function formatFollowCommand(
   values: Partial<Values>,
   collection = "",
 ): string {
-  const { token, files, ...plain } = values;
+  const { token, files, compose, ...plain } = values;
   const command = cli(
     "stack follow",
     flag("collection", collection),
@@ -105,6 +112,7 @@ export function formatFollowCommand(
       setting(name, value.trim() || (name === "port" ? "0" : "")),
     ),
     flag("compose-file", lines(files ?? "")),
+    toggle("compose", compose),
     Boolean(token) && "--token-stdin",
     stack,
   );

@@ -5,11 +5,12 @@ import { useResource } from "@/api/resource";
 import type { Converted, Plan, Revision, RevisionDetails } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Button } from "@/components/Button";
+import { Facts } from "@/components/Card";
 import { Loading, Notice } from "@/components/Notice";
 import { type Link, Page } from "@/components/Page";
 import { messageOf } from "@/lib/format";
 import { lazy } from "@/router/lazy";
-import { navigate } from "@/router/location";
+import { navigate, queryParam } from "@/router/location";
 import { href, path } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
 import { denied } from "@/session/rights";
@@ -18,7 +19,14 @@ import { saveVariables } from "../variables/variables";
 import { Changes } from "./Changes";
 import { convert, useFindings } from "./check";
 import { DeployOptions } from "./DeployOptions";
-import { blankDraft, type Draft, deployCommand, othersWork, problemsOf } from "./draft";
+import {
+  blankDraft,
+  type Draft,
+  deployCommand,
+  describeMounts,
+  othersWork,
+  problemsOf,
+} from "./draft";
 import { Problems } from "./Problems";
 
 const Editor = lazy(async () => (await import("./Editor")).Editor);
@@ -58,7 +66,10 @@ interface FormProps {
 function DeployForm({ stack, base, stored }: FormProps) {
   const names = Object.keys(stored);
   const original: Draft = { ...blankDraft(stack), compose: Object.values(stored)[0] ?? "" };
-  const [draft, setDraft] = useState(drafts.get(stack) ?? original);
+  const [draft, setDraft] = useState<Draft>({
+    ...(drafts.get(stack) ?? original),
+    isCompose: !stack && queryParam("meaning") === "compose",
+  });
   const [findings, setFindings] = useFindings(draft);
   const [isPlanning, setPlanning] = useState(false);
   const [cursor, setCursor] = useState<{ line: number }>();
@@ -162,13 +173,19 @@ async function showPlan(draft: Draft, base: number, found: Converted, onDeployed
   const plan = await send(true);
   const others = othersWork(name, base, await newestRevision(name));
   const warnings = [...others, ...found.Warnings.map(({ Message }) => Message), ...plan.Warnings];
+  const mounts = describeMounts(found);
   openAction({
     title: `Deploy ${name}`,
     verb: "Deploy",
     wide: true,
     danger: plan.Changes.some((change) => change.Action === "remove"),
     description: "These changes are applied together, or not at all.",
-    preview: () => <Changes changes={plan.Changes} warnings={warnings} />,
+    preview: () => (
+      <>
+        <Changes changes={plan.Changes} warnings={warnings} />
+        {mounts && <Facts of={{ Mounts: mounts }} />}
+      </>
+    ),
     command: () =>
       [...formatSetCommands(scope, found.Variables), deployCommand(draft)].join(" &&\n"),
     run: async () => {

@@ -1,6 +1,6 @@
 // What a user has entered in the compose editor, and the problems that the server finds. Pure.
 
-import type { Problem, Revision } from "@/api/wire";
+import type { Converted, Problem, Revision } from "@/api/wire";
 import { cli, flag } from "@/lib/command";
 import { lines } from "@/lib/pairs";
 
@@ -18,6 +18,8 @@ export interface Draft {
   files: Record<string, string>;
   collection: string;
   prune: boolean;
+  /** Whether a new stack gets Docker Compose's meaning. An existing one keeps its own. */
+  isCompose?: boolean;
 }
 
 export function blankDraft(name: string): Draft {
@@ -43,18 +45,25 @@ export function conversionRequest(draft: Draft) {
     Profiles: profilesOf(draft),
     Prune: draft.prune,
     SecretVariables: draft.secretNames,
+    ComposeMeaning: draft.isCompose || undefined,
   };
 }
 
 export function deployCommand(draft: Draft): string {
   return cli(
-    "stack deploy",
+    draft.isCompose ? "up" : "stack deploy",
     ["-c", MAIN_FILE],
     flag("profile", profilesOf(draft)),
     flag("collection", draft.collection),
     draft.prune && "--prune",
     draft.name,
   );
+}
+
+/** What becomes of each mounted path of the project, a line each. */
+export function describeMounts({ Deployment }: Converted): string {
+  const mounts = Deployment?.Project?.Mounts ?? [];
+  return mounts.map(({ Source, Note }) => `${Source}: ${Note}`).join("\n");
 }
 
 /** Warns if a stack's newest revision is not the one on which a draft is based; 0 is none. */

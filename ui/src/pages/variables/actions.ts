@@ -17,7 +17,7 @@ export const VARIABLES_FIELD: FieldSpec = {
 };
 
 export const SECRET_HINT =
-  "A secret variable is never shown again. It can only feed a secret of the compose file, by environment: NAME.";
+  "A secret variable is never shown again. Use it as $NAME in a service's environment, command or health check, or let it feed a secret.";
 
 export function setVariables(scope: Scope): void {
   openAction({
