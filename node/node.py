@@ -258,6 +258,10 @@ class SwarmNode:
         """Return the listener for the connections of tasks."""
         return self._parts.task_calls().api()
 
+    def find_deployer(self) -> str:
+        """Return the module of the process that reads and deploys a commit."""
+        return self._parts.find_deployer()
+
     def keep_web_by(self, keeper: WebKeeper) -> None:
         """Set what opens the HTTPS port while this node is a manager; the simulator has none."""
         self._parts.managing.web = keeper

@@ -280,6 +280,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             # Secrets as variables.
             # Anonymous volumes.
             # Stacks from git.
+            *("SourceSpec.compose", "GitDeployment.files", "GitDeployment.mounts"),
         ),
         worker_level_min=1,
     ),

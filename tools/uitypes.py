@@ -42,6 +42,7 @@ from engine.schema.members import is_enumeration, is_struct, members_of
 from engine.schema.words import word_of
 from engine.ui.rows import ServiceRow, TaskRow
 from proto.deployments.gitwire import WireSource
+from proto.deployments.projects import WireMount
 from proto.monitoring.alertwire import WireSettings as AlertSettings
 from proto.objects import ContainerSpec, FileSpec, NetworkAttachmentConfig, ServiceSpec
 from proto.objects.notes import Rule
@@ -56,6 +57,7 @@ _RENAMED = {
     AccessSettings: "AccessSettings",
     AlertSettings: "AlertSettings",
     Notice: "AuditNotice",
+    WireMount: "ProjectMount",
     WireService: "DeployedService",
 }
 _FIELD_TYPES = {(WireSource, "drift"): list[WireChange]}

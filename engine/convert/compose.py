@@ -7,6 +7,7 @@ from typing_extensions import override
 
 from engine.convert.stack import WireDeployment
 from proto.deployments.gitwire import WireVariable
+from proto.deployments.projects import WireStoredProject
 
 MEMORY_BYTES_MAX = 1 << 30
 """The limit of the process that converts a file."""
@@ -20,6 +21,7 @@ class WireCompose(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_f
 
     The stack's stored variables count where neither `Variables` nor the file `.env` sets them.
     `SecretVariables` names further secret ones, which the client stores before it deploys.
+    `ComposeMeaning` is for a new stack; an existing one keeps its meaning.
     """
 
     compose: str = ""
@@ -29,6 +31,7 @@ class WireCompose(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_f
     prune: bool = False
     resolve_images: bool = False
     secret_variables: list[str] = []
+    compose_meaning: bool = False
 
     @override
     def __repr__(self) -> str:
@@ -43,12 +46,14 @@ class StackMemory(msgspec.Struct, frozen=True):
         secrets: the names of the secret ones.
         last_used: the names for which the last deployment had values.
         is_deployed: whether the stack has services.
+        project: its meaning and mounts; None if the cluster stores none yet.
     """
 
     values: dict[str, str] = {}
     secrets: tuple[str, ...] = ()
     last_used: tuple[str, ...] = ()
     is_deployed: bool = False
+    project: WireStoredProject | None = None
 
 
 class WireProblem(msgspec.Struct, frozen=True, rename="pascal"):

@@ -40,7 +40,7 @@ from engine.interfaces.peers import Peers
 from engine.middleware import NOT_LEADER, REFUSAL, UNKNOWN
 from engine.requests import ATTEMPT, CALLER, RNG, Attempt, backend_of, body_bytes
 from engine.trust.hooks import has_policies
-from proto.deployments.gitwire import SIGNATURE_HEADERS
+from proto.deployments.gitwire import READING_SECONDS_MAX, REVIEW_PATH, SIGNATURE_HEADERS
 from proto.errors import LockedError, NotLeaderError, ResourceExhaustedError, UnavailableError
 from proto.ids import NodeID, new_id
 from proto.images.trust import REVIEW_SECONDS_MAX
@@ -273,7 +273,9 @@ async def _answer_here(
 
 
 def _answer_seconds(request: web.Request) -> float:
-    """Give the leader time to check the images of a request, if there is a policy."""
+    """Give the leader time to read a repository, or to check images if there is a policy."""
+    if declared(request).path == REVIEW_PATH:
+        return ANSWER_SECONDS_MAX + READING_SECONDS_MAX
     is_reviewed = declared(request).action in _REVIEWED and has_policies(request)
     return ANSWER_SECONDS_MAX + (REVIEW_SECONDS_MAX if is_reviewed else 0.0)
 

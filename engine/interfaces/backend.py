@@ -603,6 +603,9 @@ class RelayBackend(CoreBackend, Protocol):
     def task_api(self) -> TaskListener:
         """Return the listener for the connections of tasks with a service account."""
 
+    def find_deployer(self) -> str:
+        """Return the module of the process that reads and deploys a commit."""
+
 
 class BackupBackend(CoreBackend, Protocol):
     """Backups to a target."""

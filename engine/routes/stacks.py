@@ -118,7 +118,7 @@ async def deploy(request: web.Request) -> web.StreamResponse:
 
         result = (await asked_of(request, WireDeployment)).commit or CommitResult()
         change = partial(change, steps=CommitSteps(row_id, result))
-    if not is_dry_run:
+    if not is_dry_run or kind == CREDENTIAL_KIND:  # A commit begins with a dry run.
         await backend_of(request).control().networks.displace_previews(*deployment.networks)
     return await _planned(request, change, *(wanted.spec for wanted in deployment.services))
 

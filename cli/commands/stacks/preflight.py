@@ -14,12 +14,44 @@ from cli.files.contentfile import read_content
 from cli.parsing.flags import Flags
 from cli.program import Console
 from proto.errors import InvalidError
-from stack.conversion import Conversion
+from stack.conversion import Body, Conversion
 from stack.deployment import check_size, objects_of
 from stack.report import LoadError
 
 if TYPE_CHECKING:
     from stack.builds import ServiceBuild
+
+
+def list_problems(loaded: LoadedStack, conversion: Conversion) -> list[str]:
+    """Return the problems that the files have on any cluster."""
+    # A service that could not be read at all is empty, and has been reported.
+    unread = tuple(f"service {k}: " for k, v in loaded.manifest["services"].items() if not v)
+    problems = list(loaded.problems)
+    problems += (f for f in conversion.faults() if not (loaded.problems and f.startswith(unread)))
+    return problems
+
+
+def build_trial(
+    flags: Flags,
+    stack: str,
+    loaded: LoadedStack,
+    conversion: Conversion,
+    builds: Mapping[str, ServiceBuild],
+) -> Body:
+    """Return the request for a dry run of the services without faults; raises `InvalidError`."""
+    body, specs = objects_of(conversion.drop_faulty(), loaded.variables, read_content)
+    unbuilt = {loaded.manifest["services"][name]["image"] for name in builds}
+    body |= {"ComposeFiles": loaded.texts, "Prune": flags.is_on("prune"), "Services": []}
+    for name, spec in specs.items():
+        image = loaded.manifest["services"][name.removeprefix(f"{stack}_")]["image"]
+        service = {"Spec": spec, "KeepImage": True, "Unbuilt": image in unbuilt}
+        if image not in unbuilt:
+            service["RegistryAuth"] = registry_headers(flags, image).get("X-Registry-Auth", "")
+        body["Services"].append(service)
+    if loaded.project:
+        body["Project"] = loaded.project
+    check_size(stack, body)
+    return body
 
 
 def check_before_build(  # noqa: PLR0917 -- those of `deployment_request`, and the builds
@@ -35,24 +67,10 @@ def check_before_build(  # noqa: PLR0917 -- those of `deployment_request`, and t
     Raises:
         LoadError: with the problems of the files, and those that the leader finds in the rest.
     """
-    # A service that could not be read at all is empty, and has been reported.
-    unread = tuple(f"service {k}: " for k, v in loaded.manifest["services"].items() if not v)
-    problems = list(loaded.problems)
-    problems += (f for f in conversion.faults() if not (loaded.problems and f.startswith(unread)))
+    problems = list_problems(loaded, conversion)
     plan = None
     try:
-        body, specs = objects_of(conversion.drop_faulty(), loaded.variables, read_content)
-        unbuilt = {loaded.manifest["services"][name]["image"] for name in builds}
-        body |= {"ComposeFiles": loaded.texts, "Prune": flags.is_on("prune"), "Services": []}
-        for name, spec in specs.items():
-            image = loaded.manifest["services"][name.removeprefix(f"{stack}_")]["image"]
-            service = {"Spec": spec, "KeepImage": True, "Unbuilt": image in unbuilt}
-            if image not in unbuilt:
-                service["RegistryAuth"] = registry_headers(flags, image).get("X-Registry-Auth", "")
-            body["Services"].append(service)
-        if loaded.project:
-            body["Project"] = loaded.project
-        check_size(stack, body)
+        body = build_trial(flags, stack, loaded, conversion, builds)
         plan = console.engine.post(stack_path(stack, "deploy"), body, query={"dryRun": "1"})
     except InvalidError as error:
         problems += error.message.split("\n")

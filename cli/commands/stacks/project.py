@@ -38,12 +38,13 @@ def with_project(
     root: str = "",
     is_confirmed: bool = False,
     inputs: Inputs | None = None,
+    stored: WireStoredProject | None = None,
 ) -> LoadedStack:
     """Return the stack with its project, and its problems; nothing outside `root` is read."""
     from cli.commands.stacks.folder import LocalFolder  # noqa: PLC0415 -- only for projects
     from stack.project.planning import plan_project  # noqa: PLC0415 -- the same
 
-    if (answer := fetch_project(console, stack)) is None:
+    if (answer := stored or fetch_project(console, stack)) is None:
         raise CommandError(
             "this cluster cannot give a stack Compose's meaning yet: upgrade swarmd on all "
             "managers, or use `swarm stack deploy`"

@@ -7,7 +7,7 @@ from http import HTTPStatus
 from typing import ClassVar, NamedTuple
 from unittest import mock
 
-from engine.git.sources import _create_key
+from engine.git.keys import _create_key
 from tests.sim.cluster.feature import Feature
 from tests.sim.cluster.models import deployer
 from tests.sim.cluster.models.git import MAIN, Repository
