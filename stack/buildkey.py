@@ -93,7 +93,9 @@ def with_absolute_paths(build: Any, absolute: Callable[[str], str], *, is_whole:
 
 
 def _secret(value: Any, spot: Spot) -> Any:
-    return {"source": str(value)} if isinstance(value, str) else _SECRET(value, spot)
+    return (
+        {"source": str(value)} if isinstance(value, str) else {"source": ""} | _SECRET(value, spot)
+    )
 
 
 def checked_build(hosts: Reader) -> Reader:

@@ -58,6 +58,13 @@ def _swap(value: Any, spot: Spot) -> str:
     return "-1" if value in (-1, "-1") else size(value, spot)
 
 
+def _read_quota(value: Any, spot: Spot) -> int:
+    quota = whole(value, spot)
+    if not -1 <= quota < 2**32:
+        raise spot.wrong("is out of range: use microseconds, such as 50000")
+    return quota
+
+
 def _read_lender(value: Any, spot: Spot) -> str:
     item = text(value, spot).removeprefix("service:")
     if item.partition(":")[2] not in {"", "ro", "rw"}:
@@ -101,7 +108,7 @@ CONTAINER_KEYS: Mapping[str, Reader] = {
     **dict.fromkeys(_REFUSED, anything),
     **{key: reader for key, (reader, _) in _EQUIVALENTS.items()},
     "cpu_period": by_meaning(stack=word, compose=natural),
-    "cpu_quota": by_meaning(stack=word, compose=whole),
+    "cpu_quota": by_meaning(stack=word, compose=_read_quota),
     "volumes_from": by_meaning(stack=anything, compose=items(_read_lender)),
     "dns_opt": texts,
     "group_add": items(word, is_unique=True),

@@ -40,9 +40,9 @@ from stack.reading import (
     mapping,
     named,
     natural,
-    number,
     one_or_more,
     pairs,
+    ratio,
     size,
     text,
     text_or_none,
@@ -199,7 +199,9 @@ def _test(value: Any, spot: Spot) -> list[str]:
 
 
 def _ulimit(value: Any, spot: Spot) -> Any:
-    return _ULIMIT(value, spot) if isinstance(value, dict) else whole(value, spot)
+    if not isinstance(value, dict):
+        return whole(value, spot)
+    return {"soft": 0, "hard": 0} | _ULIMIT(value, spot)  # An invalid one has been reported.
 
 
 _ULIMIT = fields({"soft": whole, "hard": whole}, required=("soft", "hard"))
@@ -245,7 +247,7 @@ _CHANGE = fields(
         "delay": duration,
         "failure_action": text,
         "monitor": duration,
-        "max_failure_ratio": number,
+        "max_failure_ratio": ratio,
         "order": _ORDERS,
     }
 )

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from proto.errors import InvalidError
-from proto.text import did_you_mean, quoted, system_reason
+from proto.text import did_you_mean, system_reason
 from stack import keys, versions
 from stack.buildkey import is_built, with_absolute_paths
 from stack.compose.differences import note_differences
@@ -22,6 +22,7 @@ from stack.compose.meaning import MOUNT_CHOICES, PROJECT_MOUNT
 from stack.compose.merging import merge_files
 from stack.compose.projectname import PROJECT_NAME, find_project_name
 from stack.containerkeys import refusals, with_equivalents
+from stack.definitions import Definitions
 from stack.dependencies import Mentions, checked_dependencies, mentions_of
 from stack.document import read_document, value_count
 from stack.dotenv import OptionalDotenv, read_dotenv
@@ -29,6 +30,7 @@ from stack.merging import merged
 from stack.mounts import absolute, is_relative
 from stack.names import used_names
 from stack.overrides import Effect, Override, Overrides, losses, service_losses, take_back
+from stack.profiles import check_profiles, read_compose_profiles, split_by_profiles
 from stack.reading import Reader, Spot, anything, fields, mapping, text, unknown_key
 from stack.references import bind_references
 from stack.report import LimitError, LoadError, Report
@@ -54,7 +56,6 @@ _TOP: Mapping[str, Reader] = {
 }
 _MERGED = frozenset({"services", *_SECTIONS})
 _NO_EFFECT = "is empty, so the earlier value stays: use !reset to remove it"
-_PROFILES = "COMPOSE_PROFILES"
 DOT_ENV = ".env"
 """The file of variables that is read by itself."""
 
@@ -147,8 +148,8 @@ def load(files: Sequence[tuple[str, str]], settings: LoadSettings) -> Manifest:
         if settings.is_compose:
             settings = _apply_compose_variables(files, settings)
         manifest = _Loader(settings, progress).files(files)
-        services, disabled = _by_profiles(manifest["services"], settings.profiles)
-        _check_profiles(manifest["services"], disabled, settings, report)
+        services, disabled = split_by_profiles(manifest["services"], settings.profiles)
+        check_profiles(manifest["services"], settings.profiles, settings.variables, report)
         for name, service in services.items() if settings.is_compose else ():
             progress.loaders[name].complete_service(name, service)
         services = checked_dependencies(services, disabled, progress.mentions)
@@ -183,9 +184,8 @@ def _refuse_reference(progress: _Progress, service: str, key: str, variable: str
 def _apply_compose_variables(
     files: Sequence[tuple[str, str]], settings: LoadSettings
 ) -> LoadSettings:
-    variables, profiles = settings.variables, settings.profiles
-    if not profiles and _PROFILES in set(variables):
-        profiles = frozenset(map(str.strip, variables[_PROFILES].split(","))) - {""}
+    variables = settings.variables
+    profiles = settings.profiles or read_compose_profiles(variables)
     name = settings.stack or find_project_name(files, variables, settings.directory)
     variables = variables.with_value(PROJECT_NAME, name)
     return msgspec.structs.replace(settings, variables=variables, profiles=profiles)
@@ -224,29 +224,6 @@ def _count_definitions(manifest: Manifest, progress: _Progress) -> None:
     }
     for name, service in manifest["services"].items():
         progress.spots[name].add_values(sum(sizes.get(use, 0) for use in used_names(service)))
-
-
-def _by_profiles(
-    services: dict[str, Any], profiles: frozenset[str]
-) -> tuple[dict[str, Any], dict[str, Any]]:
-    """Return the active services, and those that only have other profiles."""
-    active: dict[str, Any] = {}
-    disabled: dict[str, Any] = {}
-    for name, service in services.items():
-        is_active = not service.get("profiles") or profiles & {"*", *service["profiles"]}
-        (active if is_active else disabled)[name] = service
-    return active, disabled
-
-
-def _check_profiles(
-    services: Mapping[str, Any], disabled: Mapping[str, Any], settings: LoadSettings, report: Report
-) -> None:
-    """Say why services that the user may expect are left out; --prune would remove them."""
-    known = {name for service in services.values() for name in service.get("profiles", ())}
-    for name in sorted(settings.profiles - known - {"*"}):
-        report.warn(f"no service has the profile {quoted(name)}{did_you_mean(name, known)}")
-    if disabled and not settings.profiles and _PROFILES in set(settings.variables):
-        report.note_difference(f"{_PROFILES} is ignored: use --profile")
 
 
 class _Loader:
@@ -342,7 +319,8 @@ class _Loader:
         found |= {"version": f"3.{minor}", "services": self._services(raw)}
         if found.pop("models", None):
             top.ignore("models", "stacks do not run models")
-        self._settle(found, top)
+        settings = self._settings
+        Definitions(settings.directory, settings.home, settings.variables).settle(found, top)
         included: Manifest = {"services": {}}
         for include, spot in includes:
             try:
@@ -588,53 +566,3 @@ class _Loader:
             advice = f"; add it, or set the stack's variables, {how}" if is_missing else ""
             spot.fail(spot.wrong(f"refers to the file {path}: {system_reason(error)}{advice}"))
         return {}
-
-    # --- networks, volumes, secrets and configs ---
-
-    def _settle(self, found: Manifest, top: Spot) -> None:
-        """Set the names of external objects, and the absolute paths of files."""
-        for section in _SECTIONS:
-            for name, item in found.get(section, {}).items():
-                spot = top.at(section).at(name)
-                try:
-                    self._settle_object(section, name, item, spot)
-                except InvalidError as error:
-                    spot.fail(error)
-
-    def _settle_object(self, section: str, name: str, item: dict[str, Any], spot: Spot) -> None:
-        external = item.get("external")
-        if external:
-            self._check_external(section, item, spot)
-            if isinstance(external, dict):
-                if item.get("name", external["name"]) != external["name"]:
-                    raise spot.wrong("has different names in name and external: remove one of them")
-                item["name"] = external["name"]
-            item["external"] = True
-            if not spot.is_compose:  # There, another file may still name it.
-                item.setdefault("name", name)
-        elif section in {"secrets", "configs"}:
-            self._settle_file(section, item, spot)
-
-    def _check_external(self, section: str, item: dict[str, Any], spot: Spot) -> None:
-        for key in ("driver", "driver_opts", "labels"):
-            if key in item and section == "volumes":
-                raise spot.wrong(f'has "external" and "{key}", which are mutually exclusive')
-        unused = [key for key in item if key not in {"name", "external"} and key[:2] != "x-"]
-        if unused:
-            spot.warn(f"is external, so these keys are ignored: {', '.join(unused)}")
-
-    def _settle_file(self, section: str, item: dict[str, Any], spot: Spot) -> None:
-        sources = [key for key in ("file", "content", "environment", "driver") if key in item]
-        if len(sources) > 1:
-            raise spot.wrong(f"has {' and '.join(sources)}, which are mutually exclusive")
-        name, variables = item.get("environment"), self._settings.variables
-        if name is not None and variables.is_secret(name):
-            if section != "secrets":
-                raise spot.wrong(f"cannot be read: {SecretVariableError(name).message}")
-        elif name is not None and variables.get(name) is None:
-            raise spot.wrong(f"uses the variable {quoted(name)}, which is not set")
-        if (not sources and not spot.is_compose) or sources == ["file"]:
-            path = item.get("file", "")
-            if path.startswith("~/"):
-                path = self._absolute(path)
-            item["file"] = posixpath.normpath(posixpath.join(self._settings.directory, path))

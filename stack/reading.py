@@ -7,6 +7,7 @@ lists and mappings report an item's error and go on, so that all errors are foun
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Any, NamedTuple
@@ -31,6 +32,8 @@ Reader = Callable[[Any, "Spot"], Any]
 _TRUE = frozenset({"1", "true", "y", "yes", "on"})
 _FALSE = frozenset({"0", "false", "n", "no", "off"})
 _INTEGER_BITS = 63
+_CPUS_BOUND = 2**_INTEGER_BITS // 10**9
+_MODE_BITS = 32
 _WHOLE = re.compile(r"[-+]?[0-9]{1,18}")
 _OCTAL = re.compile(r"(?:0o)?([0-7]{1,11})")
 _MODES_WITHOUT_ZERO = frozenset({400, 440, 444, 500, 550, 555, 600, 640, 644, 660, 700, 750, 755})
@@ -188,8 +191,22 @@ def number(value: Any, spot: Spot) -> float:
     return value
 
 
+def ratio(value: Any, spot: Spot) -> float:
+    """Read a number that is finite and not negative."""
+    found = number(value, spot)
+    if not 0 <= found < 2**_INTEGER_BITS:
+        raise spot.wrong("is out of range: use a number from 0 to 1")
+    return found
+
+
 def cpus(value: Any, spot: Spot) -> str:
     """Read a number of CPUs as a text. Compose prints it with the precision of a 32-bit float."""
+    # Conversion reports a text that is no number, as Docker's client does.
+    is_valid = True
+    with contextlib.suppress(InvalidError):
+        is_valid = 0 <= number(value, spot) < _CPUS_BOUND
+    if not is_valid:
+        raise spot.wrong("is out of range: use a number of CPUs, such as 0.5")
     if isinstance(value, float):
         return f"{value:.6f}".rstrip("0").rstrip(".")
     return str(value) if type(value) is int else text(value, spot)
@@ -205,6 +222,8 @@ def file_mode(value: Any, spot: Spot) -> int:
     if octal:
         return int(octal[1], 8)
     mode = plain_whole(value, spot)
+    if not 0 <= mode < 2**_MODE_BITS:
+        raise spot.wrong("is out of range: use permissions such as 0440")
     if mode in _MODES_WITHOUT_ZERO:
         spot.warn(f"is decimal, so it means the permissions 0{mode:o}: write 0{mode}")
     return mode
@@ -219,6 +238,8 @@ def duration(value: Any, spot: Spot) -> str:
         nanoseconds = parse_duration(written)
     except InvalidError as error:
         raise spot.wrong(f"must be a duration such as 1m30s: {error.message}") from None
+    if nanoseconds < 0 and spot.is_compose:  # `docker stack config` leaves this to the managers.
+        raise spot.wrong("cannot be negative")
     return format_duration(nanoseconds) if nanoseconds else ""
 
 
@@ -230,6 +251,8 @@ def size(value: Any, spot: Spot) -> str:
         found = parse_bytes(word(value, spot) if type(value) in {int, float} else text(value, spot))
     except InvalidError as error:
         raise spot.wrong(f"must be a size such as 64m: {error.message}") from None
+    if found.bit_length() > _INTEGER_BITS:
+        raise spot.wrong("is too large: use a size such as 64m")
     return str(found) if found else ""
 
 

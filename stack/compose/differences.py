@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -13,20 +14,22 @@ _IGNORED = ("container_name", "cpu_quota", "links", "shm_size")
 
 def note_differences(services: Services, report: Report) -> None:
     """Record the differences that merged services show; readers have recorded the others."""
+    settings = (s.get(key, "") for s in services.values() for key in ("environment", "command"))
+    mentioned = set(re.findall(r"[\w.-]+", " ".join(map(str, settings)))) - services.keys()
     for name, service in apply_one_off_policies(services).items():
-        for difference in _list_differences(name, service):
+        for difference in _list_differences(service):
             report.note_difference(difference, name)
+        if service.get("hostname") in mentioned:
+            report.note_difference("hostname does not resolve in other services", name)
 
 
-def _list_differences(name: str, service: Mapping[str, Any]) -> Iterator[str]:
+def _list_differences(service: Mapping[str, Any]) -> Iterator[str]:
     if any(m.get("type") == "volume" and "source" not in m for m in service.get("volumes", ())):
         yield "an anonymous volume is empty again after each update"
     if service.get("restart") == "no" and "restart_policy" not in service.get("deploy", {}):
         yield 'restart: "no" is ignored; set deploy.restart_policy.condition: none'
     if any("{{" in (value or "") for value in service.get("environment", {}).values()):
         yield "{{ in a variable starts a template"
-    if (hostname := service.get("hostname", name)) != name and "{{" not in hostname:
-        yield "hostname does not resolve in other services"
     if "network_mode" in service:
         yield "network_mode is ignored; for host or none, declare it as external under networks"
     yield from (f"{key} is ignored" for key in _IGNORED if key in service)

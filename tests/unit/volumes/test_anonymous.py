@@ -24,6 +24,7 @@ from proto.services.dependencies import DEPENDS_ON, RUNS_ONCE
 from proto.sessions.assignments import StatusUpdate
 from proto.states import TaskState
 from proto.volumes.anonymous import FROM_LABEL, check_image_volumes, parse_adoptions
+from tests.unit.access.conftest import SHOP, node_of
 from tests.unit.serving.conftest import ServingWorld, app
 
 NEVER = RestartPolicy(condition=RestartCondition.NONE)
@@ -173,6 +174,24 @@ async def test_switch_adopts_the_volumes_of_containers(world):
     assert parse_adoptions(mount.volume_labels) == {volume.removeprefix("w2/"): "a" * 64}
     await world.roll_back()
     assert world.list_volumes() == [volume]
+
+
+async def test_restricted_user_keeps_volumes(world):
+    """The next deployment restarts nothing."""
+    await world.collection(SHOP)
+    await world.user("alice", default_collection=SHOP)
+    await world.grant("alice", "restricted-control", SHOP)
+    for _ in range(2):
+        await world.deploy(_kept("1-data", Mount(target="/own")), by="alice")
+    assert (len(world.list_volumes()), world.take_events()) == (2, ["start db 1-data"])
+
+
+async def test_switch_waits_for_an_old_node(world):
+    """The task would move, and its volume be deleted."""
+    await world.deploy(app("db", "1-data", on="w2"))
+    await world.change_node("w2", description=node_of("w2", level=17).description)
+    with pytest.raises(InvalidError, match="upgrade swarmd there"):
+        await world.deploy(_kept("1-data"))
 
 
 def _once(version):
