@@ -108,6 +108,7 @@ def converted(
         note_compose_file=texts.__setitem__,
         warn=warnings.append,
         is_compose=is_compose,
+        stack=stack,
     )
     problems: list[str] = []
     deployment = project = None

@@ -151,6 +151,7 @@ def _load_files(
         builds_all=True,
         secret_values=job.secrets,
         is_compose=bool(job.origin),
+        stack=job.stack,
     )
     try:
         manifest, problems = load(files, settings), list[str]()
