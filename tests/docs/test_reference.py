@@ -13,7 +13,7 @@ pytestmark = pytest.mark.long
 
 PAGES = (
     pytest.param("services", marks=pytest.mark.capability("the user guide")),
-    *("stacks", "networking", "secrets", "volumes", "images", "placement"),
+    *("compose", "stacks", "networking", "secrets", "volumes", "images", "placement"),
     *("build", "containers", "cli", "monitoring", "audit", "troubleshooting"),
     *("access", "sign-in", "web", "signing", "registry", "proxy"),
     *("traefik", "alerts", "disk-space", "backups", "backup-drills", "replicated-volumes"),

@@ -84,7 +84,9 @@ class Swarm:
 
     def deploy(self, name):
         """Bring a project up."""
-        script = f'mount --bind {self.root} {self._laptop}; cd {self._laptop}/{name}; exec "$@"'
+        script = (
+            f'mount --bind {self.root} {self._laptop}; cd {self._laptop}/{name}; exec env -i "$@"'
+        )
         run("unshare", "--mount", "sh", "-ec", script, "sh", *self._client, "up", "--quiet")
 
     def execute(self, name, script):
@@ -103,6 +105,9 @@ def import_images(hosts, archive):
         info = tarfile.TarInfo("bin/idle")
         info.size, info.mode = len(IDLE), 0o755
         tar.addfile(info, io.BytesIO(IDLE))
+        info = tarfile.TarInfo("p")  # crun would create it with the sticky bit, unlike runc.
+        info.type, info.mode = tarfile.DIRTYPE, 0o755
+        tar.addfile(info)
     for host in hosts:
         command = ("docker", "-H", f"unix://{host.socket}", "import", "-c", 'CMD ["idle"]')
         run(*command, archive, "probe:1")

@@ -39,9 +39,9 @@ class DataWatch:
         if directory := _find_volume(config):
             self.append(host, config, directory)
 
-    def append(self, host, config, directory):
+    def append(self, host, config, directory, name=""):
         """Let a container that starts read and write a volume."""
-        name, file = directory.parent.name, directory / "lines"
+        name, file = name or directory.parent.name, directory / "lines"
         self._homes[name].add(host.name)
         if self._homes[name] & self._lost:
             return

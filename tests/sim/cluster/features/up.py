@@ -1,0 +1,94 @@
+"""A Compose project is edited, deployed and rolled back. Tasks get its files and keep its data."""
+
+import itertools
+import json
+from functools import partial
+from pathlib import Path
+from typing import ClassVar
+
+from tests.sim.cluster.feature import Feature
+
+_DATA = ("/store", "/anonymous")
+
+
+def _read_archive(file):
+    chunks = []
+    file.extract(lambda entry: chunks.extend(map(bytes, entry.chunks)))
+    return b"".join(chunks).decode()
+
+
+class Up(Feature):
+    """`up HOST N` deploys edition N of the project, and `up HOST back` is a rollback."""
+
+    procedures: ClassVar = {"up": ("cluster 3 0 up", "wait 6", "up n1 1")}
+
+    @staticmethod
+    def draw_lines(rng, managers, _hosts):
+        for number in itertools.count(1):
+            yield f"up {rng.choice(managers)} {number}"
+            others = ("up %s back", "%s$ service restart -d up_db", "%s$ service restart -d up_web")
+            yield rng.choice(others) % rng.choice(managers)
+
+    def set_up(self):
+        self._folder = self.cluster.root / "project"
+        (self._folder / ".git").mkdir(parents=True)
+        (self._folder / ".git/config").write_text('[remote "origin"]\nurl = git.test:up\n')
+        for host in self.cluster.hosts.values():
+            host.on_start.append(partial(self._see_start, host))
+        self._editions, self._possible = {"0"}, {"0"}
+        self.cluster.require("n1", "stack env set up PW --secret", "private-value")
+        self.cluster.require("n1", self._edit("0"))
+
+    def _edit(self, edition):
+        """Write an edition of the project, and return the command that deploys it."""
+        common = {"image": "web:1", "environment": {"EDITION": edition, "URL": "db:${PW}"}}
+        mounts = {"web": ["./page:/page"], "db": ["./page:/page", "./data:/store", "/anonymous"]}
+        services = {name: common | {"volumes": volumes} for name, volumes in mounts.items()}
+        (self._folder / "page").write_text(f"private-{edition}")
+        (self._folder / "compose.yaml").write_text(json.dumps({"services": services}))
+        command = "stack deploy" if int(edition) % 2 else "up"
+        return f"{command} -d --resolve-image never -c {self._folder}/compose.yaml up"
+
+    def _see_start(self, host, config):
+        for mount in config.mounts if config.name.startswith("up_db.") else ():
+            if mount.target in _DATA:
+                self.cluster.data.append(host, config, Path(mount.source), f"up{mount.target}")
+
+    def perform(self, words):
+        host, edition = words
+        if edition == "back":
+            self.cluster.run(host, "stack rollback -d up")
+            self._possible = set(self._editions)
+        else:
+            self._editions.add(edition)
+            is_done = self.cluster.attempt(host, self._edit(edition))
+            self._possible = {edition} if is_done else self._possible | {edition}
+
+    def summarize(self, _manager):
+        return sorted(
+            (container.service, container.variables["EDITION"], _read_archive(file))
+            for container in self.cluster.list_running()
+            for file in container.host.machine.runtime.files[container.config.id]
+            if file.target == "/page"
+        )
+
+    def check(self, manager):
+        names = ("up_db", "up_web")
+        for name in names:
+            if '"paused"' in self.cluster.require(manager, f"service inspect {name}"):
+                self.cluster.require(manager, f"service update -d --force {name}")
+        seen = self.summarize(manager)
+        if seen not in [[(name, n, f"private-{n}") for name in names] for n in self._possible]:
+            yield f"tasks have the wrong files: {seen}, not those of {sorted(self._possible)}"
+        for host in self.cluster.hosts.values():
+            if any(
+                b"private-" in p.read_bytes() for p in host.config.worker_dir.glob("worker.db*")
+            ):
+                yield f"a secret variable is on a disk in the clear: {host.name}"
+
+    def tear_down(self, manager):
+        self.cluster.require(manager, "stack rm up")
+        self.cluster.require(manager, "stack env rm up PW")
+
+
+FEATURE = Up
