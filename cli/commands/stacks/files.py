@@ -5,7 +5,6 @@ from __future__ import annotations
 import codecs
 import math
 import os
-import re
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
@@ -23,6 +22,7 @@ from cli.program import Console
 from proto.containers.hostaccess import ALLOWABLE
 from proto.deployments.stacks import check_stack_name
 from proto.errors import InvalidError, SwarmError
+from stack.compose.projectname import find_project_name
 from stack.conversion import Conversion, Wanted
 from stack.deployment import contents_of
 from stack.document import read_document
@@ -89,12 +89,6 @@ def _find_name(files: Sequence[tuple[str, str]], variables: Mapping[str, str]) -
     except InvalidError:
         return ""
     return name
-
-
-def _name_project(files: Sequence[tuple[str, str]], variables: Variables, directory: str) -> str:
-    """Return the name that Docker Compose gives a project."""
-    folder = re.sub(r"[^a-z0-9_-]", "", Path(os.path.normpath(directory)).name.lower()).strip("_-")
-    return variables.get("COMPOSE_PROJECT_NAME") or _find_name(files, variables) or folder
 
 
 def _has_compose_meaning(console: Console, stack: str) -> bool:
@@ -178,7 +172,7 @@ def load_stack(
             return stack or ""
         local = _variables(console, flags, directory, noted, {})
         if flags.is_on("compose"):
-            return _name_project(files, local, directory)
+            return find_project_name(files, local, os.path.normpath(directory))
         return _find_name(files, local)
 
     stored = ClusterVariables(console, find_name)

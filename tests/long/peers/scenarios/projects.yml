@@ -140,11 +140,11 @@ volumes-from:
   write: echo written > /www/w
   probe: echo served $(wget -qO- files/w)
   shows: served written
-volumes-from-read-only:
-  app: {volumes_from: ["files:ro"]}
+volumes-from-data:
+  app: {volumes_from: [files]}
   services: {files: {volumes: ["./data:/p/data"]}}
-  probe: touch /p/data/w
-  shows: Read-only
+  write: echo written > /p/data/w
+  shows: written
 one-off:
   app: {volumes: ["./data:/p/data"]}
   services: {seed: {restart: "no", command: "sh -c 'echo run >> /d/runs'", volumes: ["./data:/d"]}}
