@@ -19,6 +19,7 @@ from stack.reading import (
     fields,
     flag,
     items,
+    limit,
     natural,
     one_or_more,
     pairs,
@@ -98,7 +99,7 @@ _EQUIVALENTS: Mapping[str, tuple[Reader, tuple[str, ...]]] = {
     "gpus": (_gpus, ("resources", "reservations", "devices")),
     "mem_limit": (size, ("resources", "limits", "memory")),
     "mem_reservation": (size, ("resources", "reservations", "memory")),
-    "pids_limit": (whole, ("resources", "limits", "pids")),
+    "pids_limit": (limit, ("resources", "limits", "pids")),
     "scale": (natural, ("replicas",)),
 }
 """Keys with their readers, and the paths under `deploy` that mean the same."""
@@ -113,7 +114,7 @@ CONTAINER_KEYS: Mapping[str, Reader] = {
     "dns_opt": texts,
     "group_add": items(word, is_unique=True),
     "label_file": one_or_more,
-    "mem_swappiness": whole,
+    "mem_swappiness": limit,
     "memswap_limit": _swap,
     "uts": text,
 }

@@ -37,6 +37,7 @@ from stack.reading import (
     ignored,
     items,
     key_name,
+    limit,
     mapping,
     named,
     natural,
@@ -200,11 +201,11 @@ def _test(value: Any, spot: Spot) -> list[str]:
 
 def _ulimit(value: Any, spot: Spot) -> Any:
     if not isinstance(value, dict):
-        return whole(value, spot)
+        return limit(value, spot)
     return {"soft": 0, "hard": 0} | _ULIMIT(value, spot)  # An invalid one has been reported.
 
 
-_ULIMIT = fields({"soft": whole, "hard": whole}, required=("soft", "hard"))
+_ULIMIT = fields({"soft": limit, "hard": limit}, required=("soft", "hard"))
 
 
 def _depends_on(value: Any, spot: Spot) -> dict[str, str]:
@@ -251,7 +252,7 @@ _CHANGE = fields(
         "order": _ORDERS,
     }
 )
-_GENERIC = fields({"discrete_resource_spec": fields({"kind": text, "value": whole})})
+_GENERIC = fields({"discrete_resource_spec": fields({"kind": text, "value": natural})})
 _DEPLOY = fields(
     {
         "mode": text,
@@ -262,7 +263,7 @@ _DEPLOY = fields(
         "rollback_config": _CHANGE,
         "resources": fields(
             {
-                "limits": fields({"cpus": cpus, "memory": size, "pids": whole}),
+                "limits": fields({"cpus": cpus, "memory": size, "pids": limit}),
                 "reservations": fields(
                     {
                         "cpus": cpus,

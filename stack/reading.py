@@ -160,6 +160,14 @@ def natural(value: Any, spot: Spot) -> int:
     return found
 
 
+def limit(value: Any, spot: Spot) -> int:
+    """Read a whole number that is not negative, or -1 for no limit."""
+    found = whole(value, spot)
+    if found < -1:
+        raise spot.wrong(f"must be -1 or more, not {found}")
+    return found
+
+
 def port(value: Any, spot: Spot) -> int | None:
     """Read the number of a port; 0 means that none is given."""
     found = natural(value, spot)
@@ -238,7 +246,7 @@ def duration(value: Any, spot: Spot) -> str:
         nanoseconds = parse_duration(written)
     except InvalidError as error:
         raise spot.wrong(f"must be a duration such as 1m30s: {error.message}") from None
-    if nanoseconds < 0 and spot.is_compose:  # `docker stack config` leaves this to the managers.
+    if nanoseconds < 0:
         raise spot.wrong("cannot be negative")
     return format_duration(nanoseconds) if nanoseconds else ""
 

@@ -108,7 +108,7 @@ def list_adopted(spec: ServiceSpec) -> dict[str, tuple[str, str]]:
 
 
 def bind_adopted(tx: Transaction, service: Service) -> None:
-    """Lead each slot to the node that will rename its anonymous volume."""
+    """Lead each slot to the node that will rename its anonymous volume, with no way back."""
     adopted, collection = list_adopted(service.spec), ownership_of(service.spec.task).collection
     for row, task in _list_unnamed(tx, service) if adopted else ():
         if row.name in adopted:
@@ -116,6 +116,10 @@ def bind_adopted(tx: Transaction, service: Service) -> None:
             volume = rows.get_volume(tx, row.node_id, name, collection)
             tx.allow_parts()
             bind_slot(tx, service, BoundVolume(task.slot, source, volume))
+    previous = service.previous_spec
+    if adopted and previous is not None and not anonymous.list_own(previous):
+        # Its tasks would start with empty volumes. A rollback of the stack keeps the names.
+        tx.update(replace(service, previous_spec=None, previous_spec_version=0))
 
 
 def check_left_data(
@@ -130,6 +134,11 @@ def check_left_data(
     if spec and KEEP_VOLUMES in spec.task.container.labels and not is_rollback:
         _check_switch(view, service, spec, mounts)
     name, warnings = service.spec.name, dict[str, str]()
+    if spec and list_adopted(spec).keys() - list_adopted(service.spec).keys():
+        warnings[""] = (
+            f"service {name}: its anonymous volumes get names and keep their data; if this update "
+            "fails, it pauses until you deploy again or run `swarm stack rollback`"
+        )
     for old, row, task in _list_filled(view, service):
         if spec and any(
             rows.expand_for_task(view, m.source, spec, task) == row.name for m in mounts.values()

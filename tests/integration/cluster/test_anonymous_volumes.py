@@ -16,6 +16,7 @@ def test_data_is_adopted_shared_and_rolled_back(make_cluster, rootfs, tmp_path):
         "command": ["sh", "-c", script],
         "healthcheck": {"test": "test -e /up", "interval": "200ms", "retries": 300},
         "volumes": ["/own"],
+        "tmpfs": "/scratch:exec",
     }
 
     def deploy(command, image, word, **others):
@@ -30,6 +31,10 @@ def test_data_is_adopted_shared_and_rolled_back(make_cluster, rootfs, tmp_path):
     deploy("stack deploy --wait", "db:1", "a")
     deploy("up --yes", "db:2", "{{b}}")
     assert read("db", "own", "state", "new") == ["a", "{{b}}"] * 2 + ["{{b}}"]
+    assert (
+        "noexec"
+        not in cluster.swarm("m1", "exec", "shop_db", "grep", "/scratch", "/proc/mounts").stdout
+    )
     reader = common | {"image": "plain:1", "command": "sleep 1000", "volumes_from": ["db:ro"]}
     deploy("up", "db:2", "c", reader=reader)
     assert read("reader", "own", "new") == ["a", "{{b}}", "c", "{{b}}", "c"]

@@ -147,6 +147,7 @@ def test_build_with_an_image(keys, policy):
         *("volumes_from: [db]", "volumes_from: [web]", "volumes_from: ['container:c']"),
         *("post_start: [{command: a}]", "security_opt: ['seccomp:a.json']", "tmpfs: '/t:big'"),
         *("shm_size: -5", "mem_limit: 99999999999999g", "cpus: -1", "cpus: '1e30'", "scale: 1e30"),
+        *("pids_limit: -5", "ulimits: {nofile: -5}"),
         *("stop_grace_period: -1s", "ulimits: {nofile: {soft: x, hard: 1}}", "env_file: gone"),
         *("deploy: {update_config: {max_failure_ratio: nan}}", "cpu_quota: 99999999999999"),
     ],

@@ -176,6 +176,16 @@ async def test_switch_adopts_the_volumes_of_containers(world):
     assert world.list_volumes() == [volume]
 
 
+async def test_failed_switch_starts_no_task_without_the_data(world):
+    """The update pauses instead of returning to a spec without names."""
+    await world.deploy(app("db", "1-data", on="w2"))
+    await world.fill("w2", "a" * 64, target="/data", task_id=world.list_tasks("db")[0].id)
+    await world.deploy(_kept("crashes-data", update=UpdateConfig(failure_action="rollback")))
+    assert world.list_running("db") == []
+    await world.roll_back()
+    assert (world.list_running("db"), len(world.list_volumes())) == (["1-data"], 1)
+
+
 async def test_restricted_user_keeps_volumes(world):
     """The next deployment restarts nothing."""
     await world.collection(SHOP)
