@@ -264,7 +264,8 @@ def _is_being_updated(view: View, service: Service) -> bool:
     """Tell whether a service has an unfinished update, perhaps one that its next pass begins."""
     if (status := service.update_status) is not None:
         return status.state.is_active or status.state.is_paused
-    if service.previous_spec is None or service.is_one_off or is_job(service.spec.mode):
+    is_new = service.previous_spec is None and not service.served_version
+    if is_new or service.is_one_off or is_job(service.spec.mode):
         return False
     versions, tasks = (
         list_present_versions(view, service),

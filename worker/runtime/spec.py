@@ -279,7 +279,9 @@ def _user_mount(mount: ContainerMount, facts: HostFacts) -> dict[str, object]:
     wanted = mount.options
     propagation = wanted.bind_propagation or "rprivate"
     if mount.type == "tmpfs":
-        options = ["noexec", "nosuid", "nodev", propagation]
+        # With crun 1.8, a later `exec` does not undo `noexec`.
+        is_executable = ("exec",) in wanted.tmpfs_options
+        options = [*(() if is_executable else ("noexec",)), "nosuid", "nodev", propagation]
         options.append(f"mode={wanted.tmpfs_mode or _TMPFS_MODE:o}")
         if wanted.tmpfs_size_bytes:
             options.append(f"size={wanted.tmpfs_size_bytes}")
