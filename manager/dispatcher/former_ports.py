@@ -23,20 +23,12 @@ class FormerPorts(NamedTuple):
     tasks: dict[TaskID, NodeID]
 
 
-def may_have_former_ports(view: View, service: Service) -> bool:
-    """Tell whether an unfinished update has changed a service's ports."""
-    status = service.update_status
-    if not (status.completed_at is None if status else service.previous_spec):
-        return False
-    specs = (row.spec for row in view.spec_versions.find("service_id", service.id))
-    return any(spec.endpoint and spec.endpoint != service.spec.endpoint for spec in specs)
-
-
 def find_former_ports(
     view: View, services: Iterable[Service], is_serving: Callable[[View, Task], bool]
 ) -> list[FormerPorts]:
     """Return the groups of some services. No port is in two, or is one that a service has now."""
-    found, taken = [], set[tuple[str, int]]()
+    found: list[FormerPorts] = []
+    taken: set[tuple[str, int]] = set()
     for service in services:
         taken |= set(map(_get_key, service.endpoint.ports))
         versions: dict[int, dict[TaskID, NodeID]] = {}

@@ -16,7 +16,6 @@ from operator import attrgetter
 
 import msgspec
 
-from manager.dispatcher.former_ports import find_former_ports, may_have_former_ports
 from manager.dispatcher.versioned_map import VersionedMap
 from manager.store.retiring import find_reachable, list_reachable
 from manager.store.tables import View
@@ -70,7 +69,7 @@ class MeshPorts:
     def put_service(self, view: View, service: Service, *, is_gone: bool = False) -> None:
         """Record that a service was created, changed or removed."""
         self._changing.discard(service.id)
-        if not is_gone and may_have_former_ports(view, service):
+        if not is_gone and _may_have_former_ports(view, service):
             self._changing.add(service.id)
         if self._changing or self._former:
             self._unsettled = view
@@ -114,6 +113,8 @@ class MeshPorts:
             self._stale.add(task.service_id)
 
     def _put_former_ports(self, view: View) -> None:
+        from manager.dispatcher.former_ports import find_former_ports  # noqa: PLC0415 -- rare
+
         self._stale |= self._former
         self._published |= {group_id: {} for group_id in self._former}
         self._former, self._unsettled = set(), None
@@ -183,6 +184,15 @@ class MeshPorts:
         )
         shortening = Shortening(reweighted=tuple(reweighted), weights=weights)
         return msgspec.structs.replace(update, ports=tuple(whole), shortening=shortening)
+
+
+def _may_have_former_ports(view: View, service: Service) -> bool:
+    """Tell whether an unfinished update has changed a service's ports."""
+    status = service.update_status
+    if not (status.completed_at is None if status else service.previous_spec):
+        return False
+    specs = (row.spec for row in view.spec_versions.find("service_id", service.id))
+    return any(spec.endpoint and spec.endpoint != service.spec.endpoint for spec in specs)
 
 
 def _is_outdated(node: Node) -> bool:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cli.commands.stacks.inputs import Inputs
 from cli.commands.stacks.objects import checked_name
-from cli.commands.stacks.project import fetch_project
+from cli.commands.stacks.plan import fetch_project
 from cli.commands.stacks.variables import ClusterVariables
 from cli.errors import CommandError
 from cli.files.contentfile import STDIN, given_text, read_content, read_text

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from http import HTTPStatus
 from typing import Any
 
 from cli.commands import common
@@ -18,6 +19,16 @@ CHANGES_EXIT_CODE = 2
 def stack_path(stack: str, operation: str) -> str:
     """Return the path of an operation on a stack."""
     return f"/stacks/v1/{quoted(stack)}/{operation}"
+
+
+def fetch_project(console: Console, stack: str) -> Any:
+    """Return the JSON of `WireStoredProject`; None if the cluster has no such stacks yet."""
+    try:
+        return console.engine.get(stack_path(stack, "project"))
+    except DaemonError as error:
+        if error.status not in {HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED}:
+            raise
+        return None
 
 
 def send_plan(

@@ -3,30 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from http import HTTPStatus
-from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from cli.commands.stacks.files import LoadedStack
 from cli.commands.stacks.inputs import Inputs
-from cli.commands.stacks.plan import stack_path
-from cli.errors import CommandError, DaemonError
+from cli.commands.stacks.plan import fetch_project
+from cli.errors import CommandError
 from cli.program import Console
 from proto.deployments.projects import WireProject, WireStoredProject
 from proto.text import printable
-
-if TYPE_CHECKING:
-    from cli.commands.stacks.files import LoadedStack
-
-
-def fetch_project(console: Console, stack: str) -> Any:
-    """Return the JSON of `WireStoredProject`; None if the cluster has no such stacks yet."""
-    try:
-        return console.engine.get(stack_path(stack, "project"))
-    except DaemonError as error:
-        if error.status not in {HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED}:
-            raise
-        return None
 
 
 def with_project(

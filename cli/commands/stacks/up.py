@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Any
 from cli.commands import common
 from cli.commands.stacks.files import LoadedStack
 from cli.commands.stacks.objects import stack_filter
+from cli.commands.stacks.plan import fetch_project
 from cli.commands.stacks.preflight import check_before_build
-from cli.commands.stacks.project import describe_mounts, fetch_project
+from cli.commands.stacks.project import describe_mounts
 from cli.errors import CommandError, DaemonError
 from cli.formats.stack import plan_lines
 from cli.parsing.flags import Flags
