@@ -11,6 +11,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
@@ -93,7 +94,7 @@ async def create(binaries: Binaries, config: ContainerConfig, directory: Contain
         os.close(read_end)
         # If conmon was killed, its processes are found later by the container's ID.
         await spawn.end(process)
-    return _pid_of(line, config, directory)
+    return _pid_of(line, config, directory.redact_text)
 
 
 def _start(argv: list[str], report: int, home: Path) -> subprocess.Popen[bytes]:
@@ -121,7 +122,7 @@ async def _read_report(descriptor: int) -> bytes:
     return bytes(kept).partition(b"\n")[0]
 
 
-def _pid_of(line: bytes, config: ContainerConfig, directory: ContainerDirectory) -> int:
+def _pid_of(line: bytes, config: ContainerConfig, redact: Callable[[str], str] = str) -> int:
     try:
         # conmon passes on the runtime's output unchanged, so it need not be UTF-8.
         report = msgspec.json.decode(line.decode(errors="replace"), type=_Report)
@@ -132,7 +133,7 @@ def _pid_of(line: bytes, config: ContainerConfig, directory: ContainerDirectory)
         ) from None
     if report.data > 0:
         return report.data
-    raise failure(directory.redact_text(report.message), config)
+    raise failure(redact(report.message), config)
 
 
 def failure(message: str, config: ContainerConfig) -> RuntimeFailedError:

@@ -37,7 +37,7 @@ DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 INIT_TARGET = "/sbin/docker-init"
 SHM_BYTES = 64 << 20
 _KERNEL_READ_ONLY_BELOW = (5, 12)
-_TMPFS_MODE = 0o1777
+TMPFS_MODE = 0o1777
 
 _MASKED_PATHS = (
     "/proc/acpi",
@@ -282,7 +282,7 @@ def _user_mount(mount: ContainerMount, facts: HostFacts) -> dict[str, object]:
         # With crun 1.8, a later `exec` does not undo `noexec`.
         is_executable = ("exec",) in wanted.tmpfs_options
         options = [*(() if is_executable else ("noexec",)), "nosuid", "nodev", propagation]
-        options.append(f"mode={wanted.tmpfs_mode or _TMPFS_MODE:o}")
+        options.append(f"mode={wanted.tmpfs_mode or TMPFS_MODE:o}")
         if wanted.tmpfs_size_bytes:
             options.append(f"size={wanted.tmpfs_size_bytes}")
         # The last one of options that exclude each other counts.

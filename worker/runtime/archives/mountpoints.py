@@ -23,7 +23,7 @@ from proto.text import quoted
 from worker.files import beneath, packing
 from worker.runtime import memoryfiles, rootfs
 from worker.runtime.api import ContainerMount
-from worker.runtime.spec import from_above
+from worker.runtime.spec import TMPFS_MODE, from_above
 
 # Links can make a short path take tens of thousands of steps.
 _STEPS_MAX = 256
@@ -49,7 +49,11 @@ def create_mount_points(
                 f"invalid mount target {quoted(mount.target)}: it leads to {quoted(target)}, "
                 "which cannot be mounted over"
             )
-        view.create_path(target, is_file=mount.type == "bind" and not Path(mount.source).is_dir())
+        if mount.type == "tmpfs":
+            # runc gives a tmpfs the mode of its mount point.
+            view.create_path(target, is_file=False, mode=mount.options.tmpfs_mode or TMPFS_MODE)
+        else:
+            view.create_path(target, is_file=not Path(mount.source).is_dir())
         view.mounts[target] = mount
         resolved.append(msgspec.structs.replace(mount, target=target))
     view.create_path(view.resolve_path(working_dir), is_file=False)
@@ -81,7 +85,7 @@ class _View:
 
         return packing.resolve_links(path, read_link)
 
-    def create_path(self, path: str, *, is_file: bool) -> None:
+    def create_path(self, path: str, *, is_file: bool, mode: int = 0) -> None:
         mount, inside = self._find_mount(path)
         # Nothing is written to a read-only folder of the node, or to such a volume with nocopy.
         if not (inside and mount.read_only and (mount.fill_record or self.is_own(mount))):
@@ -91,12 +95,14 @@ class _View:
         try:
             with rootfs.opened(Path(mount.source), ".") as root:
                 parent = beneath.make_directories(
-                    root, folders, beneath.make_directory, beneath.stop_at
+                    root, folders, beneath.make_directory, beneath.stop_at, os.O_RDONLY
                 )
             try:
                 if is_file:
                     with contextlib.suppress(FileExistsError):
                         os.mknod(names[-1], stat.S_IFREG | 0o644, dir_fd=parent)
+                elif mode and not (mount.fill_record or mount.seed_record):
+                    os.fchmod(parent, mode & TMPFS_MODE)
             finally:
                 os.close(parent)
         except OSError as error:
