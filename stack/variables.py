@@ -99,20 +99,20 @@ class Variables(Mapping[str, str]):
 
     def with_file(self, file: Mapping[str, str]) -> Variables:
         """Return these variables with those of another file; their uses are counted together."""
-        view = copy.copy(self)
-        view._files = (*self._files, file)  # noqa: SLF001 -- of this class
+        view: Variables = copy.copy(self)
+        view._files = (*self._files, file)
         return view
 
     def with_value(self, name: str, value: str) -> Variables:
         """Return these variables with one that overrides all others of its name."""
-        view = copy.copy(self)
-        view._fixed = {**self._fixed, name: value}  # noqa: SLF001 -- of this class
+        view: Variables = copy.copy(self)
+        view._fixed = {**self._fixed, name: value}
         return view
 
     def with_references(self) -> Variables:
         """Return a view in which a secret variable gives a reference instead of an error."""
-        view = copy.copy(self)
-        view._has_references = True  # noqa: SLF001 -- of this class
+        view: Variables = copy.copy(self)
+        view._has_references = True
         return view
 
     @property
