@@ -172,6 +172,7 @@ class Migrations:
                 digest = await unpack_tree(staging, pieces)
             check_digests((await peer.receive(Text)).text, digest)
             replace_file(staging / _RECEIVED, f"{order.operation_id} {order.attempt}".encode())
+            filling.mark_seeded(staging)  # A task may have emptied it.
             # The source chooses no more than the labels and the time of creation.
             volume = replace(Volume(name=name), labels=sent.labels, created_at=sent.created_at)
             volumes.install(replace(volume, collection=order.collections[name]), staging)
