@@ -18,7 +18,7 @@ from engine.gate.rights import act_for_caller
 from engine.gate.state import transact
 from engine.git.keys import PendingKeys, name_owner
 from engine.git.variables import get_stack_name
-from engine.requests import BACKEND, backend_of, body_decoder, json_response
+from engine.requests import backend_of, body_decoder, daemon_of, json_response
 from engine.shared import SHARED
 from engine.stackplan import deployment_of
 from engine.trust.hooks import with_review
@@ -124,7 +124,7 @@ async def _read(
     request: web.Request, rehearsal: Rehearsal, remote: Remote, root: Path
 ) -> WireReview:
     # The process loads its modules while git fetches.
-    process = await start_deployer(request.app[BACKEND].find_deployer())
+    process = await start_deployer(daemon_of(request).find_deployer())
     try:
         commit = await repository.check_out(remote, root)
         outcome = await run_job(process, rehearsal.create_job(str(root)), Log("", ()))

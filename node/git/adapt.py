@@ -173,6 +173,8 @@ def adapt_preview(manifest: Manifest, job: CommitJob) -> Iterator[str]:
         service["oom_score_adj"] = max(service.get("oom_score_adj") or 0, _PREVIEW_OOM_SCORE)
         if service.pop("ports", None):
             yield f"service {name}: a preview publishes no ports"
+        if job.origin:  # The leader passes it on to the anonymous volumes that it names.
+            _set_labels(service, _get_labels(service) | {BACKUP_LABEL: "false"})
         labels = dict(_get_labels(service))
         for label, text in route_labels(labels).items():
             routes = []

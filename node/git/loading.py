@@ -18,11 +18,13 @@ from cli.program import Console
 from node.git import adapt, losses
 from node.git.checkout import Checkout
 from proto.deployments.gitwire import HOST_VARIABLE, CommitJob
-from proto.errors import SwarmError
+from proto.errors import InvalidError, SwarmError
 from proto.text import system_reason
 from stack.builds import ServiceBuild
 from stack.dotenv import OptionalDotenv
-from stack.loading import DOT_ENV, LoadSettings, load
+from stack.keys import BUILD
+from stack.loading import DOT_ENV, LoadSettings, Manifest, load
+from stack.reading import Spot
 from stack.report import LoadError
 from stack.stored import StoredVariables
 from stack.variables import Variables
@@ -126,6 +128,15 @@ def _check_losses(
             warn(f"the compose file {name} is no longer read")
 
 
+def _drop_invalid_builds(manifest: Manifest) -> None:
+    """The loader reports these, but leaves them as they are written."""
+    for service in manifest["services"].values():
+        try:
+            BUILD(service.get("build", {}), Spot({}, ("build",)))
+        except InvalidError:
+            service.clear()
+
+
 def _load_files(
     job: CommitJob, notes: Notes, warn: Callable[[str], None]
 ) -> tuple[LoadedStack, set[str]]:
@@ -157,6 +168,7 @@ def _load_files(
         manifest, problems = load(files, settings), list[str]()
     except LoadError as error:
         manifest, problems = error.manifest, error.problems
+        _drop_invalid_builds(manifest)
     if os.path.lexists(Path(job.root, job.directory, files[0][0])):
         notes.chosen, notes.files = [name for name, _ in files], list(texts)
     if not (job.files or job.review) and notes.chosen[1:]:

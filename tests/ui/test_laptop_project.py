@@ -133,6 +133,7 @@ def repository(site):
         path = "ENV PATH=/usr/lib/postgresql/15/bin:/usr/sbin:/usr/bin:/bin"
         site.swarm("image", "import", "-c", path, "-c", 'CMD ["/start"]', str(archive), name)
         site.swarm("image", "move", "--collection", HOME, name)
+        site.swarm("image", "publish", "--collection", HOME, name)
     with run_git_server(lab.data / "git", CLIENT_ADDRESS, 8090, lab.switch().enter) as server:
         made = server.create("shop.git", TOKEN)
         made.track_in_lfs("static/*")
@@ -174,8 +175,8 @@ def test_laptop_project_runs_at_the_first_attempt(site, repository, admin):
 
     with admin.page.expect_popup() as popup:
         admin.link("shop.test").click()
-    shop, orders = popup.value, r'The "\$5" shop: 1 migration, ([1-9]\d*) sent'
-    sent = int(await_text(shop, "/", orders)[1])
+    shop, orders = popup.value, r'The "\$5" shop: {} migration, ([1-9]\d*) sent'
+    sent = int(await_text(shop, "/", orders.format(1))[1])
     await_text(shop, "/static/logo.txt", "^a large picture$")
     for path in ("/services", "/stacks/v1/shop/revisions/1", "/stacks/v1/shop/deployments/1"):
         assert PASSWORD not in repr(site.get(path))
@@ -184,5 +185,6 @@ def test_laptop_project_runs_at_the_first_attempt(site, repository, admin):
     repository.commit({"nginx.conf": NGINX.replace("first", "second")})
     await_text(shop, "/version", "second")
     site.swarm("service", "update", "--force", "shop_db")
-    assert int(await_text(shop, "/", orders)[1]) >= sent
+    # As under Compose, each deployment runs the migration once.
+    assert int(await_text(shop, "/", orders.format(2))[1]) >= sent
     assert faults == []

@@ -15,7 +15,7 @@ services:
     build: .
     ports: ["80:8000"]
     environment: {URL: "db://${KEY}@db"}
-    volumes: ["./site:/www:ro", "${PWD}/data:/data"]
+    volumes: ["./site:/www:ro", "${PWD}/data:/data", /cache]
     deploy: {update_config: {monitor: 1ms}}
 """
 FAULTY = """\
@@ -62,6 +62,7 @@ def test_review_and_deployment_list_the_same_problems_before_any_build(cluster):
     cluster.stack("unfollow", "faulty")
 
 
+@pytest.mark.long
 def test_switch_needs_force_and_mounted_files_deploy(cluster):
     """The preview's name is longer than the prefix of its secrets, and its volume has a seed."""
     repository = cluster.create_repository("shop")
@@ -90,6 +91,9 @@ def test_switch_needs_force_and_mounted_files_deploy(cluster):
         (preview,) = _eventually(lambda: cluster.source("shop")["PreviewStacks"])
         assert cluster.await_commit(preview["Stack"], commit)["Error"] == ""
         cluster.await_page(preview["Host"], text)
+    task = cluster.api("m1", "GET", f"/services/{preview['Stack']}_web")["Spec"]["TaskTemplate"]
+    mounts = task["ContainerSpec"]["Mounts"]
+    assert [mount["VolumeOptions"]["Labels"]["swarm.backup"] for mount in mounts] == ["false"] * 2
     repository.git("branch", "-D", branch)
     _eventually(lambda: not cluster.source("shop")["PreviewStacks"])
     names = cluster.list_names("secret") + cluster.list_names("volume")

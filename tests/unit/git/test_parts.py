@@ -29,6 +29,7 @@ def test_log_masks_a_secret_that_arrives_in_pieces():
     ("name", "value"),
     [
         ("X-Hub-Signature-256", f"sha256={SIGNATURE}"),
+        ("X-Hub-Signature", f"sha256={SIGNATURE}"),
         ("X-Gitea-Signature", SIGNATURE),
         ("X-Gitlab-Token", "key"),
     ],

@@ -3,7 +3,7 @@ import { Facts } from "@/components/Card";
 import { Code } from "@/components/Code";
 import { Field } from "@/components/Field";
 import { Notice } from "@/components/Notice";
-import { capitalize, plural } from "@/lib/format";
+import { plural } from "@/lib/format";
 import { type Answers, kindOf, VARIABLE_KINDS } from "./answers";
 import type { Application } from "./application";
 
@@ -34,7 +34,7 @@ export function RepositoryReview(props: Props) {
     <>
       {Problems.length > 0 && (
         <Notice tone="bad" title={plural(Problems.length, "problem")}>
-          {Problems.join("\n")}
+          <Messages texts={Problems} />
         </Notice>
       )}
       {DeployKey && !Commit && (
@@ -47,12 +47,16 @@ export function RepositoryReview(props: Props) {
       {Variables.filter(({ Required }) => Required).map(ask)}
       {optional.length > 0 && (
         <details open={optional.some(({ Example }) => Example)}>
-          <summary>{optional.length} with a default, or from the example of .env</summary>
+          <summary>{optional.length} more, with a default or an example</summary>
           <div class="stack">{optional.map(ask)}</div>
         </details>
       )}
       {props.review.Services.length > 0 && <Services {...props} />}
-      {Warnings.length > 0 && <Notice tone="warn">{Warnings.map(capitalize).join("\n")}</Notice>}
+      {Warnings.length > 0 && (
+        <Notice tone="warn">
+          <Messages texts={Warnings} />
+        </Notice>
+      )}
       {Problems.length > 0 && (
         <Field
           kind="checkbox"
@@ -62,6 +66,16 @@ export function RepositoryReview(props: Props) {
         />
       )}
     </>
+  );
+}
+
+function Messages({ texts }: { texts: string[] }) {
+  return (
+    <ul>
+      {texts.map((text) => (
+        <li key={text}>{text}</li>
+      ))}
+    </ul>
   );
 }
 
