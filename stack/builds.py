@@ -171,7 +171,9 @@ def _secret(manifest: Manifest, use: Mapping[str, str], settings: LoadSettings) 
                     "only deployments from git can read: set it in the shell"
                 )
             return {"value": settings.secret_values[name]}
-        return {"value": settings.variables[definition["environment"]]}
+        if name not in settings.variables:
+            raise InvalidError(f"the build secret {use['source']} needs the variable {name}")
+        return {"value": settings.variables[name]}
     if "file" not in definition:
         raise InvalidError(f"the build secret {use['source']} needs a file or a variable")
     return {"file": definition["file"]}

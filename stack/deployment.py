@@ -41,7 +41,7 @@ def contents_of(
         elif "content" in item:
             data = item["content"].encode()
         elif "environment" in item:
-            data = variables[item["environment"]].encode(errors="surrogateescape")
+            data = _read_variable(label, item["environment"], variables)
         else:
             try:
                 data = read(item["file"])
@@ -59,6 +59,12 @@ def contents_of(
     if problems:
         raise InvalidError("\n".join(problems))
     return found
+
+
+def _read_variable(label: str, name: str, variables: Mapping[str, str]) -> bytes:
+    if name not in variables:
+        raise InvalidError(f"{label}: the variable {name} is not set")
+    return variables[name].encode(errors="surrogateescape")
 
 
 def objects_of(

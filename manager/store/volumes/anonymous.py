@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from proto.names import NAMESPACE_LABEL, clean_target
 from proto.objects import Mount, ServiceSpec
-from proto.services.choices import KEEP_VOLUMES, VOLUME_STAY, VOLUME_WRITERS
+from proto.services.choices import BACKUP_LABEL, KEEP_VOLUMES, VOLUME_STAY, VOLUME_WRITERS
 from proto.volumes.anonymous import (
     DECLARED,
     FROM_LABEL,
@@ -42,8 +42,8 @@ def name_mount(spec: ServiceSpec, mount: Mount, origin: str) -> Mount:
     # Only a name without a template leads the services that share it to one node.
     slot = "1" if spec.task.container.labels.get(KEEP_VOLUMES) == SHARED else "{{.Task.Slot}}"
     labels = {**mount.volume_labels, ORIGIN_LABEL: origin, VOLUME_WRITERS.label: "one"}
-    if NAMESPACE_LABEL in spec.labels:
-        labels[NAMESPACE_LABEL] = spec.labels[NAMESPACE_LABEL]
+    # A preview's services have the second label, which keeps their volumes out of backups.
+    labels |= {k: spec.labels[k] for k in (NAMESPACE_LABEL, BACKUP_LABEL) if k in spec.labels}
     if origin != DECLARED and names_replicated_driver(spec.task):
         labels[VOLUME_STAY.label] = "false"  # An image must not prevent a failover.
     return replace(mount, source=f"{spec.name}_{words}-{digest}-{slot}", volume_labels=labels)
