@@ -231,8 +231,8 @@ class World:
             return {"Name": f"{self.asking}-{word}", "URL": WEBHOOK}
         if route.action == "vuln.dismiss":
             return dismissal_of("CVE-1-1")
-        if route.path.endswith(("/variables", "/follow")):
-            return {}
+        if route.path.endswith(("/variables", "/follow", "/review")):
+            return {"Source": {}} if route.path.endswith("/review") else {}
         if route.action == "stack.deploy":
             spec |= {"Name": f"{word}-more", "Labels": {NAMESPACE_LABEL: f"{word}-stack"}}
             return {"Services": [{"Spec": spec}]}
@@ -300,7 +300,9 @@ def world(tmp_path_factory):
 
 def is_empty(status, text):
     """Tell whether a response is an empty list. The referrers API may not return a 404."""
-    return status == 200 and text.endswith(("[]", '"manifests":[]}', '[],"LastUsed":[]}'))
+    no_project = '{"Meaning":"","Origin":"","Mounts":[],"Volumes":[],"Binds":{}}'
+    endings = ("[]", '"manifests":[]}', '[],"LastUsed":[]}', no_project)
+    return status == 200 and text.endswith(endings)
 
 
 def wrong_on_foreign(world, bundle):
