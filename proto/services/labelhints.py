@@ -16,13 +16,13 @@ _NAMES = {
         "update.on-push update.poll update.steps update.timeout versions.kept"
     ),
     "container": "api.account api.socket devices gpus image.store ipc pid privileged uts "
-    "volumes.from volumes.keep",
+    "archives variables volumes.from volumes.keep",
     "volume": (
         "backup backup.check backup.dump backup.keep backup.max-pause backup.method "
         "backup.restore backup.schedule volume.adopts volume.origin volume.stay volume.writers"
     ),
     "node": "builder drain.order",
-    "secret or config": "versions.kept",
+    "secret or config": "project.source versions.kept",
     "cluster": "outage.wait placement.strategy preemption rebalance.joined",
 }
 _SIMILAR_PREFIX = re.compile(r"\s*(?:x-)?(?:swarm[sd]?|swram|sawrm|swam|swrm)[._-]", re.IGNORECASE)
