@@ -7,6 +7,7 @@ Prints one JSON line; ONLY selects among its parts. Clients, proxies and tasks s
   and do not retry. `strict` is a hand-configured HAProxy with the proxy's guarantees: it answers
   each request, sends a POST at most once, repeats a GET once, replaces forwarding headers, and
   accepts 64 KiB of headers. `small` is the same with HAProxy's default buffers of 16 KiB.
+  Both pass every request twice. There is one POST for every nine GET requests.
   Of the PLACES, `local` has the task on the same node, and `remote` on another; the peers reach it
   by a port in host mode, without any tunnel. In `mesh` they reach the other node through the
   routing mesh. `http2` is like `local`, with 8 streams on each of 8 HTTP/2 connections.
@@ -74,8 +75,7 @@ frontend https
     http-request set-header X-Forwarded-Proto https
     use_backend %[req.hdr(host),lower]
 """
-# These guarantees need two passes with a new connection for each, and the proxy's filter;
-# worker/proxy/README.md says why.
+# Two passes with a new connection for each, and the proxy's filter: the proxy's way for a POST.
 STRICT = """
 global
     maxconn 4000
@@ -199,7 +199,7 @@ def peers(lab):
 def run_load(lab, place, proxy, seconds):
     if place == "http2":
         return lab.run_http2_load("w1", "local.test", PORTS[proxy], math.ceil(seconds))
-    load = lab.load("w1", f"{place}.test", port=PORTS[proxy])
+    load = lab.load("w1", f"{place}.test", port=PORTS[proxy], has_posts=True)
     time.sleep(seconds)
     return finish(load)
 
@@ -224,7 +224,7 @@ def measure_speed(lab):
                     assert not counted["failed"], (proxy, counted)
                     assert counted["per_second"], "the machine is too busy: raise LOAD_SECONDS"
                     spent_us = (running_ns(pids[proxy]) - before) / 1000
-                    costs[proxy].append(spent_us / (counted["per_second"] * LOAD_SECONDS))
+                    costs[proxy].append(spent_us / counted["requests"])
                     found.append(counted["per_second"])
             results[place] = {proxy: round(statistics.median(r)) for proxy, r in rates.items()}
             results[place]["cpu_us"] = {p: round(statistics.median(c)) for p, c in costs.items()}

@@ -4,6 +4,7 @@ import concurrent.futures
 import contextlib
 import http.client
 import io
+import math
 import re
 import shutil
 import signal
@@ -33,6 +34,18 @@ defaults
 frontend app
     bind :8000
     http-request return status 200 content-type text/plain string "hello"
+"""
+GETS_PER_POST = 9
+_BODY = "item=1&count=2"
+_MIXED_REQUESTS = f"""
+local count, get, post = 0
+function init()
+    get, post = wrk.format("GET"), wrk.format("POST", nil, nil, "{_BODY}")
+end
+function request()
+    count = count + 1
+    return count % {GETS_PER_POST + 1} == 0 and post or get
+end
 """
 
 
@@ -132,21 +145,39 @@ class ProxyLab(Cluster):
         for node in nodes:
             until(lambda node=node: self.ask(node, host))
 
-    def load(self, node, host, *, port=443, connections=64):
+    def load(self, node, host, *, port=443, connections=64, has_posts=False):
         """Start wrk, which runs until `finish` gets it."""
         options = f"-t1 -c{connections} -d1h --timeout 60s".split()
+        if has_posts:
+            script = self.lab.data / "mixed.lua"
+            script.write_text(_MIXED_REQUESTS)
+            options += ["-s", str(script)]
         url = f"https://{self.addresses[node]}:{port}/"
         command = self.lab.switch().enter(["wrk", *options, "-H", f"Host: {host}", url])
         return subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
 
     def run_http2_load(self, node, host, port, seconds):
-        """Run h2load with 8 streams on each of 8 connections, and return what it has counted."""
-        options = f"-c8 -m8 -D{seconds} --connect-to {self.addresses[node]}:{port}".split()
-        command = self.lab.switch().enter(["h2load", *options, f"https://{host}/"])
-        text = subprocess.check_output(command, text=True)
+        """Run h2load with 8 streams on each of 8 connections, and return what it has counted.
+
+        It cannot mix methods, so the POST requests follow the GET requests.
+        """
+        body = self.lab.data / "body"
+        body.write_text(_BODY)
+        common = f"-c8 -m8 --connect-to {self.addresses[node]}:{port} https://{host}/".split()
+        gets = self._run_h2load(f"-D{seconds}", *common)
+        count = max(8, gets["requests"] // GETS_PER_POST)
+        posts = self._run_h2load(f"-n{count}", "-d", str(body), *common)
+        total = {name: gets[name] + posts[name] for name in gets}
+        return total | {"per_second": total["requests"] / total["seconds"]}
+
+    def _run_h2load(self, *options):
+        text = subprocess.check_output(self.lab.switch().enter(["h2load", *options]), text=True)
         assert "Application protocol: h2" in text, text
+        requests = int(re.search(r"(\d+) succeeded", text)[1])
+        rate = float(re.search(r"([0-9.]+) req/s", text)[1])
         return {
-            "per_second": float(re.search(r"([0-9.]+) req/s", text)[1]),
+            "requests": requests,
+            "seconds": requests / rate if rate else math.inf,
             "failed": int(re.search(r"(\d+) failed", text)[1]),
         }
 
