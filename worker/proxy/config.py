@@ -1,7 +1,7 @@
 """Renders HAProxy's configuration, for versions 2.6 to 3.0. Pure.
 
-A request passes HAProxy twice: an *edge* frontend takes it from the client, and relays it over a
-Unix socket to the frontend with the routes. README.md says why.
+An *edge* frontend takes a request from the client. It passes a read to the route's pool, and relays
+any other request over a Unix socket to the frontend with the routes. README.md says why.
 
 File names are relative to the proxy's run directory.
 """
@@ -21,7 +21,7 @@ from proto.routing.routes import (
     TIMEOUT_SECONDS_MAX,
     parse_network,
 )
-from worker.proxy import forwardauth, maps, rules, scripts
+from worker.proxy import forwardauth, maps, pools, rules, scripts
 from worker.proxy.plan import Layout, server_words
 from worker.proxy.target import Target, TargetRoute, digest_of, needs_login, valid_users
 
@@ -52,6 +52,13 @@ _MESSAGES = {
 }
 _SCHEMES = ("http", "https")
 _REPEAT_ONCE = ["retries 1", "retry-on conn-failure empty-response 502"]
+_CHOOSE_TASK = [rules.STICKY_RULE, rules.TURN_RULE]
+_POOL_SETTINGS = [
+    "http-reuse always",
+    "no option http-server-close",
+    "retries 1",
+    "retry-on conn-failure empty-response junk-response 502",
+]
 # HAProxy 2.6 returns no HTTP/2 credit for the data of a stream that it has reset. It enlarges a
 # connection's window when it accepts the first data. So if the first upload were answered before
 # that, it could use up the initial 64 KiB, and no later request could send a body.
@@ -105,11 +112,24 @@ def render(target: Target, layout: Layout, surroundings: Surroundings) -> str:
         lines += rules.response_rules(item.route.options, target.config)
         if item.route.page:
             lines.append(rules.page_rule(surroundings.pages[item.route.page]))
-        lines += [f"server {key} {server_words(server)}" for key, server in item.servers.items()]
-        sections.append(_section(f"backend {name} from routes", [rules.STICKY_RULE, *lines]))
+        sections += _route_backends(name, lines, layout)
     for name in (*layout.spare, maps.UNAVAILABLE):
-        sections.append(_section(f"backend {name} from routes", [rules.STICKY_RULE]))
+        sections += _route_backends(name, [], layout)
     return "".join(sections)
+
+
+def _route_backends(name: str, own_rules: list[str], layout: Layout) -> list[str]:
+    """Return a route's backend and its pool, which apply the same rules."""
+    sections = []
+    for backend, is_pooled in ((name, False), (name + pools.SUFFIX, True)):
+        tasks = layout.servers.get(backend, {})
+        servers = {key: server_words(task, is_pooled=is_pooled) for key, task in tasks.items()}
+        if is_pooled and tasks:
+            servers |= pools.FALLBACK_SERVERS
+        lines = [*_POOL_SETTINGS * is_pooled, *_CHOOSE_TASK, *own_rules]
+        lines += [f"server {key} {words}" for key, words in servers.items()]
+        sections.append(_section(f"backend {backend} from routes", lines))
+    return sections
 
 
 def render_users(item: TargetRoute, layout: Layout, *, is_rejected: bool) -> str:
@@ -133,16 +153,23 @@ def _shared(target: Target, surroundings: Surroundings) -> list[str]:
         f"rate{seconds}": f"len 32 size {RATE_CLIENTS_MAX} expire {2 * seconds}s "
         f"store http_req_rate({seconds}s)"
         for seconds in RATE_PERIODS.values()
-    } | {"logins": "len 65 size 10000 expire 10m"}
+    } | {"logins": "len 65 size 10000 expire 10m", "turns": "len 16 size 1m store gpc0"}
     return [
         _section("global", _global(surroundings)),
         _section("defaults clients", common + _client_settings(target, surroundings)),
         *(_edge(target.config, surroundings, is_tls=is_tls) for is_tls in (False, True)),
         *(_frontend(target.config, is_tls=is_tls) for is_tls in (False, True)),
+        _fallback_frontend(target.config),
         _auth_frontend(),
         _section("defaults internal", ["timeout connect 10s", "timeout server 10s"]),
-        *(_relay(f"successor_{scheme}", scheme, ["retry-on conn-failure"]) for scheme in _SCHEMES),
-        *(_relay(f"relay_{scheme}", scheme, _REPEAT_ONCE) for scheme in _SCHEMES),
+        *(
+            _relay(f"successor_{name}", name, ["retry-on conn-failure"])
+            for name in (*_SCHEMES, pools.FALLBACK)
+        ),
+        *(
+            _relay(f"relay_{name}", name, [*_REPEAT_ONCE, *scripts.RESPOND_RULES])
+            for name in _SCHEMES
+        ),
         *([_webhooks()] if target.config.has_webhooks else []),
         *(_section(f"backend {n}", [f"stick-table type string {t}"]) for n, t in tables.items()),
         _section("defaults routes", common + _server_settings() + rules.backend_rules()),
@@ -212,21 +239,30 @@ def _edge(config: ProxyConfig, surroundings: Surroundings, *, is_tls: bool) -> s
     lines += [f"acl trusted src {parse_network(network)}" for network in config.trusted]
     if config.trusted:
         lines.append("tcp-request connection expect-proxy layer4 if trusted")
-    lines += [*scripts.RESPOND_RULES, *rules.edge_rules(), *_AWAIT_FIRST_BYTE * is_tls]
+    lines += [*rules.edge_rules(), *_AWAIT_FIRST_BYTE * is_tls]
+    if not config.has_access_log:
+        lines += rules.pooling_rules(config, is_tls=is_tls)
     lines.append(f"default_backend relay_{scheme}")
     return _section(f"frontend edge_{scheme} from clients", lines)
 
 
 def _frontend(config: ProxyConfig, *, is_tls: bool) -> str:
     scheme = rules.scheme_of(is_tls=is_tls)
-    lines = [f"bind unix@{CHROOT}/{scheme}.sock accept-proxy mode 600 uid {PROXY_UID}"]
+    return _inner_frontend(scheme, config, rules.frontend_rules(config, is_tls=is_tls))
+
+
+def _fallback_frontend(config: ProxyConfig) -> str:
+    return _inner_frontend(pools.FALLBACK, config, ["option httpclose", *rules.fallback_rules()])
+
+
+def _inner_frontend(name: str, config: ProxyConfig, own_rules: list[str]) -> str:
+    lines = [f"bind unix@{CHROOT}/{name}.sock accept-proxy mode 600 uid {PROXY_UID}"]
     if config.has_access_log:
         # HAProxy drops a log line while another thread writes one. TLS still uses all threads.
         lines[0] += " thread 1"
         lines.append(f"http-request set-var(txn.host) {rules.HOST},bytes(0,255)")
         lines.append("http-request set-var(txn.path) path,bytes(0,1000)")
-    lines += rules.frontend_rules(config, is_tls=is_tls)
-    return _section(f"frontend {scheme} from clients", lines)
+    return _section(f"frontend {name} from clients", lines + own_rules)
 
 
 def _auth_frontend() -> str:
@@ -234,9 +270,9 @@ def _auth_frontend() -> str:
     return _section("frontend auth from clients", [bind, *forwardauth.FRONTEND_RULES])
 
 
-def _relay(name: str, scheme: str, retries: list[str]) -> str:
+def _relay(name: str, frontend: str, settings: list[str]) -> str:
     """Return a backend that leads to the routes of the current process, which logs the request."""
-    server = f"unix@/{scheme}.sock send-proxy-v2"
+    server = f"unix@/{frontend}.sock send-proxy-v2"
     lines = [
         "mode http",
         "http-reuse never",
@@ -244,7 +280,7 @@ def _relay(name: str, scheme: str, retries: list[str]) -> str:
         "option abortonclose",
         f"timeout server {TIMEOUT_SECONDS_MAX:.0f}s",
         f"timeout tunnel {TIMEOUT_SECONDS_MAX:.0f}s",
-        *retries,
+        *settings,
         "http-request set-log-level silent",
         f"server h1 {server}",
         # Over HTTP/1, HAProxy 3.0 would damage gRPC's responses without a body, and stall a client
@@ -273,8 +309,6 @@ def _server_settings() -> list[str]:
         "retry-on conn-failure",
         "http-reuse never",
         "option http-server-close",
-        # The proxy then closes first, with a reset, which leaves no connection in TIME_WAIT.
-        "option http-pretend-keepalive",
         "option abortonclose",
         "option redispatch 1",
         # Finds a node that died after it had acknowledged a request; see also stalled.py.

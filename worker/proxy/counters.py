@@ -8,6 +8,7 @@ import msgspec
 
 from proto.ids import TaskID
 from proto.routing.proxy import RouteCounters
+from worker.proxy import pools
 from worker.proxy.plan import Layout, ServerName, route_name
 
 _BACKEND = "BACKEND"
@@ -22,6 +23,9 @@ class Row(msgspec.Struct, frozen=True):
         active: the requests and tunnels in flight.
         seconds: the mean time until a response begins, over about the last 1,024 requests.
         aborts: rises, by one or two, when a client leaves before the end of its response.
+        answered: the requests that have not failed before their response began.
+        failures: the failed connections and responses, which `errors` includes.
+        retries: the requests that a pool has sent to this task, and then to its fallback.
     """
 
     backend: str
@@ -31,6 +35,9 @@ class Row(msgspec.Struct, frozen=True):
     errors: int
     seconds: float
     aborts: int = 0
+    answered: int = 0
+    failures: int = 0
+    retries: int = 0
 
 
 def parse_stat(text: str) -> Iterator[Row]:
@@ -56,16 +63,38 @@ def parse_stat(text: str) -> Iterator[Row]:
         failures = 0 if cells[1] == _BACKEND else sum(value[name] for name in _FAILURES)
         # A request has no status if its client leaves while the task accepts no connection.
         unconnected = value["hrsp_other"] if cells[1] == _BACKEND else 0
+        answered = sum(value[name] for name in _RESPONSES) - value["hrsp_5xx"] + unconnected
+        # A response that breaks off was counted as a request when it began.
+        failed, broken = value["hrsp_5xx"] + failures, value["srv_abrt"]
+        if cells[1] in pools.FALLBACK_SERVERS:
+            # The route's backend has counted the responses.
+            failed, broken = failures, 0
         yield Row(
             backend=cells[0],
             server=cells[1],
             active=value["scur"],
-            requests=sum(value[name] for name in _RESPONSES) + failures + unconnected,
-            # A response that breaks off was counted as a request when it began.
-            errors=value["hrsp_5xx"] + failures + value["srv_abrt"],
+            requests=answered + failed,
+            errors=failed + broken,
             seconds=(value["ctime"] + value["rtime"]) / 1000,
             aborts=unconnected if cells[1] == _BACKEND else value["cli_abrt"],
+            answered=answered,
+            failures=failures,
+            retries=int(cells[column["wretr"]] or 0) if cells[0].endswith(pools.SUFFIX) else 0,
         )
+
+
+def _find_own_totals(backend: Row, servers: Sequence[Row]) -> tuple[int, int]:
+    """Return the requests and errors of a backend or a pool that count for none of its tasks.
+
+    A backend counts a request later than its server, so these may fall for a while.
+    """
+    if backend.backend.endswith(pools.SUFFIX):
+        errors = sum(row.errors for row in servers if row.server in pools.FALLBACK_SERVERS)
+        return backend.answered - sum(row.answered for row in servers) + errors, errors
+    return (
+        backend.requests - sum(row.requests for row in servers),
+        backend.errors - sum(row.errors for row in servers),
+    )
 
 
 class Tally:
@@ -74,22 +103,24 @@ class Tally:
     def __init__(self) -> None:
         self._reported: dict[ServerName, tuple[int, int]] = {}
         self._aborts: dict[ServerName, int] = {}
+        self._retries: dict[ServerName, tuple[int, int, int]] = {}
 
     def advance(self, rows: Sequence[Row], layout: Layout) -> list[RouteCounters]:
         """Return what is new in the rows, in which servers precede their backend."""
         routes = {backend: route_name(key) for key, backend in layout.backends.items()}
         counted = []
-        by_servers: dict[str, tuple[int, int]] = {}
+        by_servers: dict[str, list[Row]] = {}
         aborts: dict[str, int] = {}
         for row in rows:
             server = layout.servers.get(row.backend, {}).get(row.server)
-            served, failed = by_servers.get(row.backend, (0, 0))
+            route = routes.get(row.backend.removesuffix(pools.SUFFIX), "")
+            if row.server != _BACKEND:
+                by_servers.setdefault(row.backend, []).append(row)
             if server is not None:
-                by_servers[row.backend] = (served + row.requests, failed + row.errors)
-                totals = (row.requests, row.errors)
-            elif row.server == _BACKEND and row.backend in routes:
-                # A backend counts a request later than its server, so this may fall for a while.
-                totals = (row.requests - served, row.errors - failed)
+                retried = self._advance_retries(row)
+                totals = (row.requests + retried, row.errors + retried)
+            elif row.server == _BACKEND and route:
+                totals = _find_own_totals(row, by_servers.get(row.backend, []))
             else:
                 continue
             aborts[row.backend] = aborts.get(row.backend, 0) + self._advance_aborts(row)
@@ -106,12 +137,15 @@ class Tally:
                 seconds = 0.0 if server is None else requests * row.seconds
                 # HAProxy counts an abandoned request as a 4xx of its own, like one that it denies.
                 abandoned = 0 if server else min(requests - errors, aborts[row.backend])
-                counted.append(
-                    RouteCounters(
-                        routes[row.backend], task_id, requests, errors, seconds, abandoned
-                    )
-                )
+                counted.append(RouteCounters(route, task_id, requests, errors, seconds, abandoned))
         return counted
+
+    def _advance_retries(self, row: Row) -> int:
+        """Return the total of a task's failures that show only as retries; a reset shows twice."""
+        total, retries, failures = self._retries.get((row.backend, row.server), (0, 0, 0))
+        total += max(0, (row.retries - retries) - (row.failures - failures))
+        self._retries[row.backend, row.server] = (total, row.retries, row.failures)
+        return total
 
     def _advance_aborts(self, row: Row) -> int:
         before = self._aborts.get((row.backend, row.server), 0)

@@ -34,6 +34,9 @@ from worker.runtime import spawn
 
 PROGRAM = "haproxy"
 START_SECONDS_MAX = 120.0
+# By default glibc returns a request's buffers to the kernel, and the page faults for the next
+# request take a third of its time. Each thread may keep this much. Source: mallopt(3).
+_ENVIRONMENT = {"MALLOC_TRIM_THRESHOLD_": str(16 << 20)}
 _OUTPUT_BYTES_MAX = 1 << 16
 _MESSAGE_CHARACTERS_MAX = 500
 
@@ -195,7 +198,7 @@ async def _run(argv: list[str], passed: list[int]) -> str | None:
             stdin=subprocess.DEVNULL,
             stdout=output,
             stderr=output,
-            env={},
+            env=_ENVIRONMENT,
             pass_fds=passed,
             start_new_session=True,
         )

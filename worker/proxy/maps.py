@@ -7,6 +7,8 @@ Maps can be changed in a running process, and a lookup costs the same for any nu
     paths    HOST/PATH/                    ENTRY
     guards   HOST/path/ in lower case      the length of the path, for routes that restrict access
     allowed  LIST:DIGITS:PREFIX            1, for each prefix of the clients' addresses in hex
+    turns    BACKEND                       the number of its turns, if the route uses its pool
+             BACKEND:NUMBER                a turn; see `pools.plan_turns`
 
 An ENTRY is the name of a backend. For a route with a path or options, it has these fields too:
 
@@ -21,10 +23,12 @@ from collections.abc import Mapping
 
 from proto.routing.proxy import ProxyRoute
 from proto.routing.routes import RouteOptions
+from worker.proxy import pools
 from worker.proxy.target import Target, digest_of, needs_login
 
 HOSTS, PATHS, GUARDS, ALLOWED = "hosts.map", "paths.map", "guards.map", "allowed.map"
-NAMES = (ALLOWED, GUARDS, PATHS, HOSTS)
+TURNS = "turns.map"
+NAMES = (TURNS, ALLOWED, GUARDS, PATHS, HOSTS)
 """An entry only depends on maps before its own, so entries are added in this order."""
 
 BACKEND, TIMEOUT, PATH, LIST, RATE, PERIOD, FLAGS = range(1, 8)
@@ -58,6 +62,10 @@ def maps_of(target: Target, backends: Mapping[str, str]) -> Maps:
             maps[GUARDS][f"{route.name.lower()}/"] = str(len(route.path))
         if options.allowed:
             maps[ALLOWED].update(dict.fromkeys(_prefixes(options.allowed), "1"))
+        if (backend := backends.get(item.key)) and pools.is_pooled(item, target.config):
+            turns = pools.plan_turns(item.servers)
+            maps[TURNS].update({f"{backend}:{i}": turn for i, turn in enumerate(turns)})
+            maps[TURNS][backend] = str(len(turns))
     return maps
 
 

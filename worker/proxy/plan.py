@@ -12,10 +12,10 @@ from collections.abc import Collection, Mapping
 
 import msgspec
 
-from worker.proxy import maps
+from worker.proxy import maps, pools
 from worker.proxy.target import Certificate, Endpoint, Target, digest_of, needs_own_rules
 
-SPARE_BACKENDS_MIN = 128
+SPARE_BACKENDS_MIN = 48
 PAYLOAD_BYTES_MAX = 15_000
 """A command must fit into one buffer of HAProxy; a larger certificate needs a reload."""
 DISABLED_SERVERS_MAX = 1000
@@ -29,8 +29,9 @@ _CHECKS = (
     "observe layer4 error-limit 2 on-error mark-down"
 )
 
-# These are the defaults, but in HAProxy 2.6 a server that is added at run time lacks them.
-_POOL = "pool-max-conn -1 pool-purge-delay 5s"
+# In HAProxy 2.6 a server that is added at run time has no defaults for these. Idle connections are
+# closed soon: they occupy the workers of some tasks, and delay the shutdown of others.
+_POOL = "pool-max-conn -1 pool-purge-delay 500ms"
 
 # The proxy reaches a task by the cluster's own path, and tasks mostly sign their own certificates.
 _TLS = " ssl verify none sni req.fhdr(host),field(1,:)"
@@ -46,7 +47,7 @@ class Layout(msgspec.Struct, frozen=True, kw_only=True):
         base: a hash of all that only a reload can change.
         backends: their names, by the keys of routes.
         spare: the names of backends that no route has yet.
-        servers: by the names of their backends, and by their own.
+        servers: by the names of their backends or pools, and by their own.
         certificates: their names in HAProxy, by their keys.
         certificate_list: the name of the crt-list.
     """
@@ -84,9 +85,21 @@ def fresh_layout(target: Target, base: str) -> Layout:
         ports=(target.config.http_port, target.config.https_port),
         backends=backends,
         spare=tuple(f"r{count + i}" for i in range(max(SPARE_BACKENDS_MIN, count // 2))),
-        servers={backends[item.key]: item.servers for item in target.routes.values()},
+        servers=_place_servers(target, backends, has_pools=True),
         maps=maps.maps_of(target, backends),
     )
+
+
+def _place_servers(
+    target: Target, backends: Mapping[str, str], *, has_pools: bool
+) -> dict[str, Mapping[str, Endpoint]]:
+    servers = {}
+    for item in target.routes.values():
+        if backend := backends.get(item.key):
+            servers[backend] = item.servers
+            if has_pools and pools.is_pooled(item, target.config):
+                servers[backend + pools.SUFFIX] = item.servers
+    return servers
 
 
 def is_worn(layout: Layout) -> bool:
@@ -96,32 +109,36 @@ def is_worn(layout: Layout) -> bool:
 
 def _clutter(layout: Layout) -> float:
     """Return the disabled servers as a multiple of those that a process should hold."""
-    weights = [server.weight for servers in layout.servers.values() for server in servers.values()]
+    by_route = (layout.servers.get(backend, {}) for backend in layout.backends.values())
+    weights = [server.weight for servers in by_route for server in servers.values()]
     disabled = weights.count(0)
     return disabled / max(DISABLED_SERVERS_MAX, len(weights) - disabled)
 
 
-def server_words(server: Endpoint) -> str:
+def server_words(server: Endpoint, *, is_pooled: bool = False) -> str:
     """Return what follows a server's name, both in the configuration and in `add server`."""
     protocol = " proto h2" * server.is_http2 + _TLS * server.is_tls
-    return f"{server.address} weight {server.weight}{protocol} {_POOL} {_CHECKS}"
+    weight = 0 if is_pooled else server.weight
+    return f"{server.address} weight {weight}{protocol} {_POOL} {_CHECKS}"
 
 
 def plan_routes(layout: Layout, target: Target) -> Plan:
     """Plan servers and maps. New servers come first and old ones go last, so none is missed."""
     backends, spare = dict(layout.backends), list(reversed(layout.spare))
-    wanted: dict[str, Mapping[str, Endpoint]] = {}
     for item in target.routes.values():
         if item.key not in backends and spare and not needs_own_rules(item.route):
             backends[item.key] = spare.pop()
-        if item.key in backends:
-            wanted[backends[item.key]] = item.servers
-    entries = maps.maps_of(target, backends)
+    # A process that version 0.2.0 has started has neither pools nor their map.
+    wanted = _place_servers(target, backends, has_pools=maps.TURNS in layout.maps)
+    entries = {
+        name: new for name, new in maps.maps_of(target, backends).items() if name in layout.maps
+    }
     changed = msgspec.structs.replace(
         layout, backends=backends, spare=tuple(reversed(spare)), maps=entries
     )
     plan = _plan_servers(changed, wanted, _map_commands(layout.maps, entries))
-    has_room = len(wanted) == len(target.routes) and _clutter(layout) <= CLUTTER_MAX
+    has_backends = all(item.key in backends for item in target.routes.values())
+    has_room = has_backends and _clutter(layout) <= CLUTTER_MAX
     is_complete = plan.is_complete and has_room
     return msgspec.structs.replace(plan, is_complete=is_complete)
 
@@ -138,16 +155,25 @@ def _plan_servers(
     disabled: list[ServerName] = []
     servers = dict(layout.servers)
     is_complete = True
-    for backend in layout.backends.values():
+    for backend in {**layout.servers, **wanted}:
         old, new = servers.get(backend, {}), wanted.get(backend, {})
         if old == new:
             continue
+        is_pooled = backend.endswith(pools.SUFFIX)
+        if is_pooled and not old:
+            for name, words in pools.FALLBACK_SERVERS.items():
+                commands += [
+                    f"add server {backend}/{name} {words}",
+                    f"enable server {backend}/{name}",
+                ]
         merged = dict(old)
         for name, server in new.items():
             if name in old and old[name].address != server.address:
                 is_complete = False
             else:
-                commands += _server_commands(f"{backend}/{name}", old.get(name), server)
+                commands += _server_commands(
+                    f"{backend}/{name}", old.get(name), server, is_pooled=is_pooled
+                )
                 merged[name] = server
         for name, server in old.items():
             if server.weight and name not in new:
@@ -159,17 +185,20 @@ def _plan_servers(
     return Plan(commands, msgspec.structs.replace(layout, servers=servers), disabled, is_complete)
 
 
-def _server_commands(name: str, old: Endpoint | None, new: Endpoint) -> list[str]:
+def _server_commands(
+    name: str, old: Endpoint | None, new: Endpoint, *, is_pooled: bool
+) -> list[str]:
     if old is None:
-        added = f"add server {name} {server_words(new)}"
+        added = f"add server {name} {server_words(new, is_pooled=is_pooled)}"
         return [added, f"enable health {name}", f"enable server {name}"]
     if old.weight == new.weight:
         return []
-    return [f"set weight {name} {new.weight}"] + [f"enable server {name}"] * (not old.weight)
+    weighted = [] if is_pooled else [f"set weight {name} {new.weight}"]
+    return weighted + [f"enable server {name}"] * (not old.weight)
 
 
 def _map_commands(old: maps.Maps, new: maps.Maps) -> list[str]:
-    changed = [name for name in maps.NAMES if old[name] != new[name]]
+    changed = [name for name in maps.NAMES if old.get(name) != new.get(name)]
     commands = [
         f"{'set' if key in old[name] else 'add'} map {name} {key} {value}"
         for name in changed

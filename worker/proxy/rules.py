@@ -11,7 +11,7 @@ import re
 from proto.deployments.gitwire import WEBHOOK_PATTERN
 from proto.routing.proxy import ProxyConfig
 from proto.routing.routes import RATE_PERIODS, RouteOptions, parse_header, parse_network
-from worker.proxy import maps
+from worker.proxy import maps, pools
 
 HOST = "req.fhdr(host),lower,field(1,:),rtrim(.)"
 """The request's host, in the form that routes have."""
@@ -38,6 +38,10 @@ _IS_PLAIN = "{ var(txn.scheme) -m str http }"
 _HAS_FIELDS = "{ var(txn.route) -m sub : }"
 _HAS_SITE = "{ var(req.site) -m found }"
 _HAS_ROUTE = "{ var(txn.route) -m found }"
+_HAS_POOL = "{ var(req.turns) -m found }"
+_FIND_HOST = f"set-var(txn.route) {HOST},map_str({maps.HOSTS})"
+# The golden ratio spreads a turn's parts evenly over any number of rounds.
+_PART_STEP = int(pools.TURN_PARTS * 0.618034) | 1
 _IS_WEBHOOK = f"METH_POST {{ path -m reg '^{WEBHOOK_PATTERN}$' }}"
 
 
@@ -83,6 +87,92 @@ def frontend_rules(config: ProxyConfig, *, is_tls: bool) -> list[str]:
     """
     rules = [
         "allow if { stopping }",
+        *_header_rules(config, is_tls=is_tls),
+        _FIND_HOST,
+        *_challenge_rules(config.acme_thumbprint),
+        *([f"allow if {_IS_WEBHOOK}"] if config.has_webhooks else []),
+        "deny deny_status 405 if METH_CONNECT",
+        f"allow if {_HAS_ROUTE} !{_HAS_FIELDS} !{_IS_PLAIN}",
+        *_search_rules(),
+        f"deny deny_status 404 unless {_HAS_ROUTE}",
+        _redirect_rule(config),
+    ]
+    return [
+        *_forwarder_acl(config),
+        *(f"http-request {rule}" for rule in rules),
+        *([f"use_backend {WEBHOOKS} if {_IS_WEBHOOK}"] if config.has_webhooks else []),
+        *_switching_rules(scheme_of(is_tls=is_tls)),
+    ]
+
+
+def pooling_rules(config: ProxyConfig, *, is_tls: bool) -> list[str]:
+    """Return an edge's last rules, which pass a read to its route's pool, and relay all else."""
+    headers = ("upgrade", "transfer-encoding")
+    rules = [
+        "allow if { stopping } || !{ method GET HEAD OPTIONS }",
+        "allow if " + " || ".join(f"{{ req.fhdr({name}) -m found }}" for name in headers),
+        "allow if { req.hdr_val(content-length) gt 0 } || { req.body_len gt 0 }",
+        _FIND_HOST,
+        *_search_rules(),
+        *_turn_rules(),
+        *_header_rules(config, is_tls=is_tls),
+        *_challenge_rules(config.acme_thumbprint),
+        _redirect_rule(config),
+    ]
+    return [
+        *_forwarder_acl(config),
+        *(f"http-request {rule}" for rule in rules),
+        f"use_backend %[var(req.backend)]{pools.SUFFIX} if {_HAS_POOL}",
+    ]
+
+
+def fallback_rules() -> list[str]:
+    """Return the rules for a request from a pool, whose forwarding headers are the proxy's own.
+
+    Its route is looked up and applied again, since the pool may be that of a replaced process.
+    """
+    prefix = "req.fhdr(x-forwarded-prefix)"
+    rules = [
+        "allow if { stopping }",
+        "set-var(txn.scheme) req.fhdr(x-forwarded-proto)",
+        "set-var(req.counted) bool(1)",
+        f"set-path %[{prefix}]%[path] if {{ {prefix} -m found }}",
+        "del-header x-forwarded-prefix",
+        _FIND_HOST,
+        *_search_rules(),
+        f"deny deny_status 404 unless {_HAS_ROUTE}",
+        *_turn_rules(),
+    ]
+    return [*(f"http-request {rule}" for rule in rules), *_switching_rules(pools.FALLBACK)]
+
+
+def _switching_rules(frontend: str) -> list[str]:
+    return [
+        f"use_backend %[{_field(maps.BACKEND)}] if {_HAS_ROUTE}",
+        f"default_backend successor_{frontend}",
+    ]
+
+
+def _turn_rules() -> list[str]:
+    """Choose the task whose turn it is. For a route that uses no pool, the rules end here."""
+    is_shared = "{ var(req.task) -m sub : }"
+    part = f"var(req.count),div(req.turns),mul({_PART_STEP}),mod({pools.TURN_PARTS})"
+    is_ceded = "{ var(req.task),field(2,:),sub(req.part) -m int le 0 }"
+    return [
+        f"set-var(req.backend) {_field(maps.BACKEND)}",
+        f"set-var(req.turns) var(req.backend),map_str({maps.TURNS})",
+        f"allow unless {_HAS_POOL}",
+        "track-sc2 var(req.backend) table turns",
+        "set-var(req.count) sc2_get_gpc0",
+        "set-var(req.turn) var(req.count),mod(req.turns)",
+        f"set-var(req.task) var(req.backend),concat(:,req.turn),map_str({maps.TURNS})",
+        f"set-var(req.part) {part} if {is_shared}",
+        f"set-var(req.task) var(req.task),field(3,:) if {is_shared} {is_ceded}",
+    ]
+
+
+def _header_rules(config: ProxyConfig, *, is_tls: bool) -> list[str]:
+    return [
         f"set-var(txn.scheme) str({scheme_of(is_tls=is_tls)})",
         "set-var(req.port) dst_port",
         *_forwarder_rules(config),
@@ -90,7 +180,6 @@ def frontend_rules(config: ProxyConfig, *, is_tls: bool) -> list[str]:
             'deny deny_status 431 content-type text/plain string "431 Request Header Fields Too '
             f'Large\\n" if {{ req.hdrs,length gt {HEADER_BYTES_MAX} }}'
         ),
-        f"set-var(txn.route) {HOST},map_str({maps.HOSTS})",
         # CGI and WSGI servers read an underscore as a hyphen. A regular expression is slower.
         *(f"del-header x{a}forwarded -m beg" for a in "-_"),
         *(f"del-header x{a}real{b}ip" for a in "-_" for b in "-_"),
@@ -100,28 +189,25 @@ def frontend_rules(config: ProxyConfig, *, is_tls: bool) -> list[str]:
         "add-header X-Forwarded-Proto %[var(txn.scheme)]",
         "add-header X-Forwarded-Host %[req.fhdr(host)]",
         "add-header X-Forwarded-Port %[var(req.port)]",
-        *_challenge_rules(config.acme_thumbprint),
-        *([f"allow if {_IS_WEBHOOK}"] if config.has_webhooks else []),
-        f"allow if METH_GET {_HAS_ROUTE} !{_HAS_FIELDS} !{_IS_PLAIN}",
     ]
+
+
+def _search_rules() -> list[str]:
+    """Find the route if the host alone does not name it."""
     wildcard = _regsub("^[a-z0-9_-]+[.]", "*.")
-    rules += [
-        "deny deny_status 405 if METH_CONNECT",
+    return [
         f"set-var(txn.route) {HOST},{wildcard},map_str({maps.HOSTS}) unless {_HAS_ROUTE}",
         *_path_rules(),
-        f"deny deny_status 404 unless {_HAS_ROUTE}",
     ]
+
+
+def _redirect_rule(config: ProxyConfig) -> str:
     location = f"https://%[{HOST}]{_port_suffix(config)}%[pathq]"
-    rules.append(
-        f"redirect code 308 location {location} if {_IS_PLAIN} !{_has_flag(maps.ALLOWS_HTTP)}"
-    )
-    return [
-        *(f"acl forwarder src {parse_network(network)}" for network in config.forwarded_from),
-        *(f"http-request {rule}" for rule in rules),
-        *([f"use_backend {WEBHOOKS} if {_IS_WEBHOOK}"] if config.has_webhooks else []),
-        f"use_backend %[{_field(maps.BACKEND)}] if {_HAS_ROUTE}",
-        f"default_backend successor_{scheme_of(is_tls=is_tls)}",
-    ]
+    return f"redirect code 308 location {location} if {_IS_PLAIN} !{_has_flag(maps.ALLOWS_HTTP)}"
+
+
+def _forwarder_acl(config: ProxyConfig) -> list[str]:
+    return [f"acl forwarder src {parse_network(network)}" for network in config.forwarded_from]
 
 
 def _forwarder_rules(config: ProxyConfig) -> list[str]:
@@ -223,6 +309,7 @@ def backend_rules() -> list[str]:
     path = _field(maps.PATH) + "," + _regsub(f"^{maps.ABSENT}$", "/")
     cookie = f'{STICKY_COOKIE}=%[srv_name]"; "Path=%[{path}]"; HttpOnly; SameSite=Lax"'
     has_moved = "{ var(txn.sticky) -m found } !{ srv_name,strcmp(txn.sticky) eq 0 }"
+    has_moved += f" !{{ srv_name -m beg {pools.FALLBACK} }}"
     secure = f"""%[var(txn.scheme),{_regsub("^http$", "")},{_regsub("^https$", "; Secure")}]"""
     return [
         *(f"http-request {rule}" for rule in rules),
@@ -238,10 +325,10 @@ def _rate_rules() -> list[str]:
         f"set-var(req.limit) {_field(maps.RATE)} if {_has(maps.RATE)}",
         # An IPv6 client has a whole /64.
         f"set-var(req.network) var(req.address),bytes(0,16) if {_has(maps.RATE)}",
-        f"set-var(req.client) be_name,concat(:,req.network) if {_has(maps.RATE)}",
+        f"set-var(req.client) {_field(maps.BACKEND)},concat(:,req.network) if {_has(maps.RATE)}",
     ]
     for seconds in RATE_PERIODS.values():
-        applies = f"{{ {_field(maps.PERIOD)} -m str {seconds} }}"
+        applies = f"{{ {_field(maps.PERIOD)} -m str {seconds} }} !{{ var(req.counted) -m found }}"
         rate = f"var(req.client),table_http_req_rate(rate{seconds})"
         rules += [
             (
@@ -288,3 +375,5 @@ def login_rules(userlist: str) -> list[str]:
 
 STICKY_RULE = "use-server %[var(txn.sticky)] if { var(txn.sticky) -m found }"
 """Each backend needs its own copy, since a section of defaults cannot hold it."""
+TURN_RULE = "use-server %[var(req.task),field(1,:)] if { sc2_inc_gpc0 -m found }"
+"""Follows `STICKY_RULE`, and ends the turn: a request that is denied or sticky takes none."""

@@ -34,6 +34,6 @@ core.register_filter("respond", Respond, function(class) return class end)
 """
 
 RESPOND_RULES = ("filter lua.respond", "http-after-response set-var(txn.answered) bool(1)")
-"""Makes a frontend answer every request, with 502 if nothing else does."""
+"""Makes a backend answer every request, with 502 if nothing else does."""
 
 TEXT = _ALWAYS_RESPOND + forwardauth.SCRIPT

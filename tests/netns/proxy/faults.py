@@ -10,7 +10,7 @@ import struct
 from proto.routing.proxy import Server
 from tests.support.listeners import stop_accepting
 
-FAULTS = ("unread", "closed", "reset", "garbage", "partial", "silent")
+FAULTS = ("unread", "closed", "reset", "garbage", "gateway", "partial", "silent")
 HTTP2_FAULTS = ("closed", "refused")
 _PAGE = b"HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nContent-Length: 2\r\n\r\nok"
 _PARTIAL = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n"
@@ -64,6 +64,12 @@ class FaultyTasks:
             writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
         elif fault == "garbage":
             writer.write(b"no HTTP\r\n\r\n")
+        elif fault == "gateway":
+            writer.write(_PAGE.replace(b"200 OK", b"502 Bad Gateway"))
+            return True
+        elif fault == "hinted":
+            writer.write(b"HTTP/1.1 103 Early Hints\r\nLink: </a.css>\r\n\r\n")
+            await asyncio.sleep(0.05)
         elif fault == "partial":
             writer.write(_PARTIAL)
             await asyncio.sleep(0.05)

@@ -111,6 +111,7 @@ class Task:
     def __init__(self, name, address):
         self.server = Server(task_id=name, address=address, port=8000)
         self.requests = []
+        self.connections = []
         self.release = asyncio.Event()
         self.runner = web.ServerRunner(
             web.Server(self.handle, access_log=None, max_field_size=1 << 17), shutdown_timeout=0.01
@@ -124,6 +125,7 @@ class Task:
     async def handle(self, request):
         """Record and answer a request."""
         self.requests.append(f"{request.method} {request.raw_path}")
+        self.connections.append(request.transport)
         if request.path == "/socket":
             websocket = web.WebSocketResponse()
             await websocket.prepare(request)

@@ -11,6 +11,7 @@ from proto.routing.proxy import ProxyConfig
 from tests.netns.proxy.faults import FAULTS, HTTP2_FAULTS, FaultyTasks
 from tests.netns.proxy.harness import DEADLINE_SECONDS, until
 from tests.support import needs
+from worker.proxy import pools
 
 pytestmark = pytest.mark.netns
 
@@ -24,10 +25,11 @@ REQUESTS = {
 }
 
 
-@pytest.fixture
-async def tasks(site):
-    """Faulty tasks behind the proxy."""
-    site.config = ProxyConfig(has_access_log=True)
+@pytest.fixture(params=["logged", "pooled"])
+async def tasks(site, request, monkeypatch):
+    """Faulty tasks behind the proxy, which uses its pools only without the access log."""
+    monkeypatch.setattr(pools, "_SHORT_TIMEOUT_SECONDS", 0)
+    site.config = ProxyConfig(has_access_log=request.param == "logged")
     (site.directory / "large").write_bytes(bytes(1 << 21))
     async with FaultyTasks().running() as running:
         await site.serve(
@@ -88,9 +90,14 @@ async def test_every_fault_with_every_client(site, tasks):
         lines = (site.directory / "state/access.log").read_text().splitlines()
         return [entry for entry in map(json.loads, lines) if entry["path"] != "/"]
 
-    await until(lambda: len(logged()) >= sum(attempts.values()))
-    failed = [entry["path"] for entry in logged() if entry["termination"] != "--"]
-    assert {path: failed.count(path) for path in attempts} == attempts
+    if site.config.has_access_log:
+        await until(lambda: len(logged()) >= sum(attempts.values()))
+        failed = [
+            entry["path"]
+            for entry in logged()
+            if entry["termination"] != "--" or entry["status"] == 502
+        ]
+        assert {path: failed.count(path) for path in attempts} == attempts
     errors = sum(row.errors for row in await site.proxy.counters() if row.task_id)
     assert errors >= sum(attempts.values())
 

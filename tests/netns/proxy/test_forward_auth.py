@@ -75,6 +75,7 @@ async def test_admitted_request_has_only_the_services_identity(sso):
     (question,) = sso.requests
     assert (question.method, question.raw_path) == ("GET", "/verify?group=a%2Cb")
     assert {name.lower(): value for name, value in question.headers.items()} == {
+        "connection": "close",
         "host": "shop.test",
         "cookie": "session=alice",
         "x-forwarded-method": "POST",

@@ -176,6 +176,10 @@ async def test_task_that_speaks_only_tls(either, tmp_path):
     pids = either.pids
     await either.serve(["web.1"], web="shop.test:8000,protocol=https")
     assert ((await get("shop.test")).task, pids <= either.pids) == ("web.1", True)
+    assert (await get("shop.test", method="POST")).task == "web.1"
+    # A TLS transport needs several steps of the loop to close, so the pool's must end first.
+    await either.proxy.apply(None)
+    await until(lambda: not task.runner.server.connections)
 
 
 async def test_headers_of_64_kib(site):

@@ -59,6 +59,7 @@ async def test_runs_unprivileged_and_leaves_no_secret_on_disk(site):
     assert (status["Groups"].split(), int(status["CapPrm"], 16)) == ([], 0)
     assert {path.name for path in Path(f"/proc/{pid}/root").iterdir()} == {
         "auth.sock",
+        "fallback.sock",
         "http.sock",
         "https.sock",
     }
@@ -156,8 +157,9 @@ async def test_idle_connection_of_a_replaced_process_reaches_the_new_tasks(site)
     assert counted == {"web.1": 2, "web.2": 1}
 
 
-async def test_no_request_fails_during_updates_reloads_and_daemon_restarts(site):
-    """The requests are POSTs, which HAProxy does not repeat."""
+@pytest.mark.parametrize(("method", "body"), [("POST", b"x"), ("GET", b"")])
+async def test_no_request_fails_during_updates_reloads_and_daemon_restarts(site, method, body):
+    """HAProxy does not repeat a POST, and sends a GET on a pooled connection."""
     await site.serve(["web.0"], web=ROUTE)
     statuses = collections.Counter()
     is_done = False
@@ -166,7 +168,7 @@ async def test_no_request_fails_during_updates_reloads_and_daemon_restarts(site)
         while not is_done:
             with contextlib.closing(await asyncio.to_thread(Client)) as client:
                 for _ in range(5):
-                    response = await client.request("shop.test", method="POST", body=b"x")
+                    response = await client.request("shop.test", method=method, body=body)
                     statuses[response.status] += 1
                     if response.headers["connection"] == "close":
                         break

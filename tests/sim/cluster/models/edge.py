@@ -117,6 +117,9 @@ class Edge:
             return None
         host, proxy = self._rng.choice(proxies)
         answer = proxy.answer(name)
+        if not self.list_reached(host, answer):
+            # A pool's fallback.
+            answer = proxy.answer(name, is_read=False)
         if not (reached := self.list_reached(host, answer)):
             with proxy.count_request(
                 answer.backend, None, 503 if answer.servers else answer.status

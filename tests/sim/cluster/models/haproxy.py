@@ -10,17 +10,18 @@ import re
 import signal
 import socket
 from collections import Counter
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import NamedTuple
 from unittest import mock
 
 from proto.errors import RuntimeFailedError
+from worker.proxy.pools import TURN_PARTS
 
 _START_SECONDS, _COMMAND_SECONDS = 0.05, 0.0005
 _COLUMNS = (
-    *("stot", "scur", "ctime", "rtime", "srv_abrt", "cli_abrt", "econ", "eresp"),
+    *("stot", "scur", "ctime", "rtime", "srv_abrt", "cli_abrt", "econ", "eresp", "wretr"),
     *("hrsp_2xx", "hrsp_3xx", "hrsp_4xx", "hrsp_5xx", "hrsp_other"),
 )
 
@@ -96,7 +97,7 @@ class HAProxy:
         wanted = f"{entry.removeprefix('paths:')}{path}/"
         return paths.get(max(filter(wanted.startswith, paths), key=len, default=""), "")
 
-    def answer(self, host, path="/", *, is_tls=True, source="203.0.113.1", user=""):
+    def answer(self, host, path="/", *, is_tls=True, source="203.0.113.1", user="", is_read=True):
         """Route a request. A user is taken to know the password."""
         if self._thumbprint and path.startswith("/.well-known/acme-challenge/"):
             return Answer(200, f"{path.rpartition('/')[2]}.{self._thumbprint}")
@@ -113,10 +114,23 @@ class HAProxy:
         ):
             if applies:
                 return Answer(status, backend=backend)
+        if is_read and (pooled := self._list_pooled(name)):
+            return Answer(200, "", pooled, self._backends[f"{name}.pool"])
         servers = tuple(s for s in backend.servers.values() if s.is_enabled and s.weight)
         return (
             Answer(200, "", servers, backend) if servers else Answer(503, backend.page, (), backend)
         )
+
+    def _list_pooled(self, backend):
+        """Return the servers of a backend's pool, with the weights that their turns give them."""
+        turns, parts = self._maps["turns.map"], Counter()
+        for i in range(int(turns.get(backend, 0))):
+            turn = turns.get(f"{backend}:{i}", "")
+            name, kept, other = turn.split(":") if ":" in turn else (turn, 0, turn)
+            parts[name] += int(kept)
+            parts[other] += TURN_PARTS - int(kept)
+        servers = self._backends[f"{backend}.pool"].servers.items()
+        return tuple(replace(s, weight=parts[n]) for n, s in servers if s.is_enabled and parts[n])
 
     @contextlib.contextmanager
     def count_request(self, backend, server, status):

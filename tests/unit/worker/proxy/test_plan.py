@@ -12,9 +12,9 @@ from proto.routing.proxy import (
     Server,
 )
 from proto.routing.routes import RouteOptions
-from worker.proxy import accesslog, config, plan
+from worker.proxy import accesslog, config, maps, plan, pools
 from worker.proxy.counters import Row, Tally
-from worker.proxy.target import Target, certificate_of, target_of
+from worker.proxy.target import Endpoint, Target, certificate_of, target_of
 
 WEB = Backend(service_id="web", service_name="web", port=80)
 SHOP = ProxyRoute(host="shop.test", backends=(WEB,))
@@ -104,11 +104,35 @@ def test_servers_are_added_before_the_maps_change_and_disabled_after():
     wanted = target(SHOP, ProxyRoute(host="shop.test", path="/a"), web=servers(1, start=1))
     planned = plan.plan_routes(layout, wanted)
     assert verbs(planned.commands) == [
-        *("add server", "enable health", "enable server"),
-        *("add map", "add map", "add map", "set map", "disable server"),
+        *("add server", "enable health", "enable server") * 2,
+        *("set map", "add map", "add map", "add map", "set map"),
+        *("disable server",) * 2,
     ]
     assert planned.is_complete
     assert plan.plan_routes(planned.layout, wanted).commands == []
+
+
+def test_process_without_pools_gets_no_command_for_them():
+    """One of version 0.2.0 is changed in place until its successor runs."""
+    layout = plan.fresh_layout(target(SHOP, web=servers(1)), "")
+    del layout.maps[maps.TURNS], layout.servers["r0.pool"]
+    for start in (1, 2):
+        planned = plan.plan_routes(layout, target(SHOP, web=servers(1, start)))
+        assert [command.split()[2][:3] for command in planned.commands] == ["r0/"] * 4
+        layout = planned.layout
+
+
+@pytest.mark.parametrize("weights", [(256,), (256, 256), (1, 256), (256, 3, 256, 90, 2, 255)])
+def test_turns_give_each_server_its_share(weights):
+    """The parts that a server keeps and gets add up to its weight."""
+    endpoints = {f"s{i}": Endpoint("t", "", False, weight) for i, weight in enumerate(weights)}
+    parts = dict.fromkeys(endpoints, 0)
+    for turn in pools.plan_turns(endpoints):
+        name, kept, other = turn.split(":") if ":" in turn else (turn, 0, turn)
+        parts[name] += int(kept)
+        parts[other] += pools.TURN_PARTS - int(kept)
+    expected = [weight / sum(weights) * sum(parts.values()) for weight in weights]
+    assert list(parts.values()) == pytest.approx(expected, abs=len(weights))
 
 
 def test_task_at_another_address_needs_a_reload():
@@ -138,6 +162,15 @@ def test_request_in_flight_is_not_counted_for_the_proxy_later():
     first = tally.advance([served, Row("r0", "BACKEND", 1, 1, 0, 0)], layout)
     assert first == [RouteCounters("shop.test", "t0", 2, 1, 1.0)]
     assert tally.advance([served, Row("r0", "BACKEND", 0, 2, 1, 0)], layout) == []
+
+
+def test_failure_in_a_pool_counts_once():
+    """A close is a retry, a timeout is a failure, and a reset is both."""
+    layout, tally = plan.fresh_layout(target(SHOP, web=servers(1)), ""), Tally()
+    (name,) = layout.servers["r0.pool"]
+    for retries, failed in ((1, 0), (1, 1), (2, 2)):
+        row = Row("r0.pool", name, 0, failed, failed, 0, failures=failed, retries=retries)
+        assert tally.advance([row], layout) == [RouteCounters("shop.test", "t0", 1, 1, 0)]
 
 
 def test_full_access_log_is_moved_and_its_writer_goes_on(tmp_path):

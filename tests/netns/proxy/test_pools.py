@@ -1,0 +1,125 @@
+"""Reads on pooled connections, and their fallback to new ones."""
+
+import asyncio
+import collections
+import contextlib
+
+import pytest
+
+from proto.routing.proxy import ProxyConfig, Server
+from tests.netns.proxy.harness import Client, Task, get, until
+from worker.proxy import plan
+
+pytestmark = pytest.mark.netns
+
+ROUTE = "shop.test:8000"
+
+
+class ClosingTask(Task):
+    """Closes a connection without a response if `must_close` says so."""
+
+    async def handle(self, request):
+        """A request that meets a closed connection is recorded too."""
+        must_close = self.must_close(request.transport)
+        response = await super().handle(request)
+        if must_close:
+            request.transport.close()
+        return response
+
+
+async def start_closing_task(site, must_close):
+    """Start the task `web.0`."""
+    task = site.tasks["web.0"] = ClosingTask("web.0", "127.4.0.1")
+    task.must_close = must_close
+    await task.start()
+    return task
+
+
+@pytest.fixture(params=["configured", "added"])
+async def site(site, request, monkeypatch):
+    """A proxy that keeps idle connections, and gets its routes at its start or afterwards."""
+    monkeypatch.setattr(plan, "_POOL", "pool-max-conn -1 pool-purge-delay 1h")
+    if request.param == "added":
+        await site.serve([])
+    return site
+
+
+async def test_only_reads_share_connections(site):
+    """The task is asked to close any other connection, so that it meets no reset."""
+    await site.serve(["web.1"], web=ROUTE)
+    connections = site.tasks["web.1"].connections
+    with contextlib.closing(Client()) as client:
+        for method in ("GET", "HEAD", "OPTIONS") * 4:
+            assert (await client.request("shop.test", method=method)).status == 200
+        assert len(set(connections)) < 4
+        for method, body in (("POST", b""), ("POST", b"x"), ("PUT", b"x"), ("GET", b"x")):
+            response = await client.request("shop.test", method=method, body=body)
+            assert response.seen["headers"]["connection"] == ["close"]
+            assert connections.count(connections[-1]) == 1
+
+
+async def test_task_that_closes_idle_connections_fails_no_request(site):
+    """It does so at the worst moment: as the next request arrives."""
+    task = await start_closing_task(site, lambda connection: connection in task.connections)
+    await site.serve(["web.0"], web=ROUTE)
+    with contextlib.closing(Client()) as client:
+        for method in ("GET", "POST", "GET") * 5:
+            assert (await client.request("shop.test", method=method)).status == 200
+    assert task.requests.count("POST /") == 5
+    assert task.requests.count("GET /") > 10
+
+
+async def test_failed_read_goes_to_the_next_task_and_counts_for_both(site):
+    """An update's comparison of tasks must see the failure that the client does not."""
+    await start_closing_task(site, lambda _: True)
+    await site.serve(["web.0", "web.1"], web=ROUTE)
+    assert {(await get("shop.test")).task for _ in range(6)} == {"web.1"}
+    counted = {row.task_id: (row.requests, row.errors) for row in await site.proxy.counters()}
+    assert counted == {"web.0": (6, 6), "web.1": (6, 0)}
+
+
+async def test_read_passes_tasks_that_refuse_it(site):
+    """One repetition would not be enough."""
+    closed = [Server(task_id=f"web.0{i}", address=f"127.2.0.{i}", port=8000) for i in (1, 2, 3)]
+    await site.serve([*closed, "web.1"], web=ROUTE)
+    assert {(await get("shop.test")).task for _ in range(8)} == {"web.1"}
+    rows = await site.proxy.counters()
+    assert (sum(row.requests for row in rows), sum(row.errors for row in rows)) == (8, 0)
+
+
+async def test_options_apply_once_to_a_repeated_read(site):
+    """The task sees the same request as from the pool, and the rate limit counts one."""
+    site.config = ProxyConfig(forwarded_from=("127.0.0.0/8",))
+    task = await start_closing_task(site, lambda _: len(task.requests) == 1)
+    await site.serve(["web.0"], web="shop.test/a:8000,strip,hsts,compress,rate=2/h,allow=192.0.2.7")
+    headers = ["X-Forwarded-For: 192.0.2.7", "X-Forwarded-Proto: https", "X-Forwarded-Prefix: /b"]
+    first, repeated, last = [
+        await get("shop.test", "/a/a/x?q", headers=headers, port=80) for _ in range(3)
+    ]
+    assert task.requests == ["GET /a/x?q"] * 3
+    assert repeated.seen["headers"] == first.seen["headers"] | {"connection": ["close"]}
+    assert sorted(repeated.headers.keys()) == sorted(first.headers.keys())
+    assert last.status == 429
+
+
+async def test_read_of_a_replaced_process_is_repeated_on_its_own_route(site):
+    """The new process has given the name of the route's backend to another route."""
+    old = await start_closing_task(site, lambda _: True)
+    await site.serve(["web.0"], web=ROUTE)
+    held = asyncio.create_task(get("shop.test", "/hold"))
+    await until(lambda: old.requests)
+    await site.serve(["other.1", "web.1"], other="a.test:8000,hsts", web=ROUTE)
+    for task in site.tasks.values():
+        task.release.set()
+    assert (await held).task == "web.1"
+
+
+@pytest.mark.parametrize("options", ["", ",sticky"])
+async def test_redirects_take_no_turn(site, options):
+    """Otherwise clients that send two requests each would all reach one of two tasks."""
+    await site.serve(["web.1", "web.2"], web=ROUTE + options)
+    reached = collections.Counter()
+    for _ in range(8):
+        assert (await get("shop.test", port=80)).status == 308
+        reached[(await get("shop.test")).task] += 1
+    assert min(reached["web.1"], reached["web.2"]) >= 3
