@@ -196,6 +196,7 @@ class Dispatcher:
         self._check_leader()
         term = self._store.term
         async with self._store.watch(*WATCHED_KINDS) as watch:
+            watch.batch_bursts(Service)
             networks = await read_networks(watch)
             leadership = Leadership(
                 self._clock,

@@ -164,6 +164,7 @@ class Orchestrator:
     async def run(self) -> None:
         """Run until cancelled."""
         async with self._store.watch(*_WATCHED) as watch:
+            watch.batch_bursts(Service)
             self._usage = None
             while True:
                 try:

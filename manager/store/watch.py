@@ -21,6 +21,8 @@ from proto.objects import Object
 from proto.system.waiting import Changes
 
 WATCH_EVENTS_MAX = 10_000
+_BATCH_SECONDS = 0.01
+_BURST_WAKEUPS = 8
 
 
 class Created(msgspec.Struct, frozen=True, gc=False):
@@ -82,6 +84,17 @@ class Watch:
         self._must_resync = False
         self._is_closed = False
         self._waiter: asyncio.Future[None] | None = None
+        self._batched_kind: type[Object] | None = None
+        # Each wake-up for that kind moves this on by `_BATCH_SECONDS`, as in a leaky bucket.
+        self._budget_used_until = float("-inf")
+        self._timer: asyncio.TimerHandle | None = None
+
+    def batch_bursts(self, kind: type[Object]) -> None:
+        """In a long burst of changes of one type, wake the consumer once in `_BATCH_SECONDS`.
+
+        Any other event wakes it at once. Only the wake-up waits: events are queued as always.
+        """
+        self._batched_kind = kind
 
     async def __aenter__(self) -> Self:
         self.view = self._committed()
@@ -148,13 +161,27 @@ class Watch:
         if not changes:
             return
         if self._event_count + len(changes) > WATCH_EVENTS_MAX:
-            self._batches.clear()
-            self._event_count = 0
-            self._must_resync = True
+            self.resync()
+            return
+        self._batches.append(changes)
+        self._event_count += len(changes)
+        if self._waiter is None or self._waiter.done():
+            return
+        kind = self._batched_kind
+        if kind is None or any(type(change.new or change.old) is not kind for change in changes):
+            self._wake()
+        elif self._timer is None:
+            self._wake_within_budget(self._waiter.get_loop())
+
+    def _wake_within_budget(self, loop: asyncio.AbstractEventLoop) -> None:
+        now = loop.time()
+        used_until = max(self._budget_used_until, now) + _BATCH_SECONDS
+        limit = now + _BURST_WAKEUPS * _BATCH_SECONDS
+        self._budget_used_until = min(used_until, limit + _BATCH_SECONDS)
+        if used_until <= limit:
+            self._wake()
         else:
-            self._batches.append(changes)
-            self._event_count += len(changes)
-        self._wake()
+            self._timer = loop.call_later(self._budget_used_until - limit, self._wake)
 
     def resync(self) -> None:
         """Queue a `Resync` in place of all other events: a snapshot has replaced the state."""
@@ -169,6 +196,9 @@ class Watch:
         self._wake()
 
     def _wake(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
         if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)
 

@@ -11,7 +11,7 @@ import pytest
 from manager.store import Created, Deleted, Resync, Store, Transaction, Updated
 from manager.store import watch as watch_module
 from proto.errors import InvariantViolationError
-from proto.objects import Task
+from proto.objects import Service, Task
 
 replace = msgspec.structs.replace
 
@@ -145,3 +145,51 @@ async def test_waiting_can_be_cancelled(store: Store, make_task: Any):
         await asyncio.wait([waiting])
         await store.update(lambda tx: tx.create(make_task("t1")))
         assert [event.new.id for event in await anext(watch)] == ["t1"]
+
+
+async def _start_waiting(watch):
+    waiting = asyncio.ensure_future(anext(watch))
+    await asyncio.sleep(0)
+    return waiting
+
+
+@pytest.mark.parametrize("end", ["other kind", "resync", "close"])
+async def test_burst_waits_until_another_event(store, make_service, make_task, monkeypatch, end):
+    """Only the first changes of a burst wake at once; the order of events stays."""
+    monkeypatch.setattr(watch_module, "_BATCH_SECONDS", 3600.0)
+    monkeypatch.setattr(watch_module, "_BURST_WAKEUPS", 2)
+    change, other = Created(new=make_service("s1")), Created(new=make_task("t1"))
+    async with store.watch() as watch:
+        watch.batch_bursts(Service)
+        for is_prompt in (True, True, False):
+            waiting = await _start_waiting(watch)
+            watch.publish((change,))
+            await asyncio.sleep(0)
+            assert waiting.done() == is_prompt
+        if end == "other kind":
+            watch.publish((change, other))
+            assert (*await waiting, *watch.drain()) == (change, change, other)
+        elif end == "resync":
+            watch.resync()
+            assert await waiting == (Resync(store.view()),)
+        else:
+            watch.close()
+            with pytest.raises(StopAsyncIteration):
+                await waiting
+
+
+async def test_last_change_of_a_burst_wakes_the_consumer(store, make_service, monkeypatch):
+    """Also if a consumer that had given up waiting has left a timer behind."""
+    monkeypatch.setattr(watch_module, "_BURST_WAKEUPS", 0)
+    changes = (Created(new=make_service("s1")),)
+    async with store.watch() as watch:
+        watch.batch_bursts(Service)
+        for gives_up in (False, True, False, False):
+            waiting = await _start_waiting(watch)
+            watch.publish(changes)
+            if gives_up:
+                waiting.cancel()
+                await asyncio.wait([waiting])
+                assert watch.drain() == changes
+            else:
+                assert await waiting == changes
