@@ -12,6 +12,7 @@ from __future__ import annotations
 import hashlib
 import ipaddress
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 
 import msgspec
 
@@ -23,6 +24,8 @@ from proto.networking.fixed_addresses import IPAddress
 from proto.objects import Network, NetworkAddresses, RetiringService, SubnetConfig
 
 _HASH_BYTES = 8
+# Parsing a subnet takes longer than finding a free address in it.
+_CACHED_RANGES = 64
 
 
 class Range(msgspec.Struct, frozen=True):
@@ -57,13 +60,18 @@ def range_of(config: SubnetConfig) -> Range:
     The network's own address, its broadcast address, the gateway and those that the spec reserves
     may not.
     """
-    subnet = ipaddress.ip_network(config.subnet)
-    part = ipaddress.ip_network(config.ip_range or config.subnet)
-    reserved = {
-        int(subnet.network_address),
-        int(ipaddress.ip_address(config.gateway)),
-        *(int(ipaddress.ip_address(address)) for address in config.reserved.values()),
-    }
+    addresses = _parse_range(config.subnet, config.ip_range, config.gateway)
+    if not config.reserved:
+        return addresses
+    reserved = {int(ipaddress.ip_address(address)) for address in config.reserved.values()}
+    return msgspec.structs.replace(addresses, reserved=addresses.reserved | reserved)
+
+
+@lru_cache(maxsize=_CACHED_RANGES)
+def _parse_range(cidr: str, ip_range: str, gateway: str) -> Range:
+    subnet = ipaddress.ip_network(cidr)
+    part = ipaddress.ip_network(ip_range or cidr)
+    reserved = {int(subnet.network_address), int(ipaddress.ip_address(gateway))}
     if subnet.version == 4:  # noqa: PLR2004 -- the version of the protocol
         reserved.add(int(subnet.broadcast_address))
     return Range(

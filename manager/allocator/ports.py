@@ -49,10 +49,12 @@ def allocate_ports(
         ResourceExhaustedError: no number is free.
     """
     wanted = spec.ports if spec is not None else ()
-    reserved = _needed_ports(view) if wanted else {}
-    needed = reserved | _proxy_ports(view) if wanted else {}
+    if not wanted:
+        return ()
+    reserved = _needed_ports(view)
+    needed = reserved | _proxy_ports(view)
     owners = _Owners(view, service_id, len(wanted))
-    proxies = list(view.table(ProxySettings)) if wanted else []
+    proxies = list(view.table(ProxySettings))
     for port in wanted:
         key = (port.protocol, port.published_port)
         is_beside = any(_fits_beside(row, port.publish_mode) for row in proxies)
