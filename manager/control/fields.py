@@ -122,6 +122,8 @@ def _host_ports(spec: ServiceSpec) -> int:
 def _comparable(spec: ServiceSpec) -> ServiceSpec:
     """Leave out what a manager completes in references, so that a stored one equals a request's."""
     replace, container = msgspec.structs.replace, spec.task.container
+    if not (container.secrets or container.configs or spec.task.networks):
+        return spec
     container = replace(
         container,
         secrets=tuple(SecretReference(file=secret.file) for secret in container.secrets),

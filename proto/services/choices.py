@@ -84,7 +84,7 @@ class Count(NamedTuple):
     def of(self, labels: Mapping[str, str]) -> int:
         """Return the number in an object's labels, or the default."""
         text = labels.get(self.label, "")
-        number = int(text) if re.fullmatch(r"[0-9]{1,9}", text) else 0
+        number = int(text) if text and re.fullmatch(r"[0-9]{1,9}", text) else 0
         return number if self.least <= number <= self.most else self.default
 
     def check(self, labels: Mapping[str, str]) -> None:

@@ -6,8 +6,9 @@ length. So a spec that was stored before a rule existed can still be scaled and 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import cache
+from itertools import groupby
 from typing import Any, NamedTuple
 
 import msgspec
@@ -44,10 +45,7 @@ def check_fields(table: Iterable[Field], spec: object, former: object = None) ->
     Raises:
         InvalidError: the message names the field.
     """
-    for field in table:
-        path = _split_path(field.attribute)
-        if not (value := _value_of(spec, path)) or value == (known := _value_of(former, path)):
-            continue
+    for field, value, known in _list_changed(table, spec, former):
         entries, known_entries = _entries(value), _entries(known) if known else ()
         if len(entries) > max(field.entries_max, len(known_entries)):
             raise InvalidError(
@@ -64,9 +62,31 @@ def check_fields(table: Iterable[Field], spec: object, former: object = None) ->
             raise InvalidError(f"invalid {field.name}: {error.message}") from None
 
 
+def _list_changed(
+    table: Iterable[Field], spec: object, former: object
+) -> Iterator[tuple[Field, object, object]]:
+    """Yield the fields that are set and changed, with their new and former values."""
+    for path, fields in _group_by_parent(tuple(table)):
+        parent, former_parent = _value_of(spec, path), _value_of(former, path)
+        if parent is None or parent == former_parent:
+            continue
+        for name, field in fields:
+            if value := getattr(parent, name):
+                known = None if former_parent is None else getattr(former_parent, name)
+                if value != known:
+                    yield field, value, known
+
+
 @cache
-def _split_path(attribute: str) -> tuple[str, ...]:
-    return tuple(attribute.split("."))
+def _group_by_parent(
+    table: tuple[Field, ...],
+) -> list[tuple[tuple[str, ...], list[tuple[str, Field]]]]:
+    """Group adjacent fields by the path of their struct, each with its name in that struct."""
+    groups = groupby(table, lambda field: tuple(field.attribute.split(".")[:-1]))
+    return [
+        (path, [(field.attribute.rpartition(".")[2], field) for field in fields])
+        for path, fields in groups
+    ]
 
 
 def _value_of(spec: object, path: tuple[str, ...]) -> object:
