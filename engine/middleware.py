@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import logging
+from functools import lru_cache
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
@@ -157,14 +159,21 @@ async def access_logged(request: web.Request, handler: Handler) -> web.StreamRes
     response = await handler(request)
     seconds = loop.time() - start
     request.app[API_FIGURES].note(request, response, seconds)
-    log.debug(
-        "request_served",
-        method=request.method,
-        path=request.path,
-        status=response.status,
-        seconds=round(seconds, 6),
-    )
+    if _logs_debug(structlog.get_config()["wrapper_class"]):
+        log.debug(
+            "request_served",
+            method=request.method,
+            path=request.path,
+            status=response.status,
+            seconds=round(seconds, 6),
+        )
     return response
+
+
+@lru_cache(maxsize=1)
+def _logs_debug(_wrapper_class: type) -> bool:
+    """Ask once for each log level, which has its own class: each use of `log` builds a logger."""
+    return bool(log.is_enabled_for(logging.DEBUG))
 
 
 def _has_disk_fault(request: web.Request) -> bool:

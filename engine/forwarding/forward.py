@@ -171,10 +171,10 @@ class Forwarder:
     async def _try(
         self, request: web.Request, handler: Handler, kind: Kind, attempt: Attempt
     ) -> web.StreamResponse | _Unsettled:
-        leader = self._peers.leader()
         is_leader = self._peers.is_leader
         if is_leader:
             return await _answer_here(request, handler, attempt)
+        leader = self._peers.leader()
         own = self._session.own().node_id
         if leader is None or place_of(own, leader, is_leader=is_leader) is not Destination.THERE:
             return _Unsettled(Ended.NOTHING_DONE)

@@ -15,11 +15,11 @@ async def refresh_volumes(
     request: web.Request, specs: Sequence[ServiceSpec], changed: Sequence[Service] = ()
 ) -> None:
     """Update the cluster's table, if some new specs or the services that change have volumes."""
-    from manager.store.left_data import has_volumes  # noqa: PLC0415 -- only on a manager
-
     mounts = (mount for spec in specs for mount in spec.task.container.mounts)
     if not changed and not any(mount.type == "volume" for mount in mounts):
         return
+    from manager.store.left_data import has_volumes  # noqa: PLC0415 -- only on a manager
+
     view = backend_of(request).control().view()
     keeps = any(KEEP_VOLUMES in spec.task.container.labels for spec in specs)
     if keeps or any(has_volumes(view, spec) for spec in (*specs, *(row.spec for row in changed))):
