@@ -16,14 +16,19 @@ _DATA_FOLDER = re.compile(
     r".*data|(.*[-_.])?(data|uploads?|storage|media|logs?|cache|backups?|state|letsencrypt)"
     r"([-_.].*|\d*)"
 )
-_DATA_FILE = re.compile(r".*\.(db|sqlite3?|duckdb|rdb|aof|log)|acme\.json")
+_DATA_FILE = re.compile(r".*\.(rdb|aof|log)|acme\.json")
 _SERVER_FILES = frozenset({"PG_VERSION", "ibdata1", "WiredTiger"})
 _SERVER_TARGET = re.compile(r"/(var/lib|bitnami)/[^/]+(/data)?|/data/db")
 
 
 def is_data_file(path: str) -> bool:
     """Tell whether a file is one that programs write to."""
-    return _DATA_FILE.fullmatch(posixpath.basename(path).lower()) is not None
+    return is_database_file(path) or bool(_DATA_FILE.fullmatch(posixpath.basename(path).lower()))
+
+
+def is_database_file(path: str) -> bool:
+    """Tell whether a file is that of a database which keeps a log beside it."""
+    return path.lower().endswith((".db", ".sqlite", ".sqlite3", ".duckdb"))
 
 
 def is_data_folder(source: str, targets: Collection[str], names: Collection[str]) -> bool:

@@ -115,6 +115,8 @@ class _Planner:
             self._plan.replaced_binds.append(path)
             self._warn(source, f"tasks no longer use {path} on their node, which stays as it is")
         top = self._folder.find(source.path)
+        if top is None and "\\" in source.name:
+            raise InvalidError("the project has no such path: separate folders with /")
         if top and not (top.is_folder or stat.S_ISREG(top.mode)):
             raise InvalidError(
                 "a socket or device cannot travel: use its absolute path on the node"
@@ -130,7 +132,8 @@ class _Planner:
                 return replace(mount, note="read-only files, which stay as they are")
             if mount.parts or guessing.is_file_name(source.name, source.targets):
                 raise InvalidError("the project has no such file: add it, or remove the mount")
-            self._warn(source, "it does not exist, so tasks get an empty folder")
+            remedy = f"if they write there, set {_override(source, 'volume')}"
+            self._warn(source, f"it does not exist, so tasks get an empty folder; {remedy}")
             return replace(mount, note="read-only files (none)")
         try:
             entries = self._packer.admit(self._walk(source, mount, top))
@@ -148,30 +151,54 @@ class _Planner:
         if mount.volume != f"{self._stack}_{source.name_object(self._stack)}":
             return replace(mount, note=f"{mount.subpath} in volume {mount.volume}")
         note = f"volume {mount.volume}"
+        if mount.subpath and guessing.is_database_file(source.name):
+            risk = "a crash loses what the database keeps beside this file, such as SQLite's WAL"
+            self._warn(source, f"{risk}: mount a folder for it instead")
         has_content = source.override != EMPTY and self._has_content(source, top)
         if mount.volume in self._volumes:
-            if has_content:
-                note += ", which keeps its data; the project's copy is not uploaded"
-            is_dropped = source.override == EMPTY and not mount.subpath
-            return replace(mount, note=note, parts=[] if is_dropped else mount.parts)
+            return self._keep_volume(source, mount, has_content=has_content)
         if top and has_content:
+            self._check_closed(source)
+            remedy = f"to start without it, set {_override(source, EMPTY)}"
             try:
                 entries = self._list_seed(source, mount, top)
                 parts = self._pack_seed(source, mount, entries)
             except (OSError, InvalidError) as error:
-                if source.override:
-                    raise
                 reason = self._explain(error)
+                if source.override:
+                    bind = "to use it on a node, mount its absolute path"
+                    raise InvalidError(f"{reason}: {bind}; {remedy}") from error
                 self._warn(
                     source, f"its data is NOT uploaded, so its volume starts empty: {reason}"
                 )
             else:
-                remedy = f"to start without it, set {_override(source, EMPTY)}"
                 self._warn(source, f"its data is uploaded this once, to fill its volume; {remedy}")
                 return replace(mount, parts=parts, note=f"new {note}, with {_measure(entries)}")
         blank = [Entry("", top.mode if top else stat.S_IFREG | 0o600)]
         parts = self._pack_seed(source, mount, blank) if mount.subpath else []
         return replace(mount, parts=parts, note=f"new {note}, empty")
+
+    def _keep_volume(self, source: Source, mount: WireMount, *, has_content: bool) -> WireMount:
+        note = f"volume {mount.volume}"
+        if source.name not in self._chooser.stored:
+            remedy = "if that was another project, choose another name"
+            self._warn(source, f"its {note} is left from an earlier stack {self._stack}; {remedy}")
+        if has_content:
+            note += ", which keeps its data; the project's copy is not uploaded"
+            note += (
+                "" if source.override else f" (if it is no data, set {_override(source, FILES)})"
+            )
+        is_dropped = source.override == EMPTY and not mount.subpath
+        return replace(mount, note=note, parts=[] if is_dropped else mount.parts)
+
+    def _check_closed(self, source: Source) -> None:
+        """SQLite keeps committed rows, or a transaction's undo log, beside its database."""
+        for ending in ("-wal", "-journal") if guessing.is_database_file(source.name) else ():
+            if (log := self._folder.find(source.path + ending)) and log.size:
+                raise InvalidError(
+                    f"part of the database is in its {ending} file: stop the program that uses it, "
+                    "or open and close it once with sqlite3"
+                )
 
     def _has_content(self, source: Source, top: Entry | None) -> bool:
         if top is None or not top.is_folder:

@@ -51,6 +51,8 @@ class LocalFolder:
         try:
             return _describe("", self._check(path).stat())
         except FileNotFoundError:
+            if os.path.lexists(path):
+                raise OSError(errno.ENOLINK, "it is a link that leads nowhere") from None
             return None
 
     def list_children(self, path: str) -> list[Entry]:

@@ -39,7 +39,7 @@ from manager.control.services import (
     write_update,
 )
 from manager.control.stacks import obstacles
-from manager.control.stacks.projects import judge_project
+from manager.control.stacks.projects import find_stranded_volumes, judge_project
 from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.specs import SpecChecks, merged_spec, with_files
 from manager.store import Transaction, View
@@ -174,6 +174,10 @@ class _Application:
         for spec, former in self._routed:
             self._attempt("service", spec.name, self._check_routes, spec, former)
         self._check_leftovers([] if deployment.prunes else others)
+        is_new_project = deployment.project and not own
+        self._problems += dict.fromkeys(
+            find_stranded_volumes(tx, self._stack) if is_new_project else ()
+        )
         followers = self._update_other_users(names)
         refuse(self._stack, self._problems, is_denied=self._is_denied)
         for service in sorted(tx.services.find("stack", self._stack), key=lambda s: s.spec.name):

@@ -13,7 +13,7 @@ from manager.control.stacks.request import Deployment
 from manager.control.stacks.state import decode_state
 from manager.store import Transaction, View
 from manager.store.revisions import revisions_of
-from manager.store.volumes.rows import list_bindings
+from manager.store.volumes.rows import belongs_to, expand_for_slot, list_bindings, list_named
 from proto.deployments.projects import (
     FILES,
     HOST,
@@ -31,6 +31,7 @@ from proto.objects import (
     Service,
     StackProject,
     VolumeContent,
+    ownership_of,
 )
 from proto.states import TaskState
 from proto.volumes.anonymous import ORIGIN_LABEL
@@ -178,6 +179,24 @@ def _warn_of_left_data(stored: StackProject | None, deployment: Deployment) -> I
                 f"the data of {mount.source} stays in {noun} {mount.place}, which this deployment "
                 "does not mount"
             )
+
+
+def find_stranded_volumes(view: View, stack: str) -> Iterator[str]:
+    """Yield the data that a new stack would miss, as its predecessor had another collection."""
+    rights = rights_in(view)
+    for service in sorted(view.services.find("stack", stack), key=lambda row: row.spec.name):
+        ownership = ownership_of(service.spec.task)
+        for mount in service.spec.task.container.mounts:
+            name = expand_for_slot(mount.source, service.spec, service.id, 1)
+            rows = [row for row in list_named(view, name) if row.content is not VolumeContent.EMPTY]
+            shown = [row for row in rows if rights.knows("volume", row.collection)]
+            is_own = name.startswith(f"{stack}_")
+            if is_own and shown and not any(belongs_to(row, ownership) for row in rows):
+                yield (
+                    f"volume {name} has its data in {shown[0].collection}, but the stack "
+                    f"would be in {ownership.collection}: deploy with --collection "
+                    f"{shown[0].collection}, or under another name"
+                )
 
 
 def remove_unused_parts(tx: Transaction, stack: str) -> None:

@@ -5,14 +5,17 @@ import pytest
 from manager.control.stacks.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
 from proto.errors import DeniedError, InvalidError, NameConflictError
+from proto.levels import COMPOSE_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     FileSpec,
     FileTarget,
+    LocalVolume,
     Mount,
     NetworkAttachmentConfig,
     NetworkSpec,
     SecretReference,
+    StackProject,
 )
 from tests.unit.access.conftest import BANK, SHOP, replace, spec_of
 from tests.unit.access.test_services import collection_of
@@ -136,3 +139,19 @@ async def test_revisions_end_with_the_last_label_of_their_stack(world):
     await deploy(world, "alice", wanted)
     await world.update("alice", change=lambda spec: replace(spec, labels={}))
     assert len(world.view.stack_revisions) == 0
+
+
+async def test_project_does_not_start_without_its_data_in_another_collection(world):
+    """After `stack rm`, nothing else remembers the collection."""
+    await world.grant("bob", "restricted-control", SHOP)
+
+    def leave_volume(tx):
+        tx.update(replace(tx.cluster, feature_level=COMPOSE_LEVEL))
+        tx.create(LocalVolume(id="n/app_db", name="app_db", collection=SHOP))
+
+    await world.store.update(leave_volume)
+    wanted = deployment(mounts=(Mount("volume", "app_db", "/data"),))
+    wanted = replace(wanted, project=StackProject())
+    with pytest.raises(InvalidError, match=f"deploy with --collection {SHOP}"):
+        await deploy(world, "bob", wanted)
+    await deploy(world, "bob", wanted, SHOP)

@@ -165,3 +165,16 @@ def test_clones_of_a_repository_are_one_project(tmp_path, url):
     assert (
         find_origin(str(tmp_path / "app")) == name_repository(url, "./app/") == "git.test/a/b#app"
     )
+
+
+@pytest.mark.parametrize(
+    ("mount", "setup", "cause"),
+    [
+        ("./a.db:/a.db", "echo > a.db; echo > a.db-wal", "part of the database is in its -wal"),
+        ("./data:/x", "ln -s gone data", "a link that leads nowhere"),
+        (".\\site:/x", "mkdir site", "separate folders with /"),
+    ],
+)
+def test_volume_that_would_lack_data_is_refused(tmp_path, mount, setup, cause):
+    """It is filled only once."""
+    assert cause in plan(tmp_path, mount, setup=setup).problems[0]
