@@ -169,7 +169,15 @@ async def inspect(request: web.Request) -> web.StreamResponse:
 
 
 async def _inspect_project(request: web.Request) -> web.StreamResponse:
-    return json_response(backend_of(request).control().stacks.inspect_project(_name(request)))
+    stacks = backend_of(request).control().stacks
+    found = stacks.inspect_project(_name(request))
+    if found.volumes and not found.meaning:
+        from engine.reach.inventory import refresh_names
+
+        # Whoever starts again has just removed them, and expects the data folders to be uploaded.
+        await refresh_names(request, found.volumes)
+        found = stacks.inspect_project(_name(request))
+    return json_response(found)
 
 
 async def diff(request: web.Request) -> web.StreamResponse:
@@ -226,7 +234,9 @@ ROUTES = (
         _inspect_project,
         "stack.inspect",
         ANY_STACK,
-        consistency=Consistency.FRESH,
+        place=Place.LEADER,
+        retry=Kind.READ,
+        consistency=Consistency.STRICT,
         doc=Doc("Return a stack's meaning, and its mounts.", response=WireStoredProject),
     ),
     Route(

@@ -37,6 +37,7 @@ from proto.states import TaskState
 from proto.volumes.anonymous import ORIGIN_LABEL
 
 LEVEL_PROBLEM = f"Compose's meaning needs feature level {COMPOSE_LEVEL}: upgrade all managers"
+_NO_DATA = frozenset({VolumeContent.EMPTY, VolumeContent.MISSING})
 
 
 class Verdict(NamedTuple):
@@ -59,7 +60,7 @@ def describe_project(view: View, stack: str) -> WireStoredProject:
     project, services = find_project(view, stack), list(view.services.find("stack", stack))
     rights = rights_in(view)
     volumes: list[LocalVolume | ReplicatedVolume] = [
-        *(row for row in view.table(LocalVolume) if row.content is not VolumeContent.EMPTY),
+        *(row for row in view.table(LocalVolume) if row.content not in _NO_DATA),
         *view.table(ReplicatedVolume),
     ]
     names = {
@@ -154,9 +155,7 @@ def _find_left_data(view: View, deployment: Deployment) -> Iterator[str]:
         if name not in wanted and not deployment.prunes:
             continue
         empty = {row.name for row, _ in list_bindings(view, service)} - {
-            row.name
-            for row, _ in list_bindings(view, service)
-            if row.content is not VolumeContent.EMPTY
+            row.name for row, _ in list_bindings(view, service) if row.content not in _NO_DATA
         }
         binds = _list_binds(view, service)
         for mount in service.spec.task.container.mounts:
@@ -188,7 +187,7 @@ def find_stranded_volumes(view: View, stack: str) -> Iterator[str]:
         ownership = ownership_of(service.spec.task)
         for mount in service.spec.task.container.mounts:
             name = expand_for_slot(mount.source, service.spec, service.id, 1)
-            rows = [row for row in list_named(view, name) if row.content is not VolumeContent.EMPTY]
+            rows = [row for row in list_named(view, name) if row.content not in _NO_DATA]
             shown = [row for row in rows if rights.knows("volume", row.collection)]
             is_own = name.startswith(f"{stack}_")
             if is_own and shown and not any(belongs_to(row, ownership) for row in rows):

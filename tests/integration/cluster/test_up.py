@@ -56,6 +56,11 @@ def test_files_follow_the_revision_and_data_stays(lab, tmp_path):
     lab.swarm("m1", "stack", "rm", "--wait", "myshop")
     lab.swarm("m1", "up", "-d", *options)
     await_text(lab, "myshop_web", "/page", "/data/rows", text="two seed+row")
+    lab.swarm("m1", "stack", "rm", "--wait", "myshop")
+    (volume,) = lab.swarm("m1", "volume", "ls", "-q").stdout.split()
+    _eventually(lambda: not lab.swarm("m1", "volume", "rm", volume, check=False).returncode)
+    lab.swarm("m1", "up", "-d", *options)
+    await_text(lab, "myshop_web", "/data/rows", text="seed")
 
 
 def test_stack_of_the_other_meaning_needs_a_confirmation_and_keeps_its_data(lab, tmp_path):
