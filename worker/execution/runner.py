@@ -474,7 +474,7 @@ class Runner:
         seeds = list_archive_targets(assignment, is_seed=True)
 
         def mounts() -> tuple[ContainerMount, ...]:
-            return tuple(self._mounted(one, container_id, ownership, seeds) for one in planned)
+            return tuple(self._mounted(mount, container_id, ownership, seeds) for mount in planned)
 
         if any(one.volume is not None and self._volumes.is_slow(one.volume) for one in planned):
             # A plugin or a file server may not answer: nobody else waits for this thread.

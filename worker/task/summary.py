@@ -178,7 +178,7 @@ def summary_of(
         health="" if machine.health is None else machine.health.value,
         health_results=machine.health_results,
         failing_streak=machine.failing_streak,
-        mounts=tuple(one.shown for one in drop_covered_mounts(assignment, planned)),
+        mounts=tuple(mount.shown for mount in drop_covered_mounts(assignment, planned)),
     )
 
 

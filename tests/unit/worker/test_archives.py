@@ -134,7 +134,7 @@ def test_a_subpath_cannot_leave_the_volume(seed, tmp_path):
     assert not (tmp_path / "new").exists()
 
 
-@pytest.mark.skipif(ME.uid != 0, reason="needs root")
+@pytest.mark.skipif(ME.uid != 0, reason="only root can give files to other users")
 @pytest.mark.parametrize("packed", [SEED, b""], ids=["files", "empty"])
 def test_a_volume_belongs_to_its_first_writer(seed, volume, packed):
     """A web server that only reads may start before the application."""

@@ -84,11 +84,11 @@ async def test_files_are_read_only_and_take_other_mounts(runtime, start, volume,
         ContainerMount("bind", "/ro", str(volume), read_only=True, fill_record=str(volume.parent)),
         ContainerMount("tmpfs", "/app/tmp"),
     )
-    container = await start(files, mounts=mounts, working_dir="/app/work/here")
+    container = await start(files, mounts=mounts, working_dir="/app/deep/here")
     script = f"""/app/run; cat {" ".join(targets)} /app/conf/key; pwd
     stat -c '%a %u:%g' /app/run; touch /app/tmp/new /app/new"""
     assert (await run_shell(runtime, container, script)).splitlines() == [
-        "ran file file file file file key /app/work/here",
+        "ran file file file file file key /app/deep/here",
         "700 1000:1000",
         "touch: /app/new: Read-only file system",
     ]
