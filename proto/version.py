@@ -9,14 +9,14 @@ import subprocess
 from pathlib import Path
 
 # A test keeps this equal to `pyproject.toml`; `importlib.metadata` would cost each daemon 1 MiB.
-_VERSION = "0.2.0"
+_VERSION = "0.3.0"
 COMMIT_FILE = Path(__file__).with_name("commit.txt")
 _CHECKOUT = Path(__file__).parent.parent / ".git"
 _GIT_SECONDS_MAX = 5
 
 
 def swarm_version() -> str:
-    """Return the version, such as `0.2.0`."""
+    """Return the version, such as `0.3.0`."""
     return _VERSION
 
 
