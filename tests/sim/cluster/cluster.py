@@ -16,6 +16,7 @@ import structlog
 
 from proto.world import get_world
 from tests.sim.node.trace import SimulationError, Trace
+from worker.looperrors import is_from_shielded_work
 
 from .client import run_command
 from .containers import Container
@@ -83,8 +84,8 @@ class Cluster(Trace):
             raise SimulationError(self.violations[0])
 
     def _report_exception(self, _loop, context):
-        if context["message"].endswith("in shielded future"):
-            return  # Python 3.14 reports this also if the error is handled later.
+        if is_from_shielded_work(context):
+            return
         error = context.get("exception")
         text = "".join(traceback.format_exception(error)) if error else ""
         self.violate(f"an error reached the event loop: {context['message']}\n{text}")
