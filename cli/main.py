@@ -114,7 +114,7 @@ _BASIC_TABLES: dict[str, dict[str, Entry]] = {
             cli.commands.backups.backup.RESTORE, "Restore a swarm from a backup"
         ),
         "rejoin": declare_command(
-            cli.commands.backups.backup.REJOIN, "Reconnect this node to a restored swarm"
+            cli.commands.backups.backup.REJOIN, "Reconnect this node to restored or new managers"
         ),
         "up": declare_command(cli.commands.stacks.stack.UP, "Build and deploy a Compose project"),
         "build": _BUILD,

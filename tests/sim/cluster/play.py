@@ -138,7 +138,7 @@ class Player:
         for feature in cluster.features.values():
             feature.repair()
         cluster.wait(2)
-        cluster.settle(checks.check_nodes)
+        cluster.settle(self._rejoin, checks.check_nodes)
         manager = cluster.find_leader().name
         for finding in self._cluster.ledger.compare(facts := checks.read_facts(cluster, manager)):
             cluster.violate(finding)
@@ -160,6 +160,21 @@ class Player:
         if names := cluster.require(manager, "service ls -q").split():
             cluster.require(manager, f"service rm {' '.join(names)}")
         cluster.settle(checks.check_leftovers, records.check_leftovers, self._check_features_gone)
+
+    def _rejoin(self, cluster, manager):
+        """As the manual says, reconnect a node that was away while all managers were replaced."""
+        present = {host for host in cluster.hosts.values() if host.store}
+        missed = [
+            f for f in cluster.faults if f.kind != "reform" and present.isdisjoint(f.managers)
+        ]
+        for host in cluster.hosts.values():
+            if host in present or not any(host in fault.hosts for fault in missed):
+                continue
+            if host.node and host.node.agent and not host.node.agent.has_session:
+                known = {p.address.split(":")[0] for p in host.node._parts.link.remotes.peers()}
+                if known.isdisjoint(other.address for other in present):
+                    self.perform(f"{host.name}$ rejoin {cluster.hosts[manager].address}:2377")
+                    yield f"a node cannot rejoin: {host.name}"
 
     def _check_features_gone(self, cluster, manager):
         for feature in cluster.features.values():
