@@ -257,6 +257,8 @@ def unobserved(measure, cluster, repetitions):
 
 
 OWN_STEPS = {step.__name__: step for step in (idle, many, one_finely, unobserved)} | {"used": idle}
+FAILOVER_STEPS = ("kill_leader", "kill_worker")
+FAILOVERS_MIN = 5
 MEMORY_STEPS = ("idle", "used")
 # What kills comes last, since the memory is to be that of daemons which have done all the rest.
 STEPS = (
@@ -267,6 +269,8 @@ STEPS = (
 
 def run_step(measure, cluster, step, repetitions):
     """Return a step's medians, or how it has failed; a limit is never taken for a figure."""
+    if step in FAILOVER_STEPS:
+        repetitions = max(repetitions, FAILOVERS_MIN)
     try:
         if step in OWN_STEPS:
             found = OWN_STEPS[step](measure, cluster, repetitions)
@@ -275,7 +279,11 @@ def run_step(measure, cluster, step, repetitions):
     except (OSError, measure.ApiError) as error:
         recover(measure, cluster)
         return {"failed": repr(error), "is_timeout": isinstance(error, TimeoutError)}
-    return {"medians": {name: one["median"] for name, one in found.items() if type(one) is dict}}
+    results = {name: result for name, result in found.items() if type(result) is dict}
+    return {
+        "medians": {name: result["median"] for name, result in results.items()},
+        "ranges": {name: (result["min"], result["max"]) for name, result in results.items()},
+    }
 
 
 def recover(measure, cluster):
@@ -291,6 +299,11 @@ def recover(measure, cluster):
         if node["Spec"]["Availability"] != "active":
             path = f"/nodes/{node['ID']}/update?version={node['Version']['Index']}"
             api("POST", path, {**node["Spec"], "Availability": "active"})
+
+
+def _format_range(runs, side, name):
+    own = [run["ranges"][name] for run in runs if run["side"] == side and "ranges" in run]
+    return f" ({min(map(min, own)):.3g} to {max(map(max, own)):.3g})" if own else ""
 
 
 def table(runs):
@@ -309,6 +322,9 @@ def table(runs):
         if None not in medians:
             ratio = f"{medians[0] / medians[1]:.2f}"
         shown = ["failed" if one is None else f"{one:.3g} {unit}" for one in medians]
+        if step in FAILOVER_STEPS:
+            ranges = [_format_range(of_step, side, name) for side in SIDES]
+            shown = list(map("".join, zip(shown, ranges, strict=True)))
         lines.append(f"| {' | '.join((text, *shown, ratio))} |")
     failures = [
         f"\n{run['side']}, {run['step']}: {run['failed']}" for run in runs if "failed" in run
