@@ -1,0 +1,92 @@
+"""Upgrades a cluster of 0.2.0 whose stack follows git, with a replicated volume and backups."""
+
+import contextlib
+
+import pytest
+
+from proto.levels import FEATURE_LEVEL
+from tests.integration.backups.conftest import list_running, set_directory_target, wait_for
+from tests.integration.backups.test_drills import drill
+from tests.integration.replication.conftest import run_in_task, wait_for_copies
+from tests.long.migration.test_binding_upgrade import folder, upgrade
+from tests.long.migration.test_upgrade import has_risen, using
+from tests.support.gitcluster import DOCKERFILE, run_git_lab
+
+__all__ = ["folder"]
+
+HOST = "shop.example.com"
+COMPOSE = """
+services:
+  web:
+    build: .
+    secrets: [password]
+    volumes: ["data:/data"]
+    deploy:
+      labels: {swarm.route: "shop.example.com:8000"}
+      placement: {constraints: [node.role==worker]}
+      update_config: {monitor: 1ms}
+secrets:
+  password: {environment: PASSWORD}
+volumes:
+  data: {driver: replicated, driver_opts: {size: 256M, interval: 1s, max-loss: 2m}}
+"""
+
+
+@pytest.fixture
+def cluster(folder):
+    """A manager and two workers of the release."""
+    with contextlib.ExitStack() as stack:
+        with using(folder):
+            made = stack.enter_context(run_git_lab("appup", 1, 2))
+        # On a busy machine a restart takes longer than three heartbeats.
+        made.swarm("m1", "update", "--dispatcher-heartbeat", "10s")
+        yield made
+
+
+def test_commits_backups_and_failover_work_at_each_step(cluster, folder):
+    """No upgrade restarts the task. At last, the release's backup is restored after a fail-over."""
+    repository = cluster.create_repository("shop", "opensesame")
+    repository.commit({"compose.yml": COMPOSE, "Dockerfile": DOCKERFILE, "page": "old"})
+    rows = []
+
+    def check_data():
+        assert run_in_task(cluster, "shop_web", "cat /data/rows").split() == rows
+        assert run_in_task(cluster, "shop_web", "cat /run/secrets/password") == "hidden"
+
+    def write_and_back_up(text):
+        cluster.await_page(HOST, text)
+        run_in_task(cluster, "shop_web", f"echo {text} >>/data/rows")
+        rows.append(text)
+        check_data()
+        cluster.swarm("m1", "backup-target", "run")
+
+    with using(folder):
+        set_directory_target(cluster, folder)
+        cluster.stack("env", "set", "shop", "PASSWORD", "--secret", data="hidden")
+        follow = ("follow", "shop", "--git", repository.url, "--interval=10s", "--token-stdin")
+        cluster.stack(*follow, data="opensesame")
+        owner, standby = wait_for_copies(cluster, "shop_data")
+        write_and_back_up("old")
+        first = cluster.swarm("m1", "volume", "backups", "-q", "shop_data").stdout.split()[0]
+    assert cluster.api("m1", "GET", "/version")["Version"] == "0.2.0"
+
+    for name in ("m1", owner, standby):
+        tasks = list_running(cluster, "shop_web")
+        upgrade(cluster, name)
+        cluster.await_page(HOST, rows[-1])
+        assert wait_for_copies(cluster, "shop_data") == [owner, standby]
+        assert list_running(cluster, "shop_web") == tasks
+        cluster.await_commit("shop", repository.commit({"page": name}))
+        write_and_back_up(name)
+    assert has_risen(cluster, FEATURE_LEVEL)
+    cluster.swarm("m1", "backup-target", "verify")
+    drill(cluster)
+
+    tasks = list_running(cluster, "shop_web")
+    cluster.host(owner).cut_power()
+    wait_for(lambda: set(list_running(cluster, "shop_web")) - set(tasks), "the fail-over", 120)
+    cluster.await_page(HOST, rows[-1])
+    check_data()
+    cluster.swarm("m1", "volume", "restore", "--id", first, "shop_data")
+    del rows[1:]
+    check_data()
