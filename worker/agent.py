@@ -818,7 +818,9 @@ class Agent:
         if self._is_closing:
             return
         for update in updates:
-            self._reporter.add(update.task_id, update.status)
+            machine = self._table.machines.get(update.task_id)
+            is_tentative = machine is not None and machine.assignment.task.is_tentative
+            self._reporter.add(update.task_id, update.status, is_tentative=is_tentative)
             self._tell_changed(update.task_id)
         for instruction in instructions:
             match instruction:

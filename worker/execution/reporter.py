@@ -1,7 +1,7 @@
 """Sends the statuses of tasks to the manager: at once, or in batches if a report is running.
 
 Statuses on the way to RUNNING wait for a moment, since the next one mostly follows at once, and
-each report is a write on all managers.
+each report is a write on all managers. The exception is a READY for which an update waits.
 
 Only the newest status of each task is sent. If a report fails, its statuses are sent again. If a
 status is lost all the same, the task table notices this by the `CompleteAssignments` of the next
@@ -68,13 +68,13 @@ class Reporter:
         """Whether the manager has stored all statuses."""
         return not self._pending
 
-    def add(self, task_id: TaskID, status: TaskStatus) -> None:
+    def add(self, task_id: TaskID, status: TaskStatus, *, is_tentative: bool = False) -> None:
         """Add a status; it replaces an older one of the same task."""
         older = self._pending.get(task_id)
         assert older is None or older.state <= status.state
         self._pending[task_id] = status
         self._wake.set()
-        if _is_urgent(status):
+        if _is_urgent(status) or (is_tentative and status.state is TaskState.READY):
             self._is_urgent.set()
 
     def forget(self, task_id: TaskID) -> None:

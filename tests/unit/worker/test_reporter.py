@@ -8,6 +8,7 @@ from collections.abc import Callable
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from proto.errors import ResourceExhaustedError
 from proto.ids import TaskID
@@ -15,7 +16,7 @@ from proto.objects import TaskStatus
 from proto.states import TaskState
 from worker.api import Assignment
 from worker.backoff import SECONDS_MIN
-from worker.execution.reporter import Reporter
+from worker.execution.reporter import PASSING_SECONDS, Reporter
 
 T1 = TaskID("t1")
 
@@ -76,5 +77,23 @@ def test_a_busy_manager_hears_later_of_steps_on_the_way(play, answer_seconds, wa
         refusals.append(ResourceExhaustedError("no room"))
         assert 0 < await delay_of(T1, TaskState.FAILED) <= SECONDS_MIN
         running.cancel()
+
+    play(scenario)
+
+
+@pytest.mark.parametrize("is_tentative", [False, True])
+def test_an_update_hears_at_once_that_its_task_is_prepared(play, assigned, is_tentative) -> None:
+    """Only then does it stop the old task, so a delay would add up over its batches."""
+
+    async def scenario(world) -> None:
+        now, given = asyncio.get_running_loop().time, assigned(desired=TaskState.READY)
+        world.manager.tasks[T1] = replace(
+            given, task=replace(given.task, is_tentative=is_tentative)
+        )
+        began = now()
+        agent = await world.start()
+        await world.until(T1, TaskState.READY)
+        assert (now() - began < PASSING_SECONDS) == is_tentative
+        await world.stop(agent)
 
     play(scenario)
