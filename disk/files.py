@@ -18,6 +18,7 @@ from typing import BinaryIO, Protocol
 from typing_extensions import override
 
 from proto.errors import InUseError, ResourceExhaustedError, SwarmError, UnavailableError
+from proto.system.paths import is_directory, path_exists
 
 # The errors of a full or failing disk: no space, over quota, file too large, input/output error.
 _DISK_FULL_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO})
@@ -125,7 +126,7 @@ class RealFiles(Files):
 
     @override
     def make_directory(self, path: Path) -> None:
-        if path.is_dir():
+        if is_directory(path):
             return
         self.make_directory(path.parent)
         path.mkdir(mode=0o700, exist_ok=True)
@@ -133,11 +134,11 @@ class RealFiles(Files):
 
     @override
     def names(self, directory: Path) -> list[str]:
-        return sorted(path.name for path in directory.iterdir()) if directory.is_dir() else []
+        return sorted(path.name for path in directory.iterdir()) if is_directory(directory) else []
 
     @override
     def exists(self, path: Path) -> bool:
-        return path.exists()
+        return path_exists(path)
 
     @override
     def create(self, path: Path, mode: int = 0o600) -> OpenFile:

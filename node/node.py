@@ -69,6 +69,7 @@ from proto.networking.examination import (
 )
 from proto.objects import BackupKeys, LocalVolume, Node, NodeState, Object, ReplicatedVolume, Task
 from proto.sessions.logs import LogOptions, LogRecord
+from proto.system.paths import path_exists
 from worker.agent import Agent
 from worker.build.supervisor import BuildSupervisor
 from worker.images.removal import ImageUse
@@ -191,7 +192,7 @@ class SwarmNode:
 
     async def start(self) -> None:
         """Continue the stored membership. If that fails, the daemon runs on and shows the error."""
-        if (self.config.run_dir / FROZEN_FILE).exists():
+        if path_exists(self.config.run_dir / FROZEN_FILE):
             from worker.copying.freezer import thaw_leftovers  # noqa: PLC0415 -- after a crash
 
             thaw_leftovers(self.config.run_dir)
@@ -203,9 +204,9 @@ class SwarmNode:
         if self.history is not None:
             self._parts.memory_watch.start(self.history)
         self._parts.builds.start()
-        if self.config.fetched_dir.exists() or self.config.blobs_dir.exists():
+        if path_exists(self.config.fetched_dir) or path_exists(self.config.blobs_dir):
             self._parts.cluster_images()  # It removes what is not needed any more.
-        if (self.config.state_dir / REPLICAS_DIRECTORY).exists():
+        if path_exists(self.config.state_dir / REPLICAS_DIRECTORY):
             self._parts.replication()  # It renews leases, even without a leader.
         if any(self.config.scans_dir.glob("*")):
             self._parts.scanner()  # It removes the files of scans that were cut short.
@@ -216,7 +217,7 @@ class SwarmNode:
             unreadable = on.IdentityUnreadable(error=error.message)
             await self._parts.driver.run(lambda: unreadable)
             return
-        was_founding = self._parts.config.founding_file.exists()
+        was_founding = path_exists(self._parts.config.founding_file)
         await self._parts.driver.take_up(
             on.DaemonStarted(identity=identity, was_founding=was_founding)
         )

@@ -24,6 +24,7 @@ from node.workloads.containers import Containers
 from pki.credentials import NodeCredentials
 from pki.identity import Credentials
 from proto.clock import Clock
+from proto.system.paths import path_exists
 from worker.files import tree
 
 if TYPE_CHECKING:
@@ -227,7 +228,7 @@ def _unmark_founding(config: DaemonConfig) -> None:
         ResourceExhaustedError, UnavailableError: the disk failed.
     """
     try:
-        if config.founding_file.exists():
+        if path_exists(config.founding_file):
             config.founding_file.unlink()
             sync_directory(config.state_dir)
     except OSError as error:

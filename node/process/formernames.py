@@ -18,6 +18,7 @@ from overlay import rtnetlink as rt
 from overlay.instance import Instance, derived_suffix
 from overlay.netlink import NetlinkSocket
 from overlay.observed import Observed
+from proto.system.paths import is_directory, path_exists
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -31,13 +32,13 @@ def claim_former_names(config: DaemonConfig) -> bool:
     namespaces = config.run_dir / "netns"
     if config.instance.suffix != derived_suffix(str(config.state_dir)):
         # After a crash between the two steps below, the alias is still missing.
-        if config.plain_names_file.exists() and not config.instance.suffix:
+        if path_exists(config.plain_names_file) and not config.instance.suffix:
             _set_alias(config, _observe(namespaces))
         return False
-    if not config.identity_file.exists() or not namespaces.is_dir():
+    if not path_exists(config.identity_file) or not is_directory(namespaces):
         return False
     observed = _observe(namespaces)
-    has_default_node = DaemonConfig().identity_file.exists()
+    has_default_node = path_exists(DaemonConfig().identity_file)
     if not is_own_bridge(observed, config.instance, has_default_node=has_default_node):
         return False
     config.plain_names_file.touch()

@@ -11,6 +11,7 @@ from pathlib import Path
 from disk.files import RealFiles
 from node.settings.config import DaemonConfig
 from proto.errors import InUseError
+from proto.system.paths import path_exists
 
 SHUTDOWN_SIGNAL = signal.SIGPWR
 """Tells a daemon that its host shuts down."""
@@ -29,7 +30,7 @@ def ask_daemon(config: DaemonConfig) -> bool:
     That is so if no daemon runs, or if it dies meanwhile. The caller then does the work itself.
     """
     asked: set[int] = set()
-    while config.pid_file.exists():
+    while path_exists(config.pid_file):
         try:
             RealFiles().lock(config.pid_file).close()
         except InUseError:
@@ -41,4 +42,4 @@ def ask_daemon(config: DaemonConfig) -> bool:
             time.sleep(_POLL_SECONDS)
         else:
             break
-    return bool(asked) and completion_file(config).exists()
+    return bool(asked) and path_exists(completion_file(config))

@@ -11,6 +11,7 @@ from disk.files import disk_error
 from disk.replace import replace_file
 from proto.errors import CorruptError
 from proto.levels import FEATURE_LEVEL, FIRST_LEVEL, check_readable, level_needed
+from proto.system.paths import path_exists
 from proto.text import whole_number
 
 
@@ -25,7 +26,7 @@ def claim_state(directory: Path) -> None:
     path = directory / "feature-level"
     needed = level_needed(FEATURE_LEVEL, is_manager=False)
     try:
-        text = path.read_text(errors="replace") if path.exists() else str(FIRST_LEVEL)
+        text = path.read_text(errors="replace") if path_exists(path) else str(FIRST_LEVEL)
         level = whole_number(text.strip())
         if level is None:
             raise CorruptError(str(path), 0, "it does not contain a number")

@@ -32,6 +32,7 @@ from node.settings.dockerdkeys import arguments_of, key_of
 from node.settings.proxies import Proxies
 from overlay.instance import Instance, derived_suffix
 from proto.errors import InvalidError
+from proto.system.paths import path_exists
 from proto.units.durations import read_seconds
 
 CONFIG_FILE = Path("/etc/swarm/swarmd.toml")
@@ -134,7 +135,7 @@ def _parse_tick(text: str) -> float:
 
 
 def _installed_file() -> Path | None:
-    found = [path for path in (CONFIG_FILE, JSON_FILE) if path.exists()]
+    found = [path for path in (CONFIG_FILE, JSON_FILE) if path_exists(path)]
     if len(found) > 1:
         raise InvalidError(
             f"there are two configuration files, {CONFIG_FILE} and {JSON_FILE}: merge the "

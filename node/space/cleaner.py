@@ -23,6 +23,7 @@ from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.images.imagestore import CANDIDATES_MAX, RemovalCandidate
 from proto.objects import ExpiredName
+from proto.system.paths import path_exists
 from worker.build.supervisor import BuildSupervisor
 from worker.images.state import BUILD, StoreState
 from worker.images.store import ImageStore
@@ -122,7 +123,7 @@ class DiskCleaner:
 
     async def _find_unneeded(self, images: Sequence[Unused]) -> list[Unused]:
         life, manager = self._parts.life, self._parts.managing.manager
-        if life.identity is None and not life.error and not self._identity_file.exists():
+        if life.identity is None and not life.error and not path_exists(self._identity_file):
             # What came from a cluster may be needed when the node joins again, or is restored.
             return [
                 image

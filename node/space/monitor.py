@@ -19,6 +19,7 @@ from proto.errors import SwarmError, reason_of
 from proto.monitoring.diskusage import OUTSIDE, DiskItem, DiskUsage
 from proto.monitoring.metrics import Family, by_label, single
 from proto.objects import DiskState, DiskStatus
+from proto.system.paths import path_exists
 from worker.diskspace import DiskNote, reserve_bytes
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -70,7 +71,7 @@ class DiskMonitor:
     def set_log_rotation(self, *, is_on: bool) -> None:
         """Remember the cluster's default, also for containers that start before a session."""
         file = self._config.log_rotation_file
-        if not self._supervisor.is_running("disk") or file.exists() == is_on:
+        if not self._supervisor.is_running("disk") or path_exists(file) == is_on:
             return
         try:
             if is_on:

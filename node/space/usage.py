@@ -15,6 +15,7 @@ from pathlib import Path
 from node.settings.config import DaemonConfig
 from proto.monitoring import diskusage
 from proto.monitoring.diskusage import DiskItem, DiskUsage
+from proto.system.paths import path_exists
 from proto.text import printable
 from worker.diskspace import reserve_bytes
 from worker.files import tree
@@ -79,7 +80,7 @@ def _list_parts(config: DaemonConfig) -> Iterator[Part]:
     for path in _list_directory(volumes):
         yield diskusage.VOLUMES, f"volume {path.name}", path
     replicas = config.state_dir / REPLICAS_DIRECTORY
-    records = VolumeStore(config.worker_dir).all() if replicas.exists() else ()
+    records = VolumeStore(config.worker_dir).all() if path_exists(replicas) else ()
     names = {volume.replica_id: volume.name for volume in records}
     for path in _list_directory(replicas):
         yield diskusage.VOLUMES, f"replicated volume {names.get(path.name, path.name)}", path

@@ -14,6 +14,7 @@ from overlay.netns import uncancelled
 from proto.access.collections import is_within_any
 from proto.errors import ConflictError, RuntimeFailedError
 from proto.ids import TaskID, container_id_of
+from proto.system.paths import path_exists
 from proto.system.waiting import until_first
 from worker.backups import swapping
 from worker.backups.activity import (
@@ -150,7 +151,7 @@ async def _fetch_files(session: Session, restic: Restic, order: RestoreBackup) -
         _show_writes(session, restic, order.size_bytes),
     )
     content = target / DATA
-    if not content.exists() or not stat.S_ISDIR(content.lstat().st_mode):
+    if not path_exists(content) or not stat.S_ISDIR(content.lstat().st_mode):
         raise RuntimeFailedError("the backup does not contain a volume")
     if not is_sparse:
         await run_on_disk(partial(dig_holes, content))

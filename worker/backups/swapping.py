@@ -21,6 +21,7 @@ import msgspec
 from disk.files import sync_directory
 from disk.replace import replace_file
 from proto.errors import ConflictError
+from proto.system.paths import path_exists
 from worker.backups.messages import name_staging_volume
 from worker.copying.volumes import UNSCHEDULED, find_volume
 from worker.files import filling, kernel
@@ -39,7 +40,7 @@ class _Mark(msgspec.Struct, frozen=True):
 def is_restored_by(volume: Volume, job_id: str) -> bool:
     """Tell whether a job has filled a volume already."""
     receipt = Path(volume.path).with_name(_RECEIPT)
-    return receipt.exists() and receipt.read_text() == job_id
+    return path_exists(receipt) and receipt.read_text() == job_id
 
 
 def write_receipt(volume: Volume, job_id: str) -> None:
@@ -66,7 +67,7 @@ def finish_swap(volumes: VolumeStore, job_id: str, now: float) -> None:
     if staging is None:
         return
     content = Path(staging.path)
-    if content.with_name(_MARK).exists() and content.exists():
+    if path_exists(content.with_name(_MARK)) and path_exists(content):
         mark = msgspec.json.decode(content.with_name(_MARK).read_bytes(), type=_Mark)
         if content.stat().st_ino != mark.inode:
             volume = find_volume(volumes, mark.name)

@@ -29,6 +29,7 @@ import msgspec
 
 from disk.files import sync_directory
 from proto.system import linux
+from proto.system.paths import path_exists
 from worker.files import beneath, kernel
 from worker.files.tree import Cursor, remove
 
@@ -48,12 +49,12 @@ def is_begun(record: Path) -> bool:
 
     `record` is the directory with the marker.
     """
-    return (record / MARK).exists()
+    return path_exists(record / MARK)
 
 
 def is_seeded(record: Path) -> bool:
     """Tell whether a volume has had content, so that it gets no seed even if it is empty."""
-    return (record / _SEEDED).exists()
+    return path_exists(record / _SEEDED)
 
 
 def mark_seeded(record: Path) -> None:

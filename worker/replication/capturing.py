@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
 from proto.errors import RuntimeFailedError
+from proto.system.paths import path_exists
 from proto.system.waiting import run_together
 from proto.world import draw_name
 from worker.copying.freezer import freeze_containers, thaw_leftovers
@@ -30,7 +31,7 @@ _PAUSES_DIRECTORY = "pauses"
 def end_leftover_pauses(run_dir: Path) -> None:
     """Thaw the containers that a killed daemon has paused."""
     for directory in list((run_dir / _PAUSES_DIRECTORY).glob("*")):
-        if (directory / FROZEN_FILE).exists():
+        if path_exists(directory / FROZEN_FILE):
             thaw_leftovers(directory)
         shutil.rmtree(directory)
 
@@ -109,5 +110,5 @@ async def _pause_tasks(copies: Sequence[Copy]) -> AsyncIterator[None]:
         async with freeze_containers(runtime, containers, directory, PAUSE_SECONDS_MAX):
             yield
     finally:
-        if not (directory / FROZEN_FILE).exists():
+        if not path_exists(directory / FROZEN_FILE):
             shutil.rmtree(directory)

@@ -24,6 +24,7 @@ from disk.files import sync_directory
 from proto.errors import PreconditionError, RuntimeFailedError, SwarmError, reason_of
 from proto.objects import ReplicatedVolume
 from proto.replication.snapshots import REPLACED, format_snapshot_id, is_snapshot_id
+from proto.system.paths import path_exists
 from proto.world import external
 from worker.files import kernel, tree
 from worker.replication import btrfs, nested
@@ -84,13 +85,13 @@ def check_support() -> None:
     """Raise `PreconditionError` if this node cannot keep copies."""
     if not (shutil.which("btrfs") and shutil.which("mkfs.btrfs")):
         raise PreconditionError("it lacks the programs of btrfs: install the package btrfs-progs")
-    if not btrfs.LOOP_CONTROL.exists():
+    if not path_exists(btrfs.LOOP_CONTROL):
         raise PreconditionError(f"it has no loop devices ({btrfs.LOOP_CONTROL} is missing)")
 
 
 def _check_sector_size() -> None:
     """Explain a failed mount. The kernel's list exists only once a mount has loaded btrfs."""
-    if _SECTOR_SIZES.exists() and "4096" not in _SECTOR_SIZES.read_text().split():
+    if path_exists(_SECTOR_SIZES) and "4096" not in _SECTOR_SIZES.read_text().split():
         raise PreconditionError(
             "its kernel cannot mount btrfs with sectors of 4 KiB: use Linux 5.19 or later, or a "
             "kernel with pages of 4 KiB"
@@ -130,7 +131,7 @@ class Image:
 
     def write_record(self, record: CopyRecord) -> None:
         """Replace the record."""
-        if not self.directory.exists():
+        if not path_exists(self.directory):
             self.directory.parent.mkdir(mode=0o701, exist_ok=True)
             self.directory.mkdir(mode=0o701)
             sync_directory(self.directory.parent)
@@ -138,7 +139,7 @@ class Image:
 
     def open(self, size_bytes: int, received: Collection[str]) -> set[str]:
         """Create and mount the file system as needed, and return its complete snapshots."""
-        if is_new := not self._file.exists():
+        if is_new := not path_exists(self._file):
             self._format(size_bytes)
         if not os.path.ismount(self.root):
             self.root.mkdir(mode=0o701, exist_ok=True)
@@ -170,7 +171,7 @@ class Image:
         state lacks the nested data.
         """
         for path in (self.root / BUILDING, self.root / INCOMING):
-            if path.exists() and btrfs.list_nested(path):
+            if path_exists(path) and btrfs.list_nested(path):
                 name = format_snapshot_id(REPLACED, path.stat().st_ctime, path.name)
                 path.rename(self.root / f"{_STRANDED}{name}")
         for path in sorted(self.root.glob(f"{_STRANDED}*")):
@@ -231,7 +232,7 @@ class Image:
 
     def has(self, name: str) -> bool:
         """Tell whether a subvolume exists."""
-        return (self.root / name).exists()
+        return path_exists(self.root / name)
 
     def delete(self, *names: str) -> None:
         """Delete subvolumes, with those inside them."""

@@ -22,6 +22,7 @@ from proto.objects.replication import REPLICATED_DRIVER
 from proto.replication import roles
 from proto.replication.options import format_settings
 from proto.replication.reports import LeftCopy
+from proto.system.paths import is_directory, path_exists
 from proto.world import draw_name
 from worker.copying.volumes import find_volume
 from worker.replication.cutparts import read_parts
@@ -49,7 +50,7 @@ class Leftovers:
         found = {}
         for directory in sorted(self._directory.glob("*/")):
             try:
-                if directory.is_dir() and (record := Image(directory).read_record()):
+                if is_directory(directory) and (record := Image(directory).read_record()):
                     found[directory.name] = record
             except (SwarmError, OSError) as error:
                 log.error("copy_not_read", path=str(directory), reason=reason_of(error))  # noqa: TRY400 -- one line
@@ -132,13 +133,13 @@ class Leftovers:
             if not self._volumes.put_replicated(volume):
                 raise ConflictError(f"the volume name {volume.name} is taken")
             log.info("copy_set_aside", volume=row.name, name=volume.name)
-        if not (self._directory / row.id).exists():
+        if not path_exists(self._directory / row.id):
             self._drop_names(row.id)
 
     def adopt(self, copy_id: str, row: ReplicatedVolume) -> None:
         """Make a copy that of a new volume, with its snapshots; a repetition completes that."""
         image = Image(self._directory / row.id)
-        if not image.directory.exists():
+        if not path_exists(image.directory):
             self._rename(copy_id, row.id)
         former = image.read_record()
         if former is not None and former.row.id != row.id:

@@ -19,6 +19,7 @@ from proto.channel.messages import Progress, Text
 from proto.errors import ConflictError, UnavailableError
 from proto.ids import NodeID
 from proto.services.oldunits import find_volume_rewrites
+from proto.system.paths import path_exists
 from proto.system.waiting import run_together, until_first
 from worker.copying.volumes import UNSCHEDULED, find_obstacle, find_volume
 from worker.diskspace import check_reserve
@@ -46,7 +47,7 @@ _PAUSE_SECONDS = 0.5
 
 def _read_mark(volume: Volume | None, name: str) -> str:
     mark = None if volume is None else Path(volume.mountpoint).with_name(name)
-    return mark.read_text() if mark is not None and mark.exists() else ""
+    return mark.read_text() if mark is not None and path_exists(mark) else ""
 
 
 def _mark_sent(volume: Volume, operation_id: str) -> None:
@@ -60,7 +61,7 @@ def _mark_sent(volume: Volume, operation_id: str) -> None:
 
 def _was_sent(volume: Volume, operation_id: str) -> bool:
     mark = Path(volume.mountpoint).with_name(f"{_SENT}.{operation_id}")
-    return mark.exists() or _read_mark(volume, _SENT) == operation_id  # as version 0.2 marks it
+    return path_exists(mark) or _read_mark(volume, _SENT) == operation_id  # as version 0.2 marks it
 
 
 class Migrations:

@@ -14,6 +14,7 @@ import structlog
 from disk.files import sync_directory
 from disk.replace import replace_file
 from proto.errors import reason_of
+from proto.system.paths import path_exists
 from worker.diskspace import FULL_ERRNOS
 from worker.files.kernel import exchange_paths
 
@@ -32,11 +33,11 @@ def replace_record(path: Path, data: bytes) -> None:
     # Trailing spaces leave at least half a block for the content to grow on a full disk.
     size = (round(len(data) / _BLOCK_BYTES) + 1) * _BLOCK_BYTES
     try:
-        if not spare.exists() or spare.stat().st_size < size:
+        if not path_exists(spare) or spare.stat().st_size < size:
             replace_file(spare, b" " * size)
         replace_file(path, data.ljust(size))
     except OSError as error:
-        if error.errno not in FULL_ERRNOS or not (spare.exists() and path.exists()):
+        if error.errno not in FULL_ERRNOS or not (path_exists(spare) and path_exists(path)):
             raise
         with spare.open("r+b") as file:
             file.write(data.ljust(spare.stat().st_size))
@@ -49,7 +50,7 @@ def replace_record(path: Path, data: bytes) -> None:
 def add_spare(path: Path) -> None:
     """Give a file of an earlier version its spare. Nothing else may write it meanwhile."""
     try:
-        if not _find_spare(path).exists():
+        if not path_exists(_find_spare(path)):
             replace_record(path, path.read_bytes())
     except OSError as error:
         log.warning("spare_record_not_created", path=str(path), reason=reason_of(error))

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Literal
 
+from proto.system.paths import is_directory
 from worker.files import beneath, tree
 from worker.files.packing import (
     PATH_CHARACTERS_MAX,
@@ -31,7 +32,7 @@ def changes_of(upper: Path, layers: Sequence[str]) -> list[tuple[str, ChangeKind
         upper: the directory with what the container has written.
         layers: the directories of the image's layers, lowest first.
     """
-    if not upper.is_dir():
+    if not is_directory(upper):
         return []
     with contextlib.ExitStack() as stack:
         below = []

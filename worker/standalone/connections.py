@@ -27,6 +27,7 @@ from proto.access.collections import ROOT
 from proto.ids import ContainerID
 from proto.networking.networks import NetworkPlace, NetworkUpdate
 from proto.objects import ALL_ADDRESSES6, NodePort
+from proto.system.paths import is_directory
 from worker.network.addressing import HERE
 from worker.network.networking import ContainerNetworks
 from worker.standalone import layout
@@ -560,7 +561,7 @@ def _recorded(record: Record) -> Attachment | None:
 
 
 def _has_files(directory: Path) -> bool:
-    return directory.is_dir() and any(directory.iterdir())
+    return is_directory(directory) and any(directory.iterdir())
 
 
 def _what(container_id: ContainerID) -> str:

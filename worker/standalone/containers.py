@@ -36,6 +36,7 @@ from proto.errors import (
 from proto.ids import ContainerID, ImageID, NetworkID
 from proto.objects import Driver, Mount, NodePort, StandaloneSpec
 from proto.sessions.logs import LogOptions, LogRecord
+from proto.system.paths import is_directory
 from proto.system.waiting import closing
 from worker.execution.runner import Images
 from worker.files.packing import pack_layer
@@ -898,7 +899,7 @@ class StandaloneContainers:
             if has_to_pause:
                 await self.runtime.freeze(one.id, is_frozen=True)
             try:
-                pieces = pack_layer(upper) if upper.is_dir() else iter((bytes(1024),))
+                pieces = pack_layer(upper) if is_directory(upper) else iter((bytes(1024),))
                 while data := await asyncio.to_thread(next, pieces, b""):
                     yield data
             except OSError as error:

@@ -24,6 +24,7 @@ import structlog
 
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
 from proto.ids import ContainerID
+from proto.system.paths import is_directory
 from proto.text import quoted
 from proto.world import external
 from worker.runtime import syscalls
@@ -105,7 +106,7 @@ class VolumeMounts:
 
     def has_any(self, user: ContainerID) -> bool:
         """Tell whether `release` has something to do."""
-        return (self._users / user).is_dir()
+        return is_directory(self._users / user)
 
     def is_used(self, volume: Volume) -> bool:
         """Tell whether a volume is mounted for a container."""

@@ -26,6 +26,7 @@ import msgspec
 from typing_extensions import override
 
 from proto.errors import InvalidError, NotFoundError, RuntimeFailedError, reason_of
+from proto.system.paths import is_directory
 from proto.text import quoted
 
 SOCKETS = Path("/run/docker/plugins")
@@ -180,7 +181,7 @@ class VolumePlugin:
     def mount(self, volume: str, user: str) -> str:
         """Make a volume ready for the container `user`; return its directory on the node."""
         path = self._ask("Mount", volume, ID=user).mountpoint
-        if not path.startswith("/") or not Path(path).is_dir():
+        if not path.startswith("/") or not is_directory(Path(path)):
             raise RuntimeFailedError(
                 f"volume driver {self.name} reports volume {volume} at {quoted(path)}, which is "
                 "not a directory on this node"

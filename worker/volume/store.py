@@ -38,6 +38,7 @@ from proto.ids import ContainerID
 from proto.names import NAMESPACE_LABEL, check_volume_name, is_volume_name
 from proto.objects import Ownership
 from proto.services.choices import backup_labels_in
+from proto.system.paths import is_directory, path_exists
 from proto.world import draw_name
 from worker.files import tree
 from worker.options.mounts import VolumePath, VolumeRequest
@@ -103,7 +104,7 @@ class VolumeStore:
             VolumePlugin(driver).create(name, options)
         elif filesystem_of(name, options) is None and options:
             device = directory_of(options)
-            if not device.startswith("/") or not Path(device).is_dir():
+            if not device.startswith("/") or not is_directory(Path(device)):
                 raise InvalidError(
                     f'volume {name}: device "{device}" is not a directory on this node'
                 )
@@ -204,7 +205,7 @@ class VolumeStore:
         target = self._root / volume.name
         record = msgspec.json.encode(msgspec.structs.replace(volume, mountpoint=str(target / DATA)))
         with _RECORDS_LOCK:
-            if target.exists():
+            if path_exists(target):
                 raise name_taken(volume.name)
             replace_file(directory / _RECORD, record, mode=0o644)
             directory.rename(target)
@@ -327,7 +328,7 @@ class VolumeStore:
 
     def list_names(self) -> list[str]:
         """Return the names of the volumes' directories, sorted."""
-        names = os.listdir(self._root) if self._root.is_dir() else []  # noqa: PTH208 -- names
+        names = os.listdir(self._root) if is_directory(self._root) else []  # noqa: PTH208 -- names
         return sorted(filter(is_volume_name, names))
 
     def read_change_time(self) -> int:
@@ -532,10 +533,12 @@ class VolumeStore:
 
     def has_rests(self) -> bool:
         """Tell whether `sweep` has something to remove."""
-        return any(not (rest / _RECORD).exists() or _is_rest(rest) for rest in self._directories())
+        return any(
+            not path_exists(rest / _RECORD) or _is_rest(rest) for rest in self._directories()
+        )
 
     def _directories(self) -> list[Path]:
-        return list(self._root.iterdir()) if self._root.is_dir() else []
+        return list(self._root.iterdir()) if is_directory(self._root) else []
 
     def sweep(self) -> None:
         """Remove directories that interrupted creations and removals have left. This blocks.
@@ -549,13 +552,13 @@ class VolumeStore:
                 except RuntimeFailedError as error:
                     log.warning("volume_rest_not_removed", error=error.message)
                 continue
-            if (directory / _RECORD).exists():
+            if path_exists(directory / _RECORD):
                 continue
             # A volume with content has lost its record in another way, so it is not deleted.
             with contextlib.suppress(OSError):
                 for unfinished in directory.glob(f"{_RECORD}.*"):
                     unfinished.unlink()
-                if (directory / DATA).exists():
+                if path_exists(directory / DATA):
                     (directory / DATA).rmdir()
                 directory.rmdir()
 

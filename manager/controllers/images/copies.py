@@ -19,6 +19,7 @@ from manager.store.imagecopies import managers_of
 from proto.errors import CorruptError, InvalidError, RuntimeFailedError, UnavailableError
 from proto.levels import IMAGE_STORE_LEVEL
 from proto.objects import ClusterImage, ImageBlob, NodeState
+from proto.system.paths import path_exists
 from worker.diskspace import check_reserve
 from worker.images.blobs.directory import BlobDirectory, link_or_copy
 from worker.images.blobs.exchange import all_of
@@ -136,7 +137,7 @@ class Copies:
                 return
             async with self.directory.temporary() as file:
                 own = self._content.disk.blob(blob.digest)
-                is_here = own.exists()
+                is_here = path_exists(own)
                 if not is_here or not await self._linked(own, file, blob):
                     if not await self._join_split(blob, file) and not await self._repacked(
                         blob, file
@@ -160,7 +161,10 @@ class Copies:
     async def _join_split(self, blob: ImageBlob, file: Path) -> bool:
         """Restore a blob from a layer that this node has split; return whether that has worked."""
         disk = self._content.disk
-        if disk.blob(blob.digest).exists() or self._content.size_of_blob(blob.digest) != blob.size:
+        if (
+            path_exists(disk.blob(blob.digest))
+            or self._content.size_of_blob(blob.digest) != blob.size
+        ):
             return False
         try:
             with self.receiving(blob):
@@ -247,7 +251,7 @@ class Copies:
         async with self._content.scratch() as scratch, self._content.pinned([blob.digest]):
 
             def replace(_: object) -> None:
-                if own.exists():
+                if path_exists(own):
                     if own.stat().st_nlink > 1:  # The build cache has it too.
                         with file.open("rb") as intact, own.open("r+b") as damaged:
                             shutil.copyfileobj(intact, damaged)

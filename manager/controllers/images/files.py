@@ -17,6 +17,7 @@ from proto.errors import InvalidError, UnavailableError
 from proto.images.imagestore import StoreChange
 from proto.objects import ClusterImage, ImageBlob
 from proto.objects.images import DATA
+from proto.system.paths import path_exists
 from worker.diskspace import check_reserve
 from worker.images.blobs.directory import BlobDirectory
 from worker.images.blobs.verify import MANIFEST_BYTES_MAX, in_blob_thread
@@ -70,7 +71,7 @@ class StoredFiles:
         with directory.lease([blob.digest]):
             is_compressed = blob.digest in directory.compressed
             path = directory.compressed_path(blob) if is_compressed else directory.path(blob.digest)
-            if not directory.has(blob) or not path.exists():
+            if not directory.has(blob) or not path_exists(path):
                 if directory.has(blob):
                     await directory.scan()  # The file was lost since the last look.
                 await self.copies.ensure(self.manager(), image, blob)

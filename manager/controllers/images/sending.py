@@ -8,6 +8,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 
 from proto.objects import ImageBlob
+from proto.system.paths import path_exists
 from worker.images.blobs.directory import BlobDirectory
 from worker.images.blobs.encoding import compress_piece
 from worker.images.content import Content
@@ -22,7 +23,7 @@ def find_pieces(
     """Return a blob's plain size and its pieces; None if this node does not have it."""
     blob = ImageBlob(digest=digest, size=directory.sizes.get(digest, 0))
     compressed = directory.compressed_path(blob)
-    if digest in directory.compressed and compressed.exists():
+    if digest in directory.compressed and path_exists(compressed):
         directory.touch(digest)
         source = _reading_as_is(compressed) if as_gzip else directory.reading(blob)
         return blob.size, _read_pieces(content, digest, source, compresses=False)

@@ -44,6 +44,7 @@ from proto.images.references import DEFAULT_DOMAIN, Reference, parse_reference, 
 from proto.images.storenames import store_name
 from proto.levels import ACCESS_LEVEL, COMPRESSED_BLOBS_LEVEL, IMAGE_STORE_LEVEL
 from proto.objects import ImageBlob, StorageSettings
+from proto.system.paths import path_exists
 from proto.system.waiting import until_first
 from proto.world import get_world
 from worker.images.api import Image
@@ -145,7 +146,7 @@ class ClusterImages:
                 was_manager_at = now
             await self._fetched.collect(now)
             directory = self.copies.directory
-            if now - was_manager_at > FORMER_BLOBS_SECONDS and directory.root.exists():
+            if now - was_manager_at > FORMER_BLOBS_SECONDS and path_exists(directory.root):
                 await directory.destroy()
             return COLLECT_SECONDS
 
