@@ -13,7 +13,6 @@ SEEDS ?= 20
 MINUTES ?= 10
 MUTANTS ?= 0
 SIZE ?= whole
-SUITE ?= bookworm
 CYCLES ?= 10000
 
 ##@ Set up and develop
@@ -308,12 +307,12 @@ docs: setup
 	@test -x .venv/bin/mkdocs || $(PY) -m pip install --quiet --disable-pip-version-check --editable '.[docs]'
 	.venv/bin/mkdocs build
 
-## Build a Debian package of the last commit in dist (SUITE, ARCH)
-# SUITE is bookworm or trixie; ARCH is amd64 or arm64, by default this machine's.
+## Build a Debian package of the last commit in dist (ARCH, SUITE)
+# ARCH is amd64 or arm64, by default this machine's. SUITE only adds a release's name to the version.
 deb:
 	tools/deb '$(SUITE)' dist '$(ARCH)'
 
-## Build all packages, the wheel and an apt repository in dist/release (SIGNING_KEY)
+## Build the packages, the wheel, an apt repository and its installer in dist/release (SIGNING_KEY)
 # SIGNING_KEY is the fingerprint or address of a key in your GnuPG keyring.
 dist:
 	@tools/dist

@@ -78,7 +78,9 @@ def build_command(program: Program, arguments: Sequence[str] = ()) -> list[str]:
             hard = resource.getrlimit(kind)[1]
             limits.append((kind, value if hard == resource.RLIM_INFINITY else min(value, hard)))
     code = _BOOTSTRAP.format(module=program.module, limits=limits)
-    return [sys.executable, "-P", "-c", code, str(_PACKAGES), *arguments]
+    # The package's Python is no virtual environment, so it would load the user's site-packages.
+    isolation = "-sP" if sys.flags.no_user_site else "-P"
+    return [sys.executable, isolation, "-c", code, str(_PACKAGES), *arguments]
 
 
 def _build_environment(program: Program) -> dict[str, str]:

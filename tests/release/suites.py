@@ -63,15 +63,16 @@ SUITES = (
     Suite("specs", "COUNT=300"),
     Suite(
         "vm-test",
+        programs=CONDA,
         ignored=(
             "tests/long/vm/test_arm64.py",
             "tests/long/vm/test_replication.py",
             "tests/long/vm/test_reserves.py",
         ),
     ),
-    Suite("vm-reserves"),
+    Suite("vm-reserves", programs=CONDA),
     Suite("target-cuts"),
-    Suite("vm-arm64"),
+    Suite("vm-arm64", programs=CONDA),
     # Four cuts cover each pair of a host and a database.
-    Suite("vm-replication", "COUNT=4"),
+    Suite("vm-replication", "COUNT=4", programs=CONDA),
 )
