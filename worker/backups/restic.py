@@ -40,7 +40,7 @@ DUMP_NAME = "dump"
 PIECE_BYTES = 1 << 18
 VANISHED = "files were deleted while they were being read"
 _INCOMPLETE = 3
-# restic 0.14 writes the number of the error, and later ones its text.
+# restic 0.14 writes the number of the error, and 0.18 its text. For 0.16, see `_has_vanished`.
 _MISSING_FILE = re.compile(rb'("Err":2|: no such file or directory")\}')
 _PIPE_URL = re.compile(r'(?:[A-Za-z]+ )?"http://localhost/[^"]*"')
 _LINES_MAX, _LINE_CHARACTERS_MAX = 20, 400
@@ -57,6 +57,7 @@ class _Line(msgspec.Struct):
     """A line of `restic backup --json`."""
 
     message_type: str = ""
+    item: str = ""
     bytes_done: int = 0
     total_bytes: int = 0
     snapshot_id: str = ""
@@ -105,11 +106,29 @@ class _ResticErrors(ErrorLines):
 
     unread = lasting = ""
 
+    def __init__(self, source: Path | None = None) -> None:
+        super().__init__()
+        self._source = source
+
+    def _has_vanished(self, line: bytes) -> bool:
+        if self._source is None or b'"error":{},' not in line:
+            return _MISSING_FILE.search(line) is not None
+        # restic 0.16 wraps the error in one that is empty in JSON, so only the file can tell.
+        # Source: Archiver.error in internal/archiver/archiver.go of 0.16.4.
+        try:
+            item = msgspec.json.decode(line, type=_Line).item
+            # Bytes that are not UTF-8 have been replaced, and such a name cannot be looked up.
+            if "\ufffd" not in item and Path(item).is_relative_to(self._source.resolve()):
+                Path(item).lstat()
+        except (OSError, ValueError, msgspec.DecodeError) as error:
+            return isinstance(error, FileNotFoundError)
+        return False
+
     @override
     def _add(self, line: bytes, on_line: Callable[[str], None] | None) -> None:
         super()._add(line, on_line)
         if b'"message_type":"error"' in line and self.unread in {"", VANISHED}:
-            self.unread = VANISHED if _MISSING_FILE.search(line) else self.lines[-1]
+            self.unread = VANISHED if self._has_vanished(line) else self.lines[-1]
 
     @override
     def summarize(self) -> str:
@@ -161,7 +180,7 @@ class Restic:
             RuntimeFailedError: restic has failed.
         """
         self._directory.mkdir(mode=0o700, exist_ok=True)
-        errors = _ResticErrors()
+        errors = _ResticErrors(source)
         async with self._connect() as repository:
             process = await self._start(arguments, repository, source)
             assert process.stderr is not None

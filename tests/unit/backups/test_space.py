@@ -67,3 +67,15 @@ async def test_vanished_files_hide_no_unreadable_one(has_error):
     stream.feed_eof()
     await errors.read(stream)
     assert ('"Err":5' if has_error else restic.VANISHED) in errors.unread
+
+
+@pytest.mark.parametrize("name", ["gone", "present", "\\ufffd", "/elsewhere"])
+async def test_an_error_without_a_cause_is_excused_only_if_the_file_is_gone(name, tmp_path):
+    """These are the lines of restic 0.16, which Ubuntu 24.04 has."""
+    (tmp_path / "present").touch()
+    stream, errors = asyncio.StreamReader(), restic._ResticErrors(tmp_path)
+    line = f'"message_type":"error","error":{{}},"during":"archival","item":"{tmp_path / name}"'
+    stream.feed_data(f"{{{line}}}\n".encode())
+    stream.feed_eof()
+    await errors.read(stream)
+    assert errors.unread == (restic.VANISHED if name == "gone" else f"{{{line}}}")
