@@ -113,6 +113,8 @@ async def open_client(resolver: Resolver | None, failure: str) -> AsyncIterator[
         UnavailableError: a request has failed; the message starts with `failure`.
     """
     trusted = await asyncio.to_thread(ssl.create_default_context)
+    # From Python 3.13 on, the default rejects private CAs without key usage.
+    trusted.verify_flags &= ~ssl.VERIFY_X509_STRICT
     try:
         async with aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(resolver=resolver, ssl=trusted),

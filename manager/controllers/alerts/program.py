@@ -7,16 +7,15 @@ from __future__ import annotations
 
 import io
 import logging
-import os
 import re
 import signal
-import ssl
 import sys
 
 import apprise
 import msgspec
 
 from manager.controllers.alerts.jobs import SECONDS_MAX, Job
+from manager.controllers.childtls import configure_trust
 
 _CAUSES = {
     "CERTIFICATE_VERIFY_FAILED": "the server's certificate is not trusted",
@@ -88,9 +87,7 @@ def send_job(job: Job) -> str:
 def main() -> None:
     """Read a job, do it, and answer."""
     signal.alarm(SECONDS_MAX)  # Also if the daemon has died.
-    paths = ssl.get_default_verify_paths()
-    if path := paths.cafile or paths.capath:
-        os.environ["REQUESTS_CA_BUNDLE"] = path
+    configure_trust()
     job = msgspec.json.decode(sys.stdin.buffer.readline(), type=Job)
     sys.stdout.write(send_job(job) + "\n")
     sys.stdout.flush()

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from cli.connection.endpoint import DaemonAddress, _tls_context
+from manager.controllers.childtls import configure_trust
 from proto.containers.logtargets import LogTarget
 from worker.runtime.logservers.connections import _tls
 
@@ -18,7 +19,16 @@ openssl req $key -keyout server.key -out server.csr -subj /CN=server
 echo subjectAltName=DNS:server >names
 openssl x509 -req -in server.csr -CA ca.pem -CAkey ca.key -extfile names -out server.pem
 """
+
+
+def create_in_child(folder):
+    """Create a context as a library in a child process does."""
+    configure_trust()
+    return ssl.create_default_context(cafile=folder / "ca.pem")
+
+
 CLIENTS = {
+    "child process": create_in_child,
     "swarm": lambda folder: _tls_context(DaemonAddress("tcp://server", str(folder), has_tls=True)),
     "log driver": lambda folder: _tls(
         LogTarget(driver="syslog", transport="tcp+tls", address="", authorities=f"{folder}/ca.pem")
@@ -37,6 +47,9 @@ def test_handshake_succeeds_where_python_is_strict(client, tmp_path, monkeypatch
         return context
 
     monkeypatch.setattr(ssl, "create_default_context", make_strict)
+    # These two are restored after the test.
+    monkeypatch.setattr(ssl.SSLContext, "wrap_socket", ssl.SSLContext.wrap_socket)
+    monkeypatch.setenv("REQUESTS_CA_BUNDLE", "")
     subprocess.run(["sh", "-ec", MAKE], cwd=tmp_path, capture_output=True, check=True)
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(tmp_path / "server.pem", tmp_path / "server.key")
