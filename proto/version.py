@@ -5,12 +5,14 @@ A package has the commit in a file, which the build writes beside this module; a
 
 from __future__ import annotations
 
+import json
 import subprocess
 from pathlib import Path
 
 # A test keeps this equal to `pyproject.toml`; `importlib.metadata` would cost each daemon 1 MiB.
 _VERSION = "0.3.0"
 COMMIT_FILE = Path(__file__).with_name("commit.txt")
+_BUNDLED_FILE = Path(__file__).with_name("bundled.json")
 _CHECKOUT = Path(__file__).parent.parent / ".git"
 _GIT_SECONDS_MAX = 5
 
@@ -18,6 +20,11 @@ _GIT_SECONDS_MAX = 5
 def swarm_version() -> str:
     """Return the version, such as `0.3.0`."""
     return _VERSION
+
+
+def list_bundled() -> list[dict[str, str]]:
+    """Return Name, Version, License and Source of all that the Debian package bundles, if any."""
+    return json.loads(_BUNDLED_FILE.read_bytes()) if _BUNDLED_FILE.exists() else []
 
 
 def built_from() -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from gotext.durations import human_duration
@@ -16,6 +16,7 @@ _COMPONENT = (
     ("GitCommit", "Git commit"),
     ("BuildTime", "Built"),
 )
+_LINE_CHARACTERS_MAX = 100
 
 
 def version_text(client: Mapping[str, str], server: Mapping[str, Any] | None) -> str:
@@ -39,6 +40,19 @@ def version_text(client: Mapping[str, str], server: Mapping[str, Any] | None) ->
         for component in server.get("Components") or [_engine(server)]:
             lines += _component(component)
     return "\n".join(lines) + "\n"
+
+
+def format_bundled(parts: Sequence[Mapping[str, str]]) -> str:
+    """Write what the client's package bundles, grouped by licence; "" if it bundles nothing."""
+    groups: dict[str, list[str]] = {}
+    for part in parts:
+        lines = groups.setdefault(part["License"], [f" {part['License']}:"])
+        entry = f" {part['Name']} {part['Version']},"
+        if len(lines[-1] + entry) > _LINE_CHARACTERS_MAX:
+            lines.append("  ")
+        lines[-1] += entry
+    text = "".join("\n".join(lines).removesuffix(",") + "\n" for lines in groups.values())
+    return f"\nBundled in this machine's package, by license:\n{text}" if parts else ""
 
 
 def _engine(server: Mapping[str, Any]) -> dict[str, Any]:

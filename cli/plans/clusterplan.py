@@ -31,7 +31,7 @@ class MachineFacts(NamedTuple):
         user: who logs in there.
         address: the address at which it took the SSH connection.
         node_address: that by which nodes reach it; "" if it is not known before the installation.
-        release: the name of its release of Debian.
+        release: the name of its release of Debian or Ubuntu.
         architecture: that of its packages; "" if it has no dpkg.
         is_installed: whether it has Swarm's package.
         swarm: what `swarm info` says there; empty without a daemon.
@@ -83,7 +83,7 @@ def facts_of(target: str, role: str, output: str) -> MachineFacts:
     """
     found = dict(line.split("=", 1) for line in output.splitlines() if "=" in line)
     if not found.get("architecture"):
-        raise CommandError(f"{target} has no dpkg; Swarm's packages are for Debian 12 and 13")
+        raise CommandError(f"{target} has no dpkg; Swarm's package is for Debian and Ubuntu")
     if found.get("root") != "0":
         raise CommandError(f"{target} is not root; log in as root, or allow sudo without password")
     if found.get("state") and not found.get("swarm"):
@@ -161,14 +161,15 @@ def _managers(one: MachineFacts) -> set[str]:
 def _package_for(one: MachineFacts, packages: Sequence[str]) -> str:
     if one.is_installed or not packages:
         return ""
-    ending = f"{one.release}_{one.architecture}.deb"
-    for package in packages:
-        if package.endswith(ending):
-            return package
-    raise CommandError(
-        f"{one.target} needs a --package whose name ends in {ending}; "
-        f"make deb SUITE={one.release} builds it"
-    )
+    ending = f"_{one.architecture}.deb"
+    fitting = [package for package in packages if package.endswith(ending)]
+    if not fitting:
+        raise CommandError(
+            f"{one.target} needs a --package whose name ends in {ending}; "
+            f"make deb ARCH={one.architecture} builds it"
+        )
+    # Before 0.3, a package fitted only the release in its name.
+    return min(fitting, key=lambda p: (not p.endswith(one.release + ending), "~" in p))
 
 
 def described(plans: Sequence[MachinePlan]) -> str:

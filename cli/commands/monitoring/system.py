@@ -10,12 +10,12 @@ import sys
 from cli.commands import common
 from cli.connection.transport import API_VERSION, CHUNK_BYTES
 from cli.errors import CommandError
-from cli.formats.info import info_text, version_text
+from cli.formats.info import format_bundled, info_text, version_text
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from proto.errors import SwarmError
 from proto.images.platform import architecture_of
-from proto.version import built_from, swarm_version
+from proto.version import built_from, list_bundled, swarm_version
 
 
 def _client() -> dict[str, str]:
@@ -53,9 +53,10 @@ def _version(console: Console, flags: Flags, _arguments: list[str]) -> None:
     except SwarmError as error:
         failure = error
     if flags.text("format"):
-        _formatted(console, {"Client": _client(), "Server": server}, flags.text("format"))
+        client = _client() | {"Bundled": list_bundled()}
+        _formatted(console, {"Client": client, "Server": server}, flags.text("format"))
     else:
-        console.write(version_text(_client(), server))
+        console.write(version_text(_client(), server) + format_bundled(list_bundled()))
     if failure is not None:
         raise CommandError(failure.message)
 

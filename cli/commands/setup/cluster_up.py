@@ -1,4 +1,4 @@
-"""`swarm cluster up`: from machines with Debian and SSH to a cluster with a stack.
+"""`swarm cluster up`: from machines with Debian or Ubuntu and SSH to a cluster with a stack.
 
 Only the installation is done by commands on the machines. Everything else is asked of their
 daemons, whose sockets SSH forwards. So join tokens are in no argument list and no file, and the
@@ -73,7 +73,7 @@ if [ -z "$1" ] && ! apt-cache show "$package" >/dev/null 2>&1; then
     echo "apt cannot find the package $package on this host; pass its file with --package"
     exit 1
 fi
-$apt install --no-install-recommends "$package" bzip2 wireguard-go wireguard-tools
+$apt install --no-install-recommends "$package" bzip2 git wireguard-go wireguard-tools
 """
 _START = """
 exec >&2
@@ -314,8 +314,8 @@ UP = Spec(
         Flag(
             "package",
             "file",
-            "Debian package to install, one per release (default: install from each machine's apt "
-            "sources)",
+            "Debian package to install, one per architecture (default: install from each "
+            "machine's apt sources)",
             many=True,
         ),
         Flag("stack", "string", f'Name of the stack (default "{STACK_DEFAULT}")'),

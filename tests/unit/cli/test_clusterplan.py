@@ -24,6 +24,13 @@ def member(name, role="manager", *, of="x", state="active"):
     return machine(name, role, package="installed", swarm=json.dumps(swarm))
 
 
+def test_ubuntu_gets_a_package_of_its_architecture():
+    """One without a release in its name is preferred."""
+    ubuntu = [machine("a", release="noble")]
+    assert plan(ubuntu, PACKAGES)[0].package == PACKAGES[0]
+    assert plan(ubuntu, [*PACKAGES, "s_1_arm64.deb", "s_1_amd64.deb"])[0].package == "s_1_amd64.deb"
+
+
 def test_each_machine_gets_the_package_of_its_release():
     """The first manager creates the swarm."""
     text = described(plan([machine("w", "worker", release="trixie"), machine("a")], PACKAGES))
@@ -48,7 +55,7 @@ def test_a_new_first_manager_joins_the_swarm_of_the_others():
         (lambda: [machine("a"), machine("b", address="a")], "specify each machine only once"),
         (lambda: [machine("a", address="::1"), machine("b")], "which other nodes cannot reach"),
         (lambda: [machine("a", interface="eth9", interface_address="")], "no interface eth9"),
-        (lambda: [machine("a", architecture="arm64")], "bookworm_arm64.deb"),
+        (lambda: [machine("a", architecture="arm64")], "make deb ARCH=arm64"),
         (lambda: [machine("a", architecture="")], "has no dpkg"),
         (lambda: [machine("a", root="")], "allow sudo"),
         (lambda: [machine("a", state="worker")], "service swarmd start"),

@@ -2,7 +2,7 @@
 # The recommendations of WireGuard's tools would bring a kernel, so those of Swarm are named here.
 - name: Install the recommended packages
   ansible.builtin.apt:
-    name: [bzip2, wireguard-go, wireguard-tools, xz-utils]
+    name: [bzip2, git, wireguard-go, wireguard-tools, xz-utils]
     install_recommends: false
     update_cache: true
 

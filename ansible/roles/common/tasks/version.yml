@@ -9,8 +9,8 @@
   ansible.builtin.assert:
     that: (common_package_files | length == 1) if common_packages else (common_policy.stdout is search('Candidate. [0-9]'))
     fail_msg: >-
-      Set swarm_packages to a directory with exactly one package for {{ ansible_facts.distribution_release }},
-      which `make deb SUITE={{ ansible_facts.distribution_release }}` builds, or provide it in the node's apt sources.
+      Set swarm_packages to a directory with exactly one package for {{ common_architecture }},
+      which `make deb ARCH={{ common_architecture }}` builds, or provide it in the node's apt sources.
     quiet: true
 
 - name: Record the versions

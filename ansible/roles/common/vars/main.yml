@@ -13,7 +13,10 @@ common_public_ports: >-
 common_ssh_ports: "{{ common_login.stdout | regex_findall('port=([0-9]+/tcp)') }}"
 # The daemon's own links, on which its own rules decide.
 common_links: [gwbr, swmesh, swtun, swtu2, swpx, swpe]
+common_architecture_files: >-
+  {{ query('fileglob', [inventory_dir, common_packages, 'swarm-orchestrator_*_' ~ common_architecture ~ '.deb'] | path_join) }}
+# A file with the name of another release is the last choice: before 0.3 it fitted only that one.
 common_package_files: >-
-  {{ query('fileglob', [inventory_dir, common_packages,
-     'swarm-orchestrator_*' ~ ansible_facts.distribution_release ~ '_' ~ common_architecture ~ '.deb'] | path_join) }}
+  {{ common_architecture_files | select('search', '([0-9]|~' ~ ansible_facts.distribution_release ~ ')_[a-z0-9]+[.]deb$')
+     | list or common_architecture_files }}
 common_architecture: "{{ {'x86_64': 'amd64', 'aarch64': 'arm64'}[ansible_facts.architecture] }}"
