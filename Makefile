@@ -314,6 +314,7 @@ deb:
 
 ## Build the packages, the wheel, an apt repository and its installer in dist/release (SIGNING_KEY)
 # SIGNING_KEY is the fingerprint or address of a key in your GnuPG keyring.
+# REPOSITORY_URL, if given, is where you will serve it; the installer then needs no --url.
 dist:
 	@tools/dist
 

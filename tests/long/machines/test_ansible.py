@@ -19,8 +19,8 @@ from tests.long.machines.whole import (
     PAGE,
     STACK,
     SWARM,
+    build_package,
     eventually,
-    package_of,
     run,
     successor_of,
     whole_lab,
@@ -72,7 +72,7 @@ class Operator:
             groups["managers" if host[0] == "m" else "workers"]["hosts"][host] = variables
         newer = self.home / "next"
         settings = {
-            "swarm_packages": str(newer if newer.exists() else package_of("bookworm").parent),
+            "swarm_packages": str(newer if newer.exists() else build_package().parent),
             "swarm_autolock": True,
             "swarm_users": ["ada"],
             "swarm_options": {"log-opts": {"max-size": "10m"}, "metrics-addr": "0.0.0.0:9323"},
@@ -221,7 +221,7 @@ def test_a_check_finds_what_a_run_then_mends(operator, machines):
 
 def test_the_health_gate_stops_an_upgrade(operator, machines):
     """Nothing is installed while a service lacks a task, nor by a check."""
-    successor_of(package_of("bookworm"), operator.home / "next")
+    successor_of(build_package(), operator.home / "next")
     operator.name_hosts(*FIRST)
     machines.on("m1", "swarm service create -d --name stuck --constraint node.labels.a==b web:1")
     said = operator.play("upgrade.yml", fails=True, swarm_wait_seconds=2)
@@ -244,7 +244,7 @@ def test_an_upgrade_fails_no_request(operator, machines):
     assert machines.on("m1", specs) == before
     assert not set(former) & set(machines.on("m1", tasks).split())
     assert changed(operator.play("upgrade.yml")) == []
-    older = str(package_of("bookworm").parent)
+    older = str(build_package().parent)
     assert "is older than" in operator.play("upgrade.yml", fails=True, swarm_packages=older)
 
 

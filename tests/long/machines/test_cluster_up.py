@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from tests.long.machines.whole import APT, PAGE, STACK, package_of, whole_lab
+from tests.long.machines.whole import APT, PAGE, STACK, build_package, whole_lab
 
 pytestmark = pytest.mark.integration
 UP = ("swarm", "cluster", "up")
@@ -14,7 +14,7 @@ def test_from_bare_machines_to_a_stack(tmp_path):
     """It asks first, then makes everything; a second run finds nothing to do. Prints the times."""
     with whole_lab("up", tmp_path, "--managers", 3, "--workers", 1) as lab:
         named = (*UP, "--manager", "root@m1,root@m2,root@m3", "--worker", "root@w1")
-        command = (*named, "--package", package_of("bookworm"), "-c", STACK)
+        command = (*named, "--package", build_package(), "-c", STACK)
         command += ("--image", lab.lab.data / "web.tar")
         declined = lab.outside(*command, input="n\n", fails=True)
         assert "create the swarm" in declined
@@ -37,7 +37,7 @@ def test_from_bare_machines_to_a_stack(tmp_path):
 
 def test_a_user_with_sudo_and_a_key_adds_machines(tmp_path):
     """On Debian 13, with the package in the machines' sources; and what is refused."""
-    size = ("--managers", 1, "--workers", 1, "--packages", package_of("trixie"))
+    size = ("--managers", 1, "--workers", 1, "--packages", build_package())
     with whole_lab("sudo", tmp_path, *size, suite="trixie") as lab:
         key = shutil.move(lab.lab.data / "ssh/key", tmp_path)
         lab.on("m1", "useradd -m ada; cp -r /root/.ssh /home/ada; chown -R ada /home/ada")

@@ -8,7 +8,7 @@ from functools import partial
 
 import pytest
 
-from tests.long.machines.whole import APT, eventually, package_of, run, successor_of, whole_lab
+from tests.long.machines.whole import APT, build_package, eventually, run, successor_of, whole_lab
 from tests.support.packages import ROOT
 
 pytestmark = pytest.mark.integration
@@ -34,35 +34,36 @@ QUESTION = "Remove the containers and the state of this node?"
 @pytest.fixture
 def lab(suite, tmp_path):
     """One bare machine, whose mirror has the package."""
-    size = ("--managers", 1, "--workers", 0, "--packages", package_of(suite))
+    size = ("--managers", 1, "--workers", 0, "--packages", build_package())
     with whole_lab("deb", tmp_path, *size, suite=suite) as made:
         yield made
 
 
-def test_the_same_commit_gives_the_same_bytes(suite, tmp_path):
+def test_the_same_commit_gives_the_same_bytes(tmp_path):
     """The second build has another time, place, mask, time zone and terminal."""
-    first = package_of(suite)
+    first = build_package()
     other = {"TZ": "Asia/Tokyo", "LC_ALL": "C", "COLUMNS": "200", "TMPDIR": str(tmp_path)}
     run("git", "clone", "--quiet", ROOT, tmp_path / "clone")
-    run(tmp_path / "clone/tools/deb", suite, tmp_path, env=os.environ | other, umask=0o077)
+    run(tmp_path / "clone/tools/deb", "", tmp_path, env=os.environ | other, umask=0o077)
     (wheel,) = tmp_path.glob("*.whl")
     assert filecmp.cmp(first.with_name(wheel.name), wheel, shallow=False)
     assert filecmp.cmp(first, tmp_path / first.name, shallow=False)
 
 
-def test_lintian_finds_no_error(suite):
+def test_lintian_finds_no_error():
     """The overrides in the package have their reasons beside them."""
     run("tools/need", "lintian")
-    run("lintian", "--fail-on", "error", package_of(suite))
+    run("lintian", "--fail-on", "error", build_package())
 
 
-def test_the_life_of_an_installation(lab, suite):
+def test_the_life_of_an_installation(lab):
     """A service runs after the installation and through an upgrade, and is gone after a purge.
 
     The host has no init system that would start and restart the daemon, so the test does.
     """
     shell = partial(lab.on, "m1")
     shell(f"{APT} update; {APT} install swarm-orchestrator && service swarmd start")
+    shell("! ls /usr/bin/python*")
     assert "the configuration is valid" in shell("swarmd --check")
     assert "Git commit" in shell("swarm version")
     shell("swarm init")
@@ -76,7 +77,7 @@ def test_the_life_of_an_installation(lab, suite):
     eventually(lambda: not shell("pgrep -x swarmd || true"), "init has reaped the daemon")
     shell("! service swarmd status && service swarmd start && service swarmd status")
 
-    successor_of(package_of(suite), lab.lab.host("m1").run / "next")
+    successor_of(build_package(), lab.lab.host("m1").run / "next")
     shell(f"{APT} install /run/swarm/next/*.deb && service swarmd restart")
     assert "next" in shell("swarm version --format '{{json .Server}}'")
     assert shell("pgrep -f '^sleep 12345'").split() == [process]

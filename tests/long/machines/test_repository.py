@@ -1,52 +1,24 @@
 """The repository of `make dist`: Swarm is installed and upgraded by apt's usual commands."""
 
-import os
 import re
 import shutil
 import subprocess
-import tempfile
 from functools import partial
 
 import pytest
 
-from tests.long.machines.whole import APT, eventually, package_of, run, successor_of, whole_lab
+from tests.long.machines.publishing import ADD_SOURCE, KEY, SERVE, STRANGER, URL, publish
+from tests.long.machines.whole import APT, build_package, eventually, run, successor_of, whole_lab
 from tests.support.packages import ROOT
 
 pytestmark = pytest.mark.integration
-KEY, STRANGER = "release@example.com", "other@example.com"
-URL = "http://127.0.0.1:8000"
-SERVE = "busybox httpd -p 127.0.0.1:8000 -h /run/swarm/www </dev/null >/dev/null 2>&1"
-ADD_SOURCE = f"""
-busybox wget -q -O /etc/apt/keyrings/swarm.asc {URL}/swarm.asc
-. /etc/os-release
-echo "deb [signed-by=/etc/apt/keyrings/swarm.asc] {URL} $VERSION_CODENAME main" \
-    >/etc/apt/sources.list.d/swarm.list
-"""
-
-
-@pytest.fixture(scope="module")
-def keyring():
-    """The environment of a user with two keys. The agent's socket needs a short path."""
-    run("tools/need", "gpg", "gpg-agent")
-    with tempfile.TemporaryDirectory() as home:
-        environment = os.environ | {"GNUPGHOME": home}
-        for address in (KEY, STRANGER):
-            generate = ("--quick-generate-key", address, "ed25519", "sign", "never")
-            run("gpg", "--batch", "--passphrase=", *generate, env=environment)
-        yield environment
-        run("gpgconf", "--kill", "gpg-agent", env=environment)
-
-
-def publish(keyring, directory, *files, key=KEY, **more):
-    """Add files to a repository."""
-    return run("tools/repository", directory, *files, env=keyring | {"SIGNING_KEY": key}, **more)
 
 
 def test_apt_installs_and_upgrades_from_a_static_web_server(keyring, suite, tmp_path):
     """A task survives the upgrade. Apt rejects another key's signature, and a changed package."""
     with whole_lab("apt", tmp_path, "--managers", 1, "--workers", 0, suite=suite) as lab:
         shell, site = partial(lab.on, "m1"), lab.lab.host("m1").run / "www"
-        publish(keyring, site, package_of(suite))
+        publish(keyring, site, build_package())
         shell(f"{APT} update; {APT} install busybox-static; {SERVE}")
         shell(ADD_SOURCE)
         assert not re.search(r"^[WE]:", shell(f"{APT} update"), re.MULTILINE)
@@ -55,7 +27,7 @@ def test_apt_installs_and_upgrades_from_a_static_web_server(keyring, suite, tmp_
         shell("swarm service create --detach=false --no-resolve-image web:1 sleep 12345")
         task = shell("pgrep -f '^sleep 12345'")
 
-        successor = successor_of(package_of(suite), tmp_path / "next")
+        successor = successor_of(build_package(), tmp_path / "next")
         publish(keyring, site, successor, key=STRANGER)
         assert re.search("NO_PUBKEY|Missing key", shell(f"{APT} update --error-on=any", fails=True))
         publish(keyring, site, successor)
@@ -72,9 +44,18 @@ def test_apt_installs_and_upgrades_from_a_static_web_server(keyring, suite, tmp_
         assert shell("apt-cache madison swarm-orchestrator").count(URL) == 2
 
 
+def test_all_suites_have_the_one_package(keyring, tmp_path):
+    """It is stored once."""
+    publish(keyring, tmp_path, build_package())
+    (stored,) = tmp_path.rglob("*.deb")
+    for suite in ("bookworm", "trixie", "noble", "resolute"):
+        (index,) = tmp_path.glob(f"dists/{suite}/main/*/Packages")
+        assert f"Filename: {stored.relative_to(tmp_path)}\n" in index.read_text()
+
+
 def test_checksums_are_signed_and_the_secret_key_stays_out(keyring, tmp_path):
     """The published key alone verifies them."""
-    package, site = package_of("bookworm"), tmp_path / "www"
+    package, site = build_package(), tmp_path / "www"
     publish(keyring, site, package, *package.parent.glob("*.whl"))
     assert "-py3-none-any.whl: OK" in run("sha256sum", "--check", "SHA256SUMS", cwd=site)
     run("gpg", "--dearmor", "--output", tmp_path / "key.gpg", site / "swarm.asc", env=keyring)

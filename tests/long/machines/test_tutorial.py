@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from tests.docs.pages import follow, steps_of
-from tests.long.machines.whole import package_of, whole_lab
+from tests.long.machines.whole import build_package, whole_lab
 
 pytestmark = pytest.mark.integration
 
@@ -14,7 +14,7 @@ def test_a_new_user_can_follow_the_tutorial(suite, tmp_path):
     """The tutorial's lab runs inside the bare machine."""
     with whole_lab("new", tmp_path, "--managers", 1, "--workers", 0, suite=suite) as lab:
         machine = lab.lab.host("m1")
-        shutil.copy(package_of(suite), machine.run)
+        shutil.copy(build_package(), machine.run)
         lab.on("m1", "mv /run/swarm/*.deb /root; apt-get update")
         # Unlike a real machine's, its root is an overlay, on which containers cannot have theirs.
         lab.on("m1", "cd /var/lib; mkdir swarm/lab swarm-lab; mount --bind swarm/lab swarm-lab")

@@ -5,7 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.long.machines.whole import APT, eventually, package_of, successor_of, whole_lab
+from tests.long.machines.whole import (
+    APT,
+    PYTHON,
+    build_package,
+    eventually,
+    successor_of,
+    whole_lab,
+)
 from tests.support.packages import ROOT
 
 pytestmark = pytest.mark.integration
@@ -25,7 +32,7 @@ BACKUP = "systemctl start swarm-backup || { journalctl -u swarm-backup; false; }
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory):
     """One machine with systemd, on which the installation has started the daemon."""
-    size = ("--managers", 1, "--workers", 0, "--packages", package_of("bookworm"))
+    size = ("--managers", 1, "--workers", 0, "--packages", build_package())
     with whole_lab("units", tmp_path_factory.mktemp("units"), *size) as made:
         made.give_systemd("m1")
         made.on("m1", f"{APT} install swarm-orchestrator curl; systemctl is-active swarmd")
@@ -56,7 +63,7 @@ def test_containers_outlive_whatever_happens_to_the_daemon(lab):
     assert "web" in lab.on("m1", "swarm service ls")
     assert "web" in lab.on("m1", "systemctl stop swarmd; swarm service ls")
     assert lab.on("m1", PING) == "OK"
-    successor_of(package_of("bookworm"), lab.lab.host("m1").run / "next")
+    successor_of(build_package(), lab.lab.host("m1").run / "next")
     assert lab.on("m1", "systemctl is-active swarm-backup.timer", fails=True) == "inactive\n"
     lab.on("m1", "systemctl enable --now swarm-backup.timer")
     lab.on("m1", f"{APT} install /run/swarm/next/*.deb")
@@ -122,7 +129,7 @@ def test_services_come_back_after_a_reboot(lab):
 def test_a_client_waits_for_the_daemon_which_says_when_it_is_ready(lab):
     """The protocols of LISTEN_FDS and NOTIFY_SOCKET, seen from systemd's side."""
     lab.on("m1", "systemctl stop swarmd.socket swarmd")
-    said = lab.on("m1", "python3 -", input=Path(__file__).with_name("activating.py").read_text())
+    said = lab.on("m1", f"{PYTHON} -", input=Path(__file__).with_name("activating.py").read_text())
     lab.on("m1", "systemctl start swarmd")
     assert said.splitlines() == ["READY=1", "HTTP/1.0 200 OK", "STOPPING=1", "0"] * 2
 

@@ -21,6 +21,7 @@ from tests.support.packages import ROOT
 SWARM = Path(sys.executable).with_name("swarm")
 STACK = Path(__file__).with_name("stack.yml")
 APT = "DEBIAN_FRONTEND=noninteractive apt-get -qy --no-install-recommends"
+PYTHON = "/usr/lib/swarm/bin/python3 -I"
 PAGE = "hello from swarm\n"
 
 
@@ -45,12 +46,12 @@ def eventually(condition, what: str) -> None:
 
 
 @functools.cache
-def package_of(suite: str) -> Path:
+def build_package() -> Path:
     """Build the package of the last commit, or take one from the directory SWARM_PACKAGES."""
     if built := os.environ.get("SWARM_PACKAGES"):
-        (package,) = Path(built).absolute().glob(f"*{suite}_{MACHINE}.deb")
+        (package,) = Path(built).absolute().glob(f"*_{MACHINE}.deb")
         return package
-    return ROOT / run("tools/deb", suite).splitlines()[-1]
+    return ROOT / run("tools/deb").splitlines()[-1]
 
 
 def successor_of(package: Path, directory: Path) -> Path:
@@ -58,7 +59,7 @@ def successor_of(package: Path, directory: Path) -> Path:
     tree = directory / "tree"
     directory.mkdir(exist_ok=True)
     run("dpkg-deb", "-R", package, tree)
-    run("sed", "-i", "/^Version:/s/~/.1~/", tree / "DEBIAN/control")
+    run("sed", "-i", "/^Version:/s/$/.1/", tree / "DEBIAN/control")
     next(tree.rglob("commit.txt")).write_text("next\n")
     run("dpkg-deb", "-Znone", "-b", tree, directory)
     shutil.rmtree(tree)
