@@ -207,7 +207,9 @@ class Image(Feature):
 
     def _do_move(self, host, tag):
         name = f"image:{tag}"
-        self._user.run(host, f"image move --collection /Shared {name}", is_valid=self._exists(name))
+        # Without a name in the store, it moves the image that the host itself may have.
+        is_valid = self._exists(name) or None
+        self._user.run(host, f"image move --collection /Shared {name}", is_valid=is_valid)
 
     def _do_save(self, host):
         file = self.cluster.root / f"images-{len(self.cluster.trace)}.backup"
