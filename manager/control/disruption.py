@@ -106,6 +106,11 @@ def _warn_of_no_node(view: View, service: Service, former: Service | None) -> li
         f"service {service.spec.name}: no available node fits its new constraints, platform or "
         "volume plugins, so no task of the new version starts until one does"
     )
+    if is_global(service.spec.mode):
+        warning += (
+            "; it is global, so its tasks stop now where they break the new constraints or "
+            f"platform. To undo this, run swarm service rollback {service.spec.name}"
+        )
     return [warning]
 
 

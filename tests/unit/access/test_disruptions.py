@@ -8,6 +8,7 @@ from manager.control.submission import Creation
 from proto.errors import DeniedError, PreconditionError
 from proto.images.storenames import BUILT, STORE_LABEL
 from proto.objects import (
+    GlobalMode,
     Mount,
     Node,
     NodeAvailability,
@@ -238,3 +239,14 @@ async def test_an_update_that_fits_no_node_says_so(world):
     spec = spec_of(task={"placement": Placement(constraints=("node.labels.disk==sdd",))})
     (warning,) = await world.as_("alice").services.update("web", world.service().version, spec)
     assert warning.startswith("service web: no available node fits")
+
+
+async def test_a_global_service_that_fits_no_node_is_told_that_it_stops(world):
+    """With Docker, such a constraint is the usual way to stop one."""
+    services = world.as_("alice", SHOP).services
+    await services.create(replace(spec_of(), mode=GlobalMode()))
+    spec = spec_of(task={"placement": Placement(constraints=("node.hostname==zz",))})
+    (warning,) = await services.update(
+        "web", world.service().version, replace(spec, mode=GlobalMode())
+    )
+    assert "its tasks stop now" in warning
