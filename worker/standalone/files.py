@@ -23,7 +23,7 @@ from worker.files import beneath, packing
 from worker.files.packing import ArchivePiece, PathStatus
 from worker.images.compression import decompressed
 from worker.images.unpack import FileUnpacker
-from worker.images.work import Reader, StoppedError
+from worker.images.work import Reader, StoppedError, await_shielded
 from worker.runtime.api import ConsoleRuntime, OpenedRoot
 
 T = TypeVar("T")
@@ -177,11 +177,11 @@ class ContainerFiles:
         """Run a function as `_run`; if this is cancelled, stop it, and wait until it has ended."""
         working = asyncio.create_task(self._run(path, function))
         try:
-            await asyncio.shield(working)
+            await await_shielded(working)
         finally:
             stop()
             # If the client has left, nobody is to be told of a failure.
-            await asyncio.gather(asyncio.shield(working), return_exceptions=True)
+            await asyncio.gather(await_shielded(working), return_exceptions=True)
 
     async def _run(self, path: str, function: Callable[[OpenedRoot], T]) -> T:
         def work() -> T:

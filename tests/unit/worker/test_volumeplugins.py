@@ -171,7 +171,7 @@ def test_an_answer_without_an_end(tmp_path, monkeypatch, head, more):
             connection.sendall(head)
             while True:
                 connection.sendall(more)
-                time.sleep(0.001)
+                time.sleep(0.01)  # Python 3.14 would give up after 100 interim responses.
 
     with socket.socket(socket.AF_UNIX) as server:
         server.bind(str(tmp_path / "endless.sock"))
