@@ -23,8 +23,15 @@ mkdir -p /var/run/postgresql
 chown postgres $PGDATA /var/run/postgresql
 chmod 700 $PGDATA
 if [ ! -s $PGDATA/PG_VERSION ]; then
+  echo "${POSTGRES_PASSWORD:-$(cat $POSTGRES_PASSWORD_FILE)}" >/dev/shm/password
   su -p postgres -c "initdb --no-sync --wal-segsize=1 -E UTF8 --locale=C \\
-    --auth-local=trust --auth-host=scram-sha-256 --pwfile=$POSTGRES_PASSWORD_FILE"
+    --auth-local=trust --auth-host=scram-sha-256 --pwfile=/dev/shm/password"
+  rm /dev/shm/password
+  su -p postgres -c "pg_ctl -w -o --listen_addresses= start"
+  for script in /docker-entrypoint-initdb.d/*.sql; do
+    [ ! -e $script ] || su -p postgres -c "psql -U postgres -v ON_ERROR_STOP=1 -f $script"
+  done
+  su -p postgres -c "pg_ctl -w stop"
   echo "host all all all scram-sha-256" >>$PGDATA/pg_hba.conf
   sync -f $PGDATA
 fi
@@ -42,7 +49,8 @@ def _make_registry(directory):
     registry, archive = MockRegistry(), directory / "root.tar"
     pack = partial(gzip.compress, compresslevel=1)
     make_image(archive, ["postgresql-15"], programs={"start": _POSTGRES}, users={"postgres": 999})
-    config = {"Env": [_PATH], "Cmd": ["/start"], "StopSignal": "SIGINT"}
+    volumes = {"/var/lib/postgresql/data": {}}
+    config = {"Env": [_PATH], "Cmd": ["/start"], "StopSignal": "SIGINT", "Volumes": volumes}
     registry.image("17", [archive.read_bytes()], config, pack=pack)
     files = {"bin/pip": _PIP, "usr/lib/python3/dist-packages/usercustomize.py": _FIND_LIBPQ}
     make_image(archive, ["python3-psycopg", "libpq5"], programs=files)
