@@ -118,6 +118,7 @@ def _install_wheels(
     _run_pip("install", machine, version, "--no-compile", "--target", packages, *wheels)
     headers = environment / f"include/python{version}"
     _compile_immutables(machine, headers, environment, packages / "immutables")
+    shutil.rmtree(packages / "acme/_internal/tests")  # Scanners would report its private keys.
     # What pip writes for itself differs between builds, and its programs name this Python.
     shutil.rmtree(packages / "bin")
     for name in ("direct_url.json", "RECORD", "REQUESTED", "INSTALLER"):
