@@ -14,7 +14,7 @@ from cli.files.contentfile import STDIN, read_content, read_stream
 from cli.parsing.flags import Flag, Flags
 from cli.parsing.keyvalues import as_mapping, label
 from cli.program import Console, Spec
-from proto.services.choices import VERSIONS_KEPT
+from proto.services.choices import VERSIONS_KEPT, has_swap
 
 Run = Callable[[Console, Flags, list[str]], None]
 
@@ -98,6 +98,26 @@ def _inspect(noun: str) -> Run:
     return inspect
 
 
+def _list_paused_users(console: Console, noun: str, file_id: str) -> list[str]:
+    """Return the services that get new content only when their update goes on."""
+    kind, names = noun.title(), []
+    for service in console.engine.get("/services"):
+        spec, state = service["Spec"], service.get("UpdateStatus", {}).get("State", "")
+        if state.endswith("paused") and not has_swap(spec.get("Labels") or {}):
+            used = spec["TaskTemplate"].get("ContainerSpec", {}).get(f"{kind}s") or ()
+            if any(reference[f"{kind}ID"] == file_id for reference in used):
+                names.append(spec["Name"])
+    return names
+
+
+def _warn_of_old_content(console: Console, noun: str, services: list[str]) -> None:
+    for name in services:
+        console.warn(
+            f"WARNING: the update of service {name} is paused, so its tasks keep the old {noun}; "
+            "resume the update or roll it back"
+        )
+
+
 def _update(noun: str) -> Run:
     def update(console: Console, flags: Flags, arguments: list[str]) -> None:
         name, *sources = arguments
@@ -114,7 +134,9 @@ def _update(noun: str) -> Run:
         removed = set(flags.many("label-rm"))
         spec["Labels"] = {key: value for key, value in labels.items() if key not in removed}
         version = {"version": str(file["Version"]["Index"])}
+        paused = _list_paused_users(console, noun, file["ID"]) if sources else []
         console.engine.post(f"/{noun}s/{file['ID']}/update", spec, query=version)
+        _warn_of_old_content(console, noun, paused)
         console.line(name)
 
     return update

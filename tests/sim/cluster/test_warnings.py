@@ -1,0 +1,24 @@
+"""Commands that cannot take full effect say so."""
+
+import pytest
+
+from .test_nodes import cluster
+
+__all__ = ["cluster"]
+
+
+@pytest.mark.parametrize("noun", ["secret", "config"])
+def test_rotation_names_the_services_whose_update_is_paused(cluster, noun):
+    """Their tasks keep the old content. Other services are not named."""
+    (file := cluster.root / "content").write_text("old")
+    cluster.require("n1", f"{noun} create key {file}")
+    for name, option in (("stuck", f"--{noun} key"), ("well", f"--{noun} key"), ("other", "")):
+        cluster.require("n1", f"service create -d --no-resolve-image --name {name} {option} web:1")
+    cluster.wait(10)
+    for name in ("stuck", "other"):
+        cluster.require("n1", f"service update -d --no-resolve-image --image crash:1 {name}")
+    cluster.wait(30)
+    file.write_text("new")
+    outcome = cluster.run("n1", f"{noun} update key {file}")
+    (warning,) = outcome.errors.splitlines()
+    assert (outcome.code, "service stuck is paused" in warning) == (0, True)
