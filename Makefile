@@ -203,7 +203,7 @@ floods: setup
 	SWARM_DNS_MESSAGES=$(or $(COUNT),1000000) $(PY) -m pytest tests/netns/resolver/test_floods.py
 
 ##@ Compatibility with other programs and versions (most need micromamba)
-.PHONY: migration peers same-as-docker registry-peers backup-peers git-peers proxy-peers traefik pythons engine
+.PHONY: migration peers same-as-docker registry-peers backup-peers git-peers proxy-peers traefik pythons package-ci engine
 
 ## Upgrade a running cluster, and move one in from Docker Swarm
 migration: setup
@@ -244,6 +244,10 @@ traefik: setup
 ## Install with pipx on Python 3.11 to 3.14, and with the lowest dependency versions
 pythons: setup
 	$(PY) -m pytest -rs tests/long/machines/test_pythons.py
+
+## What CI runs, on the last commit with the package's Python and libraries
+package-ci:
+	place=$$(mktemp -d) && trap 'rm -rf "$$place"' EXIT && chmod 755 "$$place" && tools/package-clone "$$place" && "$$place/.ci/run"
 
 ## The demo inside a privileged container of a Docker engine that the test starts
 engine: setup

@@ -32,6 +32,7 @@ class Suite(NamedTuple):
 
 
 SUITES = (
+    Suite("package-ci", programs=CONDA),
     Suite("test-long"),
     Suite("migration"),
     Suite("ui-test"),

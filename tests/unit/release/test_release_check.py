@@ -34,7 +34,8 @@ def test_every_make_target_with_tests_is_in_the_check():
     recipes = re.findall(
         r"^([\w-]+):.*\n((?:\t.*\n)+)", (ROOT / "Makefile").read_text(), re.MULTILINE
     )
-    uses_pytest = {name for name, text in recipes if re.search("-m pytest|tools/test long", text)}
+    runners = "-m pytest|tools/test long|[.]ci/run"
+    uses_pytest = {name for name, text in recipes if re.search(runners, text)}
     targets = uses_pytest | {name for name, text in recipes if re.search(r"\btests[/.]", text)}
     assert targets - set().union(*LEFT_OUT.values()) == {suite.name for suite in SUITES}
     for suite in SUITES:
