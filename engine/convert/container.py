@@ -104,7 +104,7 @@ def container_to_json(
             "PidsLimit": host.get("PidsLimit") or None,
             "Runtime": spec.host.runtime or runtime,
             "CgroupnsMode": cgroup_namespace_of(spec.host.cgroupns_mode, cgroup_version),
-            "NetworkMode": container.network_mode,
+            "NetworkMode": container.created_network_mode or container.network_mode,
             "IpcMode": spec.host.ipc_mode or "private",
             "ShmSize": spec.host.shm_size or SHM_BYTES,
             "MemorySwap": limits_of(spec.host).swap_bytes or 0,

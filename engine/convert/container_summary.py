@@ -80,7 +80,7 @@ def summary_to_json(
         "State": container.state,
         "Status": _status_text(container, now),
         "HostConfig": {
-            "NetworkMode": container.network_mode,
+            "NetworkMode": container.created_network_mode or container.network_mode,
             **compact({"Annotations": {} if spec is None else dict(spec.host.annotations)}),
         },
         "NetworkSettings": {"Networks": dict(networks or {})},

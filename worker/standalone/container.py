@@ -240,6 +240,7 @@ class StandaloneContainer:
             ports=record.ports if self.state in UP else (),
             has_terminal=spec.tty,
             network_mode=spec.host.network_mode or "default",
+            created_network_mode=record.created_network_mode,
             spec=spec,
             collection=record.collection,
         )

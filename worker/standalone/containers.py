@@ -832,6 +832,8 @@ class StandaloneContainers:
             if names.isdisjoint(endpoints_of(former.spec)):
                 self.networks.canonical_name(name)  # This raises if there is no such network.
                 raise ConflictError(f"container {one.id} is not connected to network {name}")
+            mode = former.created_network_mode or former.spec.host.network_mode or "default"
+            one.change(created_network_mode=mode)
             await self._reconnect(one, without_network(former.spec, names), former.pinned)
 
     async def _reconnect(

@@ -58,6 +58,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         ownership: its collection, and the volumes that its creator may use.
         pinned: the IDs of the node's networks that a user was allowed to name. A later network with
             such a name may be somebody else's.
+        created_network_mode: the mode that it was created with, once it has left a network. That of
+            `spec` follows its networks, but clients such as OpenTofu would replace it for a change.
     """
 
     id: ContainerID
@@ -86,6 +88,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     last_finished_at: float = 0.0
     ownership: Ownership = Ownership()
     pinned: Mapping[str, NetworkID] = {}
+    created_network_mode: str = ""
 
     @property
     def collection(self) -> str:
