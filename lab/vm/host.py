@@ -16,7 +16,7 @@ from pathlib import Path
 from typing_extensions import override
 
 from lab.host import Host, path_inside
-from lab.processes import ProcessRef, bearing, spawn, wait_for
+from lab.processes import ProcessRef, bearing, run, spawn, wait_for
 from lab.state import HostState
 from lab.switch import Switch
 from lab.vm.qemu import command_line
@@ -153,6 +153,10 @@ class VmHost(Host):
                 *("-o", "KexAlgorithms=curve25519-sha256", *options, self.address),
             ]
         )
+
+    def forward_socket(self, outside: Path, inside: str) -> None:
+        """Make a Unix socket of the running VM available on this machine, until it is shut down."""
+        run(self._ssh("-O", "forward", "-L", f"{outside}:{inside}"))
 
     def _try_connect(self) -> bool:
         """Open the long-lived connection unless it is open; return whether it is open now."""

@@ -89,7 +89,7 @@ def choose_accelerator(wanted: str, kvm_problem: str) -> str:
 def match_packages(
     suites: Sequence[str], versions: Mapping[Path, str], architecture: str = NATIVE_ARCHITECTURE
 ) -> dict[str, Path]:
-    """Return the package for each release. A package's version ends with ~ and its release.
+    """Return the package for each release. A version ends with ~RELEASE, or is for all releases.
 
     `versions` has the packages for `architecture`.
 
@@ -99,6 +99,7 @@ def match_packages(
     chosen = {}
     for suite in suites:
         found = [path for path, version in versions.items() if version.endswith(f"~{suite}")]
+        found = found or [path for path, version in versions.items() if "~" not in version]
         if not found:
             raise InvalidError(
                 f"no --package was built for {suite} on {architecture}; "
