@@ -41,6 +41,7 @@ from node.node import SwarmNode
 from node.process.formernames import claim_former_names
 from node.process.logging import configure_logging
 from node.process.memory import give_back_for_ever, outlive_containers
+from node.process.refusal import report_failure
 from node.process.shutdown import SHUTDOWN_SIGNAL, ask_daemon, completion_file
 from node.process.statelevel import claim_state
 from node.settings.auditing import audit_trail
@@ -109,7 +110,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
     if is_shutdown and os.geteuid() == 0 and ask_daemon(config):
         return
     try:
-        asyncio.run(run(config, lambda: read_options(given), is_shutdown=is_shutdown))
+        with report_failure():
+            asyncio.run(run(config, lambda: read_options(given), is_shutdown=is_shutdown))
     except SwarmError as error:
         fail(error.message)
 

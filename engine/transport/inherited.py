@@ -42,6 +42,14 @@ def take_inherited(path: Path) -> socket.socket | None:
     return found
 
 
+def copy_inherited() -> socket.socket | None:
+    """Return a copy of systemd's first socket, if there is one; call it before `take_inherited`."""
+    pid, count, _ = (os.environ.get(name, "") for name in _NAMES)
+    if pid != str(os.getpid()) or not count.isdecimal() or not int(count):
+        return None
+    return adopt_socket(os.dup(_FIRST))
+
+
 def _is_same(address: str | bytes, path: Path) -> bool:
     """Compare paths with links resolved, as /var/run leads to /run. An abstract name is bytes."""
     return isinstance(address, str) and os.path.realpath(address) == os.path.realpath(path)
