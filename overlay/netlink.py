@@ -17,6 +17,7 @@ from types import TracebackType
 from typing import Self
 
 from overlay.rtnetlink import NLM_F_ACK, NLM_F_DUMP, Message, attributes
+from proto.system.nesting import IS_UNPRIVILEGED
 
 _HEADER = struct.Struct("=IHHII")
 _ERROR_CODE = struct.Struct("=i")
@@ -123,7 +124,9 @@ class NetlinkSocket:
         # The kernel takes a transaction as one packet only.
         size = sum(_HEADER.size + len(message.body) for message in messages)
         if size > _PACKET_BYTES_MAX:
-            self._socket.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, 2 * size)
+            # Only the machine's root may exceed net.core.wmem_max.
+            option = socket.SO_SNDBUF if IS_UNPRIVILEGED else _SO_SNDBUFFORCE
+            self._socket.setsockopt(socket.SOL_SOCKET, option, 2 * size)
         errors = self._refusals(messages, unanswered=1)
         if errors:
             raise errors[0]

@@ -265,4 +265,6 @@ def _missing() -> RuntimeFailedError:
 def _refused(text: str) -> NftError:
     lines = [line.strip() for line in text.splitlines() if line.strip()]
     reason = lines[0] if lines else "no reason given"
+    if "Message too long" in reason:
+        reason += "; in an unprivileged container, raise net.core.wmem_default on its host"
     return NftError(f"nftables rejected a change to the node's rules: {reason}")

@@ -17,6 +17,7 @@ from pathlib import Path
 
 import msgspec
 
+from proto.system.nesting import OVERLAY_PREFIX
 from worker.files import beneath, tarheader, tree
 from worker.files.owners import owner_inside
 
@@ -36,7 +37,7 @@ MOUNT_TABLE, MOUNT_TABLE_TARGET = "/etc/mtab", "/proc/mounts"
 
 _XATTR_KEY = "SCHILY.xattr."
 _CAPABILITY = "security.capability"
-_OPAQUE = "trusted.overlay.opaque"
+_OPAQUE = f"{OVERLAY_PREFIX}opaque"
 # Of the errors of a file, those that do not end the whole archive: it was removed or replaced after
 # its directory was listed, or is a mount point that is not to be entered.
 _PASSED_OVER = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EXDEV})

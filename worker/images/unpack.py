@@ -30,9 +30,10 @@ import msgspec
 from typing_extensions import override
 
 from proto.errors import InvalidError
+from proto.system.nesting import IS_UNPRIVILEGED, OVERLAY_PREFIX
 from proto.text import quoted
 from worker.files import beneath, tree
-from worker.files.owners import owner_on_node
+from worker.files.owners import RANGE_IDS, owner_on_node
 from worker.images.compression import Hashing, decompressed
 from worker.images.directorytimes import DirectoryTimes
 from worker.images.tarstream import data_of, lexical_parts, members_of, runs_of
@@ -42,7 +43,7 @@ LAYER_ROOT_MODE = 0o755
 _WHITEOUT_PREFIX = b".wh."
 _OPAQUE_MARKER = b".wh..wh..opq"
 _RESERVED_PREFIX = b".wh..wh."
-_OPAQUE = b"trusted.overlay.opaque"
+_OPAQUE = f"{OVERLAY_PREFIX}opaque"
 _XATTR_KEY = "SCHILY.xattr."
 # These attributes are labels of the machine on which the layer was made, and mean nothing here.
 _FOREIGN_XATTRS = frozenset({"security.selinux", "security.ima", "security.evm"})
@@ -183,7 +184,7 @@ class LayerUnpacker:
                 except OSError as error:
                     if error.errno not in _ENTRY_ERRORS:
                         raise
-                    raise self._refused(member.name, error.strerror or str(error)) from error
+                    raise self._refused(member.name, _explain_entry(member, error)) from error
                 except (OverflowError, ValueError) as error:
                     raise self._refused(member.name, str(error)) from error
             self.end = archive.offset
@@ -332,6 +333,8 @@ class LayerUnpacker:
         elif member.ischr() or member.isblk():
             kind = stat.S_IFCHR if member.ischr() else stat.S_IFBLK
             device = os.makedev(member.devmajor, member.devminor)
+            if IS_UNPRIVILEGED and (kind, device) != (stat.S_IFCHR, _WHITEOUT_DEVICE):
+                kind = stat.S_IFREG  # The kernel allows no devices; containers get their own /dev.
             os.mknod(name, kind | 0o600, device, dir_fd=parent)
         else:
             raise self._refused(member.name, f"its type {member.type!r} is not known")
@@ -576,6 +579,15 @@ def _zeros() -> bytes:
     return bytes(CHUNK_BYTES)
 
 
+def _explain_entry(member: tarfile.TarInfo, error: OSError) -> str:
+    if IS_UNPRIVILEGED and error.errno == errno.EINVAL and max(member.uid, member.gid) >= RANGE_IDS:
+        return (
+            f"this node is an unprivileged container without the owner {member.uid}:{member.gid}; "
+            "widen its lxc.idmap, or change the owner in the image"
+        )
+    return error.strerror or str(error)
+
+
 def _set_xattrs(path: str | bytes, member: tarfile.TarInfo, *, follow: bool) -> None:
     """Set the extended attributes of the kinds `user` and `security`.
 
@@ -587,6 +599,8 @@ def _set_xattrs(path: str | bytes, member: tarfile.TarInfo, *, follow: bool) -> 
             continue
         name = key.removeprefix(_XATTR_KEY)
         if not name.startswith(("user.", "security.")) or name in _FOREIGN_XATTRS:
+            continue
+        if name.startswith(OVERLAY_PREFIX):
             continue
         data = value.encode("utf-8", "surrogateescape")
         try:

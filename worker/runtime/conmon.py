@@ -17,6 +17,7 @@ from pathlib import Path
 import msgspec
 
 from proto.errors import RuntimeFailedError, SettingsRefusedError
+from proto.system.nesting import IS_UNPRIVILEGED
 from worker.runtime import spawn
 from worker.runtime.api import ContainerConfig
 from worker.runtime.directory import ContainerDirectory
@@ -164,7 +165,20 @@ def failure(message: str, config: ContainerConfig) -> RuntimeFailedError:
         )
     if not text:
         return RuntimeFailedError("the container runtime failed without a message")
-    return SettingsRefusedError(text)
+    return SettingsRefusedError(text + _explain_unprivileged(lower))
+
+
+def _explain_unprivileged(message: str) -> str:
+    """Name the setting of LXC that bounds what the runtime was denied, if there is one."""
+    settings = {
+        "rlimit": "lxc.prlimit.NAME",
+        "oom_score_adj": "lxc.proc.oom_score_adj",
+        **dict.fromkeys(("setresuid", "setresgid", "setgroups"), "lxc.idmap"),
+    }
+    for word, setting in settings.items():
+        if IS_UNPRIVILEGED and word in message:
+            return f"; this node is an unprivileged container: allow it with {setting} on its host"
+    return ""
 
 
 def _plain(message: str) -> str:

@@ -56,6 +56,7 @@ class HostFacts(msgspec.Struct, frozen=True):
         has_pids_limit: whether the machine can limit the number of processes.
         has_disk_weight: whether the machine can share out its disks by weight.
         disks: the numbers of the disks for which the container has limits, by their paths.
+        is_unprivileged: whether the node is itself a container with a user namespace.
     """
 
     cgroup_version: Literal[1, 2]
@@ -75,3 +76,4 @@ class HostFacts(msgspec.Struct, frozen=True):
     has_pids_limit: bool = True
     has_disk_weight: bool = True
     disks: Mapping[str, tuple[int, int]] = {}
+    is_unprivileged: bool = False

@@ -33,6 +33,7 @@ from proto.errors import (
 from proto.ids import ContainerID
 from proto.images.platform import architecture_of
 from proto.sessions.logs import LogOptions, LogRecord
+from proto.system.nesting import IS_UNPRIVILEGED
 from proto.system.pacing import Pace
 from worker.defaults import ContainerDefaults
 from worker.diskspace import FULL_ERRNOS, full_disk
@@ -143,11 +144,13 @@ def host_facts(
         has_pids_limit=has_pids_limit,
         # Only with this capability may a process raise a limit above its own.
         files_max=None
-        if "CAP_SYS_RESOURCE" in owned or own_hard == resource.RLIM_INFINITY
+        if ("CAP_SYS_RESOURCE" in owned and not IS_UNPRIVILEGED)
+        or own_hard == resource.RLIM_INFINITY
         else own_hard,
         apparmor_profile=apparmor_profile,
         gpu_hook=shutil.which(_GPU_HOOK) or "",
         has_disk_weight=cgroups.has_disk_weight(layout),
+        is_unprivileged=IS_UNPRIVILEGED,
     )
 
 

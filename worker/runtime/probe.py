@@ -25,6 +25,7 @@ import structlog
 from proto.clock import Clock
 from proto.errors import RuntimeFailedError, reason_of
 from proto.ids import ContainerID
+from proto.system.nesting import is_lxc
 from worker.diskspace import full_disk
 from worker.files import tree
 from worker.runtime import conmon, spawn
@@ -36,6 +37,10 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 # crun is tried first, as it takes a quarter of runc's time and memory.
 CANDIDATES = ("crun", "runc")
+_LXC_REMEDY = (
+    "This node is an LXC container, which needs nesting: on the host, run pct set ID --features "
+    "nesting=1 (Proxmox) or set lxc.apparmor.allow_nesting = 1, and restart the container"
+)
 _PIDS = 8
 _VERSION_BYTES_MAX = 4096
 _VERSION_SECONDS_MAX = 10.0
@@ -92,6 +97,8 @@ async def probe(
     if untried is not None:
         return untried, _untried(untried, reasons)
     reason = "cannot run containers: " + "; ".join(reasons)
+    if is_lxc():
+        reason += f". {_LXC_REMEDY}"
     log.error("runtime_missing", reason=reason)
     raise RuntimeFailedError(reason)
 

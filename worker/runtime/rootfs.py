@@ -17,6 +17,7 @@ from pathlib import Path
 
 from proto.errors import RuntimeFailedError, SettingsRefusedError
 from proto.names import clean_target
+from proto.system.nesting import IS_UNPRIVILEGED
 from proto.text import quoted
 from worker.files import beneath, filling, packing, tree
 from worker.runtime import binds, syscalls
@@ -27,7 +28,8 @@ from worker.runtime.spec import from_above
 # the writable layer is deleted with its container and never mounted again. The kernel refuses to
 # mount such a layer twice.
 _VOLATILE = ",volatile"
-_PLAIN = "index=off,metacopy=off,redirect_dir=off"
+# Without `userxattr`, a mount in a user namespace succeeds but cannot replace directories.
+_PLAIN = "index=off,metacopy=off," + ("userxattr" if IS_UNPRIVILEGED else "redirect_dir=off")
 # The options of mount(2) have to fit into one page, with a zero at the end.
 _OPTIONS_BYTES_MAX = os.sysconf("SC_PAGESIZE") - 1 - len(_VOLATILE)
 _FILE_MODE = 0o644

@@ -360,9 +360,9 @@ def _namespaces(
     return namespaces
 
 
-def _sysctls(config: ContainerConfig) -> dict[str, str]:
+def _sysctls(config: ContainerConfig, facts: HostFacts) -> dict[str, str]:
     sysctls = dict(_NETWORK_SYSCTLS) if config.netns_path else {}
-    if config.user_namespace is not None and sysctls:
+    if sysctls and (config.user_namespace is not None or facts.is_unprivileged):
         # The kernel takes only groups that the container has.
         sysctls[_PING_GROUPS] = f"0 {RANGE_IDS - 1}"
     return sysctls | dict(config.sysctls)
@@ -434,7 +434,7 @@ def _linux(
         first_id = config.user_namespace.first_id
         mapping = {"containerID": 0, "hostID": first_id, "size": RANGE_IDS}
         result["uidMappings"] = result["gidMappings"] = [mapping]
-    if sysctls := _sysctls(config):
+    if sysctls := _sysctls(config, facts):
         result["sysctl"] = sysctls
     if seccomp is not None:
         result["seccomp"] = seccomp

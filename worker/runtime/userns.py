@@ -31,6 +31,7 @@ from pathlib import Path, PurePosixPath
 import msgspec
 
 from proto.errors import RuntimeFailedError
+from proto.system.nesting import IS_UNPRIVILEGED
 from worker.files import tree
 from worker.files.owners import RANGE_IDS
 from worker.runtime import joining, memoryfiles, rootfs, syscalls
@@ -71,7 +72,10 @@ def make_namespaces(place: Path, first_id: int) -> UserNamespace:
             for name in _NAMESPACES:
                 _keep(pid, name, place)
     except OSError as error:
-        raise RuntimeFailedError(f"cannot create a user namespace: {error.strerror}") from error
+        hint = "; this node is an unprivileged container: turn userns-remap off" * IS_UNPRIVILEGED
+        raise RuntimeFailedError(
+            f"cannot create a user namespace: {error.strerror}{hint}"
+        ) from error
     return made
 
 

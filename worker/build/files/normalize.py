@@ -13,11 +13,12 @@ import stat
 import struct
 from collections.abc import Iterable
 
+from proto.system.nesting import OVERLAY_PREFIX
+
 _ACCESS_ACL = "system.posix_acl_access"
 ACLS = frozenset({_ACCESS_ACL, "system.posix_acl_default"})
 
-# These belong to overlayfs or to this machine, and not to the image.
-_OWN_PREFIX = "trusted.overlay."
+# These belong to this machine, and not to the image.
 _LABELS = ("security.selinux", "security.ima", "security.evm", "security.SMACK64")
 _ACL_HEADER_BYTES = 4
 _ACL_ENTRY = struct.Struct("<HHI")
@@ -33,7 +34,7 @@ def list_attributes(path: str | int) -> list[str]:
         if error.errno != errno.ENOTSUP:
             raise
         return []
-    return [name for name in names if not name.startswith((_OWN_PREFIX, *_LABELS))]
+    return [name for name in names if not name.startswith((OVERLAY_PREFIX, *_LABELS))]
 
 
 def remove_attributes(path: str, mode: int, names: Iterable[str]) -> None:

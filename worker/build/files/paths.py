@@ -11,6 +11,7 @@ import errno
 import os
 import stat
 
+from proto.system.nesting import OVERLAY_PREFIX
 from worker.files.beneath import LINKS_MAX
 
 ROOT = "."
@@ -81,4 +82,5 @@ def attributes_of(file: int | str) -> tuple[tuple[str, bytes], ...]:
         (name, os.getxattr(file, name, follow_symlinks=follow))
         for name in sorted(names)
         if name == "security.capability" or name.startswith("user.")
+        if not name.startswith(OVERLAY_PREFIX)
     )

@@ -17,6 +17,7 @@ from pathlib import Path
 import structlog
 
 from proto.errors import reason_of
+from proto.system.nesting import read_memory_bytes
 from worker.build.settings import BuilderSettings
 from worker.runtime import cgroups
 
@@ -58,7 +59,7 @@ def confine(settings: BuilderSettings, pid: int) -> None:
         OSError: the kernel refuses a cgroup or the move.
     """
     layout, limits = cgroups.detect(), settings.limits
-    machine_bytes = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE")
+    machine_bytes = read_memory_bytes()
     cpus = len(os.sched_getaffinity(0))
     files = limit_files(layout.version, limits.memory_on(machine_bytes), limits.nano_cpus_on(cpus))
     for root in layout.roots:
