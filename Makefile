@@ -209,7 +209,7 @@ floods: setup
 migration: setup
 	$(PY) -m pytest -rs tests/long/migration
 
-## All comparisons with Docker 26.1 and the registry's peers
+## All comparisons with Docker 26.1, also through OpenTofu, and the registry's peers
 peers: setup
 	@tools/need rpm
 	$(PY) -m pytest -rs tests/long/peers
@@ -254,9 +254,13 @@ engine: setup
 	SWARM_DOCKER_TESTS=1 $(PY) -m pytest -rs tests/integration/lab/test_docker_engine.py
 
 ##@ Installation and virtual machines
-.PHONY: machines vm-test vm-arm64 vm-replication vm-reserves target-cuts
+.PHONY: ipv6 machines vm-test vm-arm64 vm-replication vm-reserves target-cuts
 
 VM_PACKAGES = qemu-system-x86 qemu-system-arm qemu-utils mmdebstrap debian-archive-keyring e2fsprogs apt-utils openssh-client curl
+
+## A cluster whose servers have only IPv6
+ipv6: setup
+	$(PY) -m pytest -rs tests/long/ipv6
 
 ## Packages, units, playbooks and `swarm cluster up` on bare Debian systems
 machines: setup

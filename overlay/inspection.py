@@ -66,18 +66,22 @@ class NetworkInspection(msgspec.Struct, frozen=True, kw_only=True):
         has_ipv6 = any(":" in subnet.cidr for subnet in network.subnets)
         if self.way is None or self.way.mtu != IPV6_MTU_MIN or not has_ipv6:
             return self
-        overhead = OVERHEAD_BYTES[self.version] + (TUNNEL_BYTES if network.is_encrypted else 0)
+        overhead = self._compute_overhead(network)
         way = msgspec.structs.replace(self.way, mtu=min(IPV6_MTU_MIN, self.underlay_mtu - overhead))
         return msgspec.structs.replace(self, way=way)
 
+    def _compute_overhead(self, network: OverlayNetwork) -> int:
+        if network.is_encrypted:  # Inside a tunnel, VXLAN always uses IPv4.
+            return OVERHEAD_BYTES[4] + TUNNEL_BYTES
+        return OVERHEAD_BYTES[self.version]
+
     def report(self, network: OverlayNetwork, receptions: tuple[Reception, ...]) -> NetworkReport:
         """Put the result together with what the node has received."""
-        tunnel = TUNNEL_BYTES if network.is_encrypted else 0
         return NetworkReport(
             network_id=network.id,
             mtu=0 if self.way is None else self.way.mtu,
             underlay_mtu=self.underlay_mtu,
-            overhead=OVERHEAD_BYTES[self.version] + tunnel,
+            overhead=self._compute_overhead(network),
             peers=len(receptions),
             faults=tuple(one for one in receptions if not one.is_faultless),
             differences=self.differences[:DIFFERENCES_MAX],

@@ -13,7 +13,7 @@ import errno
 import os
 import socket
 
-from resolver import message, resolvconf
+from resolver import message, resolvconf, routes
 from resolver.exchange import Exchange, ServerHealth, is_failure
 from resolver.loop import READABLE, WRITABLE, Loop
 
@@ -275,9 +275,16 @@ class ForwardedQuery:
             self.fail(channel, server, data)
         elif self._forwarded.instead is not None and message.code_of(data) == message.NO_SUCH_NAME:
             self._end(self._forwarded.instead)
+        elif self._is_useless(data):
+            self._end(message.write_answer(self._forwarded.query))
         else:
             self._end(self._forwarded.data[:2] + data[2:])
         return True
+
+    def _is_useless(self, data: bytes) -> bool:
+        """Tell whether to hide IPv4 addresses. Those from a container's own servers never are."""
+        is_ipv4 = self._forwarded.query.kind == message.A
+        return is_ipv4 and self.inside is None and routes.is_unreachable(data)
 
     def _receive(self, channel: socket.socket, server: str, query_id: bytes) -> None:
         try:

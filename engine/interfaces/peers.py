@@ -115,6 +115,7 @@ class Peers(Protocol):
         hostname: str,
         availability: NodeAvailability,
         address: str,
+        data_path: str | None = None,
     ) -> Joined:
         """Admit a node to the cluster and issue its certificate; only the leader can do it.
 

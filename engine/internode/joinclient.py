@@ -42,6 +42,12 @@ ANSWER_SECONDS_MAX = 60.0
 """A manager opens its node port for the first join, which takes long on a slow machine."""
 ROOT_BYTES_MAX = 64 * 1024
 _REFUSED = frozenset({400, 403})
+_NO_ROUTE = frozenset({errno.ENETUNREACH, errno.EADDRNOTAVAIL})
+_ONE_FAMILY = (
+    "this machine has no route to it. All nodes need addresses of the family that the managers "
+    "advertise, IPv4 or IPv6: give this machine one, or create the swarm with an --advertise-addr "
+    "that all nodes reach"
+)
 
 
 async def fetch_certificate(
@@ -53,6 +59,7 @@ async def fetch_certificate(
     availability: NodeAvailability,
     address: str,
     now: float,
+    data_path: str = "",
 ) -> Joined:
     """Ask one manager for a certificate.
 
@@ -64,6 +71,7 @@ async def fetch_certificate(
         availability: the availability that the new node shall have.
         address: the address at which other nodes reach this machine.
         now: seconds since the epoch.
+        data_path: its address for the traffic of containers, if the user chose one.
 
     Raises:
         InvalidError: the token is malformed, or this machine's clock is wrong.
@@ -89,6 +97,7 @@ async def fetch_certificate(
                         "Hostname": hostname,
                         "Availability": availability.name.lower(),
                         "Address": address,
+                        "DataPathAddr": data_path,
                     },
                     now,
                 )
@@ -127,6 +136,8 @@ def _not_reached(remote_addr: str, error: aiohttp.ClientConnectorError) -> str:
     # The error numbers of a failed name resolution are not those of the operating system.
     reason = os.strerror(number) if number and number > 0 else str(error.os_error.strerror)
     host = split_port(remote_addr, "remote address")[0]
+    if number in _NO_ROUTE:
+        return f"{remote_addr} cannot be reached ({reason}): {_ONE_FAMILY}"
     if number == errno.ECONNREFUSED and _is_own(host):
         return (
             f"{remote_addr} is this node itself, which is not a manager of a swarm: specify the "
@@ -286,6 +297,10 @@ async def reach_any(addresses: Sequence[str]) -> None:
             task.cancel()
         await asyncio.gather(*attempts, return_exceptions=True)
     told = ", ".join(f"{address}: {reason}" for address, reason in sorted(reasons.items()))
+    if reasons and set(reasons.values()) <= set(map(os.strerror, _NO_ROUTE)):
+        raise UnavailableError(
+            f"cannot reach a manager's advertised address ({told}): {_ONE_FAMILY}"
+        )
     raise UnavailableError(
         "the swarm accepted this node, but this machine cannot reach the managers' node port, "
         f"which is their API port plus one ({told or 'no address is known'}): open it for TCP in "

@@ -42,6 +42,7 @@ class WireCertificateRequest(msgspec.Struct, frozen=True):
     hostname: str = ""
     availability: NodeAvailability = NodeAvailability.ACTIVE
     address: str = ""
+    data_path_addr: str | None = None
 
     @override
     def __repr__(self) -> str:
@@ -91,6 +92,7 @@ async def certificate(request: web.Request) -> web.StreamResponse:
         hostname=wire.hostname,
         availability=wire.availability,
         address=node_address(wire.address, request.remote or ""),
+        data_path=wire.data_path_addr,
     )
     return json_response(msgspec.to_builtins(_to_wire(joined)), 201)
 

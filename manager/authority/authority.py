@@ -22,6 +22,7 @@ import msgspec
 
 from manager.authority.clients import is_host_to_certify, issue_for_hosts
 from manager.authority.external import sign_externally
+from manager.authority.families import check_family
 from manager.authority.issue import (
     Signer,
     issue_certificate,
@@ -111,6 +112,7 @@ class CertificateAuthority:
         hostname: str,
         availability: NodeAvailability,
         address: str,
+        data_path: str | None = None,
     ) -> Issued:
         """Admit a node to the cluster: store it with the token's role, and issue its certificate.
 
@@ -120,6 +122,7 @@ class CertificateAuthority:
             hostname: the node's host name.
             availability: whether it is to be given tasks, as the user who joins it asked for.
             address: where the node is reached, with or without a port.
+            data_path: its `--data-path-addr`; None from an earlier version, which does not tell.
 
         Raises:
             NotLeaderError: another manager leads.
@@ -127,8 +130,11 @@ class CertificateAuthority:
             DeniedError: the token is not, or no longer, one of this cluster.
             UnavailableError: an authority outside the cluster did not sign.
         """
-        cluster = (await self._store.newest()).require_cluster()
+        view = await self._store.newest()
+        cluster = view.require_cluster()
         role = role_by_token(cluster, token)
+        if data_path is not None:
+            check_family(view.nodes, role, node_address(address, ""), node_address(data_path, ""))
         load_csr(csr_pem)
         checked_hostname(hostname)
         node_id = NodeID(new_id(self._rng))

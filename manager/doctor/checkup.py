@@ -106,6 +106,7 @@ async def check_cluster(
         *cluster.root_checks(view.require_cluster(), clock.wall()),
         *cluster.security_checks(view),
         *cluster.growth_checks(view),
+        *cluster.check_families(nodes),
         *image_checks(view),
         *await _certificate_checks(view, clock.wall()),
         *check_lapses(view, clock.wall()),

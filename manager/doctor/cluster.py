@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 
 from manager.allocator.growth import ipv4_count, outdated_nodes
+from manager.authority.families import group_by_family
 from manager.doctor.findings import CLOCK_SECONDS_MAX, TIME_SERVICE
 from manager.store import View
 from manager.store.levels import holding_back
@@ -107,6 +108,21 @@ def growth_checks(view: View) -> Iterator[Check]:
     if grown and (nodes := outdated_nodes(view)):
         what = f"Tasks on these nodes reach only one of the subnets of {some_of(grown)}."
         yield Check("networks", "failure", what, "Upgrade swarmd on them.", names_of(nodes))
+
+
+def check_families(nodes: Iterable[Node]) -> Iterator[Check]:
+    """Name the nodes whose data path has another address family than that of most."""
+    groups = group_by_family(nodes)
+    if len(groups) > 1:
+        few, most = sorted(groups, key=lambda family: (len(groups[family]), family))
+        yield Check(
+            "networks",
+            "failure",
+            f"These nodes send container traffic over {few} and the others over {most}, so overlay "
+            "networks and the routing mesh do not connect them.",
+            f"Have them leave, and join again with --data-path-addr and an {most} address.",
+            names_of(groups[few]),
+        )
 
 
 def clock_check(seconds_ahead: float) -> Check:

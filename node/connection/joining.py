@@ -61,6 +61,7 @@ async def ask_to_join(
                 availability=request.availability,
                 address=split_port(advertise_addr, "advertise address")[0],
                 now=now,
+                data_path=data_path_addr,
             )
         except UnavailableError as error:
             failure = error

@@ -23,6 +23,8 @@ from worker.runtime.logroom import is_unlimited
 FREE_SHARE_MIN, FREE_BYTES_AMPLE = LOW_SHARE, LOW_BYTES_MAX
 TRACKED_SHARE_MAX = 0.8
 STOPPED_MAX = 100
+# A change of nftables is one message, and only the machine's root may enlarge the buffer for it.
+_SEND_BUFFER_BYTES_MIN = 4 << 20
 
 _CONTROLLERS = {
     "cpu": "CPU limits",
@@ -82,6 +84,11 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
         state_disk: what is wrong with the disk of `state_dir`.
         log_fault: why this manager cannot write its Raft log.
         reserve_gaps: what containers can take from the node.
+        is_ipv6_only: whether it has a default route only for IPv6.
+        forwards_dns: whether all containers ask the host's name servers through the resolver.
+        is_unprivileged: whether it is a container with a user namespace.
+        is_lxc: whether it is an LXC container.
+        send_buffer_bytes: net.core.wmem_default, which a container cannot read as a sysctl.
     """
 
     is_locked: bool = False
@@ -122,6 +129,11 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
     state_disk: DiskStatus | None = None
     log_fault: str = ""
     reserve_gaps: tuple[Check, ...] = ()
+    is_ipv6_only: bool = False
+    forwards_dns: bool = True
+    is_unprivileged: bool = False
+    is_lxc: bool = False
+    send_buffer_bytes: int = _SEND_BUFFER_BYTES_MIN
 
 
 def checks_of(node: NodeReadings) -> list[Check]:
@@ -129,6 +141,8 @@ def checks_of(node: NodeReadings) -> list[Check]:
     return [
         *or_else_ok("node", _state(node), "swarmd reports no problems."),
         *_check_log(node),
+        *_check_ipv6(node),
+        *_check_lxc(node),
         *or_else_ok("clock", _clock(node), "A time service synchronizes the clock."),
         *or_else_ok("disk", _disks(node), "There is enough disk space for state, images and logs."),
         *or_else_ok("cgroups", _cgroups(node), "CPU, memory and PID limits are supported."),
@@ -187,6 +201,43 @@ def _check_log(node: NodeReadings) -> Iterator[Check]:
         yield Check("quorum", "failure", what, "Run swarm system df on it, or repair its disk.")
 
 
+def _check_ipv6(node: NodeReadings) -> Iterator[Check]:
+    if not node.is_ipv6_only:
+        return
+    yield Check(
+        "networks",
+        "advice",
+        "The node has only IPv6. Pulls, builds, backups and containers reach no IPv4 server.",
+        "If they need one, use NAT64 with a DNS64 name server, or a proxy.",
+    )
+    if not node.forwards_dns:
+        yield Check(
+            "networks",
+            "warning",
+            "The node has only IPv6, but its name servers do not, so builds and some containers "
+            "try IPv4 first.",
+            "Name only IPv6 servers in /etc/resolv.conf, or in the settings of systemd-resolved.",
+        )
+
+
+def _check_lxc(node: NodeReadings) -> Iterator[Check]:
+    if node.is_lxc:
+        lacks = "replicated volumes"
+        if node.is_unprivileged:
+            lacks += ", NFS and CIFS volumes, userns-remap and ulimits above its own"
+        what = f"The node is an LXC container, which rules out {lacks}."
+        yield Check("node", "advice", what, "Use a virtual machine for services that need these.")
+    if node.is_unprivileged and node.send_buffer_bytes < _SEND_BUFFER_BYTES_MIN:
+        yield Check(
+            "kernel",
+            "warning",
+            f"net.core.wmem_default is {node.send_buffer_bytes}, so this unprivileged container "
+            "cannot write the rules for hundreds of services or published ports.",
+            f"Set it and net.core.wmem_max to {_SEND_BUFFER_BYTES_MIN} on the container's host, "
+            "and restart swarmd.",
+        )
+
+
 def _clock(node: NodeReadings) -> Iterator[Check]:
     if not node.is_clock_set:
         remedy = "Install chrony or systemd-timesyncd, unless a hypervisor synchronizes the clock."
@@ -236,7 +287,10 @@ def _cgroups(node: NodeReadings) -> Iterator[Check]:
 def _kernel(node: NodeReadings) -> Iterator[Check]:
     for name in node.missing_modules:
         what = f"The kernel lacks {name}, which is needed for {KERNEL_MODULES[name]}."
-        yield Check("kernel", "failure", what, f"Run modprobe {name}, or boot another kernel.")
+        where = " on the LXC host" if node.is_lxc else ""
+        yield Check(
+            "kernel", "failure", what, f"Run modprobe {name}{where}, or boot another kernel."
+        )
     if node.mesh_problem is not None:
         yield Check("kernel", "failure", *node.mesh_problem)
     if not node.has_wireguard:
@@ -295,7 +349,7 @@ def _ports(node: NodeReadings) -> Iterator[Check]:
             f"Cannot connect to the manager at {address}: {reason}.",
             "Start or unlock swarmd on that manager, or open this TCP port in the firewalls "
             "between the nodes; swarm doctor on that manager prints the command for its own "
-            "firewall.",
+            "firewall. If all managers were replaced, run swarm rejoin with a new one.",
         )
 
 

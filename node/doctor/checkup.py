@@ -36,8 +36,11 @@ from proto.address import split_port
 from proto.errors import SwarmError
 from proto.monitoring.checks import Check
 from proto.objects import DiskStatus
+from proto.system import nesting
+from proto.system.machine import create_socket
 from proto.text import system_reason
-from worker.runtime import apparmor, cgroups, dockersocket
+from resolver.routes import is_ipv6_only
+from worker.runtime import apparmor, cgroups, dockersocket, hostdns
 from worker.runtime.directory import stored_configs
 from worker.task.summary import ContainerSummary
 
@@ -162,7 +165,17 @@ def _read(
         opens_ports_to_containers=config.opens_ports_to_containers,
         running=tuple(one for one in stored_configs(config.containers_dir) if one.id in running),
         images_omitted=read_note(config.state_dir),
+        is_ipv6_only=is_ipv6_only(),
+        forwards_dns=hostdns.needs_forwarder(),
+        is_unprivileged=nesting.IS_UNPRIVILEGED,
+        is_lxc=nesting.is_lxc(),
+        send_buffer_bytes=_read_send_buffer_bytes(),
     )
+
+
+def _read_send_buffer_bytes() -> int:
+    with create_socket(socket.AF_UNIX) as unused:
+        return unused.getsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF)
 
 
 def _lost_address(config: DaemonConfig) -> str:

@@ -6,6 +6,7 @@ Source of rules and sentences: moby daemon/cluster/listen_addr.go.
 from __future__ import annotations
 
 import ipaddress
+import re
 from collections.abc import Sequence
 
 import msgspec
@@ -14,6 +15,10 @@ from proto.address import MANAGER_PORT, ip_of, join_port, split_port
 from proto.errors import InvalidError
 
 LISTEN_DEFAULT = f"0.0.0.0:{MANAGER_PORT}"
+# The NAT bridges of dockerd, Podman, libvirt, LXC, LXD and Incus.
+_NAT_BRIDGE = re.compile(
+    r"docker_gwbridge|br-[0-9a-f]{12}|(docker|podman|(vir|lxc|lxd|incus)br)\d+"
+)
 
 
 class InterfaceAddress(msgspec.Struct, frozen=True):
@@ -99,7 +104,14 @@ def _of_interface(name: str, machine: Sequence[InterfaceAddress]) -> str:
 
 
 def _only_address(machine: Sequence[InterfaceAddress]) -> str:
-    candidates = [a for a in machine if ":" not in a.address] or list(machine)
+    candidates = [a for a in machine if ":" not in a.address]
+    if all(_NAT_BRIDGE.fullmatch(a.interface) for a in candidates):
+        # Other machines reach this one by IPv6, if at all.
+        candidates = (
+            [a for a in machine if not _NAT_BRIDGE.fullmatch(a.interface)]
+            or candidates
+            or list(machine)
+        )
     # Both clients add: specify one with --advertise-addr.
     if not candidates:
         raise InvalidError("could not find the system's IP address")

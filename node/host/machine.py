@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import platform
 import re
@@ -38,11 +39,14 @@ from proto.objects import (
     Resources,
 )
 from proto.system.machine import read_hostname
+from proto.system.nesting import read_memory_bytes
 from proto.version import built_from, swarm_version
 from proto.world import external
 from worker.volume.plugins import installed_plugins
 
 _ROUTES_READ_MAX = 1_000
+# Avoids temporary addresses, which expire. Source: RFC 5014; Linux, include/uapi/linux/in6.h.
+_ADDRESS_PREFERENCES, _PREFER_PUBLIC = 72, 2
 
 
 class Machine(msgspec.Struct, frozen=True, kw_only=True):
@@ -115,7 +119,7 @@ def read_machine() -> Machine:
         operating_system=names.get("PRETTY_NAME", "Linux"),
         os_version=names.get("VERSION_ID", ""),
         cpus=len(os.sched_getaffinity(0)),
-        memory_bytes=os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
+        memory_bytes=read_memory_bytes(),
         swap_bytes=_swap_bytes(Path("/proc/meminfo").read_text()),
         version=swarm_version(),
         commit=built_from(),
@@ -240,10 +244,13 @@ def address_towards(remote: str) -> str:
     host, port = split_port(remote, "remote address")
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)
-        for family, kind, protocol, _, address in found:
-            with socket.socket(family, kind, protocol) as probe:
-                probe.connect(address)
-                return str(probe.getsockname()[0])
     except OSError:
         return ""
+    for family, kind, protocol, _, address in found:
+        # A name may also have addresses of a family that this machine lacks.
+        with contextlib.suppress(OSError), socket.socket(family, kind, protocol) as probe:
+            if family == socket.AF_INET6:
+                probe.setsockopt(socket.IPPROTO_IPV6, _ADDRESS_PREFERENCES, _PREFER_PUBLIC)
+            probe.connect(address)
+            return str(probe.getsockname()[0])
     return ""

@@ -438,10 +438,16 @@ class Manager:
         hostname: str,
         availability: NodeAvailability,
         address: str,
+        data_path: str | None = None,
     ) -> Issued:
         """Admit a node with a join token; see `CertificateAuthority.issue_for_join`."""
         joined = await self.authority.issue_for_join(
-            token, csr_pem, hostname=hostname, availability=availability, address=address
+            token,
+            csr_pem,
+            hostname=hostname,
+            availability=availability,
+            address=address,
+            data_path=data_path,
         )
         if self._transport is None:
             # On a slow machine this takes seconds, in which the manager has to go on.

@@ -82,11 +82,17 @@ class OtherManagers:
         hostname: str,
         availability: NodeAvailability,
         address: str,
+        data_path: str | None = None,
     ) -> Joined:
         """Admit a node with a join token."""
         manager = self._working()
         issued = await manager.issue_for_join(
-            token, csr_pem, hostname=hostname, availability=availability, address=address
+            token,
+            csr_pem,
+            hostname=hostname,
+            availability=availability,
+            address=address,
+            data_path=data_path,
         )
         return Joined(
             node_id=issued.node_id,

@@ -43,6 +43,7 @@ SUITES = (
     Suite("backup-peers", programs=CONDA),
     Suite("git-peers", programs=CONDA),
     Suite("engine", packages=("iptables",)),
+    Suite("ipv6"),
     Suite("application"),
     Suite("sim"),
     Suite("clusters", uses_pytest=False),

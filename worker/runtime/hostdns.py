@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from resolver import resolvconf
 from worker.runtime import network_files
 
 HOST_FILE = Path("/etc/resolv.conf")
@@ -17,11 +18,12 @@ def resolv_conf() -> str:
 
 
 def needs_forwarder() -> bool:
-    """Tell whether all name servers are on the host's loopback, such as dnsmasq or unbound.
+    """Tell whether all name servers are on the host's loopback, such as dnsmasq, or use IPv6.
 
     Containers then ask Swarm's resolver, which forwards from the host's namespace.
     """
-    return network_files.has_only_loopback(resolv_conf())
+    servers = resolvconf.parse(resolv_conf())[0]
+    return bool(servers) and not network_files.select_direct_servers(servers)
 
 
 def _text(path: Path) -> str:

@@ -49,14 +49,14 @@ def resolv_conf(
 
     What `defaults` has counts in place of the host's.
 
-    The host's name servers on loopback addresses are omitted, as the container cannot reach them,
-    unless it is in the host's network. If there are no others, it asks this program's resolver,
+    Unless the container is in the host's network, it gets only the host's name servers that
+    `select_direct_servers` returns. If there are none, it asks this program's resolver,
     which forwards to them. On a network with service discovery, names without a dot are
     looked up first without the search domains.
     """
     servers, search, options = resolvconf.parse(host_text)
     if config.netns_path and servers:
-        servers = [server for server in servers if not is_loopback(server)] or [ADDRESS]
+        servers = select_direct_servers(servers) or [ADDRESS]
     lines = [
         f"nameserver {server}" for server in config.nameservers or defaults.nameservers or servers
     ]
@@ -70,6 +70,20 @@ def resolv_conf(
     if options:
         lines.append("options " + " ".join(options))
     return "".join(f"{line}\n" for line in lines)
+
+
+def select_direct_servers(servers: list[str]) -> list[str]:
+    """Return those of the host's name servers that a container asks without the resolver.
+
+    It reaches neither loopback nor link-local addresses of IPv6. A host without an IPv4 name server
+    may have no IPv4 at all, and its containers need `resolver.routes`.
+    """
+    direct = [
+        server
+        for server in servers
+        if not is_loopback(server) and not server.lower().startswith("fe80:")
+    ]
+    return [] if all(":" in server for server in direct) else direct
 
 
 def upstream_text(host_text: str, resolved_text: str) -> str:

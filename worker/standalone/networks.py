@@ -718,7 +718,7 @@ class StandaloneNetworks:
     ) -> None:
         networks = tuple(link.network_id for link in interfaces if link.network_id)
         servers = names.servers or self._nameservers
-        # On `bridge` alone, only a name server on the host's loopback needs the resolver.
+        # On `bridge` alone, the resolver is only needed to forward to the host's name servers.
         if not networks and (not interfaces or servers or not hostdns.needs_forwarder()):
             await self.dns.detach(container_id)
             return

@@ -27,6 +27,7 @@ from proto.ids import ContainerID
 from proto.system.paths import is_directory
 from proto.text import quoted
 from proto.world import external
+from resolver.routes import is_ipv6_only
 from worker.runtime import syscalls
 from worker.volume.options import VolumeFilesystem, filesystem_of
 from worker.volume.plugins import VolumePlugin
@@ -39,6 +40,7 @@ _HINTS = {
         "; the kernel does not support this filesystem type, so load its module (modprobe)"
     ),
     errno.EINVAL: "; check the volume's options",
+    errno.EPERM: "; if this node is an LXC container, mount it on the host and bind it instead",
 }
 
 
@@ -151,8 +153,9 @@ def _mount(wanted: VolumeFilesystem, volume: Volume) -> None:
         if wanted.server:
             # The kernel does not look up names.
             found = socket.getaddrinfo(wanted.server, None, type=socket.SOCK_STREAM)
-            # IPv4 is preferred, as by Docker.
-            best = min(found, key=lambda one: one[0] != socket.AF_INET)
+            # IPv4 is preferred, as by Docker, if the node has it.
+            family = socket.AF_INET6 if is_ipv6_only() else socket.AF_INET
+            best = min(found, key=lambda one: one[0] != family)
             data.append(f"addr={best[4][0]}")
         syscalls.mount(wanted.device, volume.mountpoint, wanted.kind, wanted.flags, ",".join(data))
     except (socket.gaierror, UnicodeError) as error:

@@ -244,12 +244,18 @@ class Manager:
         hostname: str,
         availability: NodeAvailability,
         address: str,
+        data_path: str | None = None,
     ) -> Joined:
         """Issue by the real authority."""
         if not self.is_leader:
             raise NotLeaderError
         issued = await self._authority.issue_for_join(
-            token, csr_pem, hostname=hostname, availability=availability, address=address
+            token,
+            csr_pem,
+            hostname=hostname,
+            availability=availability,
+            address=address,
+            data_path=data_path,
         )
         peer = ManagerPeer(self.node_id, self.address)
         return Joined(

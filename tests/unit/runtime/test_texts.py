@@ -61,8 +61,7 @@ options edns0 trust-ad
 def test_resolver_of_the_host():
     """Without a wish the host's is taken, but no loopback server."""
     assert network_files.resolv_conf(config(netns_path="/n"), HOST) == (
-        "nameserver 10.0.0.2\nnameserver fe80::1%eth0\n"
-        "search a.example b.example\noptions edns0 trust-ad\n"
+        "nameserver 10.0.0.2\nsearch a.example b.example\noptions edns0 trust-ad\n"
     )
 
 

@@ -7,6 +7,7 @@ import base64
 import contextlib
 import copy
 import os
+import re
 import shlex
 import signal
 from pathlib import Path
@@ -17,6 +18,7 @@ from yarl import URL
 
 from proto.errors import InvalidError, UnavailableError
 from proto.text import printable, quoted
+from resolver.routes import explain_ipv6_only
 from worker.build.dockerfile.sources import is_url, without_credentials
 from worker.build.gitremote import REMOTE, SSHAddress, convert_to_https, is_same_origin, parse_ssh
 from worker.build.web import CONNECT_SECONDS, SILENCE_SECONDS, hide_secrets, resolve_checked
@@ -175,7 +177,10 @@ class Git:
 
     def _create_error(self, errors: bytes) -> UnavailableError:
         text = " ".join(without_credentials(errors.decode(errors="replace")).split())
-        return UnavailableError(f"cannot fetch {self.shown}: {printable(self._explain(text))}")
+        hint = explain_ipv6_only() if re.search(r"Failed to connect|is unreachable", text) else ""
+        return UnavailableError(
+            f"cannot fetch {self.shown}: {printable(self._explain(text))}{hint}"
+        )
 
     async def _run(self, *command: str) -> bytes:
         process = await asyncio.create_subprocess_exec(

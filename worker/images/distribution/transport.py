@@ -10,6 +10,7 @@ connection use the same lookup, so a name cannot change its address in between.
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import socket
 import ssl
@@ -24,6 +25,7 @@ from proto.errors import DeniedError, InvalidError, UnavailableError
 from proto.objects import RegistryAuth
 from proto.system.waiting import closing
 from proto.text import printable
+from resolver.routes import explain_ipv6_only
 from worker.images.addresses import are_loopback, check_addresses
 from worker.images.distribution.auth import basic_header
 from worker.images.distribution.dns import Resolver
@@ -292,7 +294,10 @@ def translated(domain: str, limits: Limits, url: URL | None = None) -> Iterator[
                 f'[[registry]], location = "{domain}", insecure = true'
             ) from None
         is_reset = isinstance(cause, ConnectionResetError)
-        raise ConnectError(f"{unreachable}: {_reason(cause)}", is_temporary=is_reset) from None
+        # Without an IPv4 address, the C library does not even ask for those of a name.
+        has_no_route = cause.errno == errno.ENETUNREACH or isinstance(cause, socket.gaierror)
+        reason = _reason(cause) + (explain_ipv6_only() if has_no_route else "")
+        raise ConnectError(f"{unreachable}: {reason}", is_temporary=is_reset) from None
     except (aiohttp.ClientError, OSError, UnicodeError) as error:
         broken = UnavailableError(f"{unreachable}: {_reason(error)}")
         raise RequestError(broken, is_temporary=True) from None
