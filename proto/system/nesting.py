@@ -29,6 +29,11 @@ def is_lxc() -> bool:
     return _read_words("/run/systemd/container") == ["lxc"] or Path("/dev/.lxc-boot-id").exists()
 
 
+def lacks_nesting() -> bool:
+    """Tell whether the node is an LXC container without the second /proc that nesting gives it."""
+    return is_lxc() and not Path("/dev/.lxc/proc").exists()
+
+
 def read_memory_bytes() -> int:
     """Return the node's memory. In LXC, sysconf(3) would give that of the whole machine."""
     words = _read_words("/proc/meminfo")

@@ -1077,8 +1077,9 @@ def _take_back_null() -> None:
 
     crun 1.8 gives the standard input of a container to its user, and that is this file if nobody
     attaches to it. Its owner could change its mode, and so stop other programs of the node.
+    On an unprivileged node the file is the machine's, and nobody here can change its owner.
     """
-    if _NULL.stat().st_uid:
+    if _NULL.stat().st_uid and not IS_UNPRIVILEGED:
         os.chown(_NULL, 0, 0)
 
 

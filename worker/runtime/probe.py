@@ -25,7 +25,7 @@ import structlog
 from proto.clock import Clock
 from proto.errors import RuntimeFailedError, reason_of
 from proto.ids import ContainerID
-from proto.system.nesting import is_lxc
+from proto.system.nesting import lacks_nesting
 from worker.diskspace import full_disk
 from worker.files import tree
 from worker.runtime import conmon, spawn
@@ -97,7 +97,7 @@ async def probe(
     if untried is not None:
         return untried, _untried(untried, reasons)
     reason = "cannot run containers: " + "; ".join(reasons)
-    if is_lxc():
+    if lacks_nesting():
         reason += f". {_LXC_REMEDY}"
     log.error("runtime_missing", reason=reason)
     raise RuntimeFailedError(reason)
