@@ -126,7 +126,9 @@ def run_life_cycle(host, folder):
         tofu("init")
         for release in RELEASES:
             (folder / "terraform.tfvars").write_text(f"release = {release}\n")
-            tofu("apply", "-auto-approve")
+            applied = tofu("apply", "-auto-approve")
+            for kind in ("container", "service") if seen else ():
+                assert f"docker_{kind}.rich: Modifications complete" in applied, "updated in place"
             seen[release] = [*read_site(host), "migrated" in tofu("output", "job")]
             (folder / f"plan-{release}.txt").write_text(tofu("plan", "-out=plan"))
             changes[release] = list_changes(json.loads(tofu("show", "-json", "plan")))
