@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import http.client
+import ssl
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -17,6 +18,13 @@ SILENCE_SECONDS_MAX = 60.0
 _PIECE_BYTES = 1 << 20
 
 
+def _create_tls_context() -> ssl.SSLContext:
+    context = ssl.create_default_context()
+    # From Python 3.13 on, the default rejects private CAs without key usage.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
+
+
 def _opener() -> urllib.request.OpenerDirector:
     """Return an opener for HTTP and HTTPS alone, so that a redirect leads nowhere else."""
     opener = urllib.request.OpenerDirector()
@@ -24,7 +32,7 @@ def _opener() -> urllib.request.OpenerDirector:
         urllib.request.ProxyHandler(),
         urllib.request.UnknownHandler(),
         urllib.request.HTTPHandler(),
-        urllib.request.HTTPSHandler(),
+        urllib.request.HTTPSHandler(context=_create_tls_context()),
         urllib.request.HTTPDefaultErrorHandler(),
         urllib.request.HTTPRedirectHandler(),
         urllib.request.HTTPErrorProcessor(),

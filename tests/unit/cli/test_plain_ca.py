@@ -9,6 +9,7 @@ import pytest
 
 from cli.connection.endpoint import DaemonAddress, _tls_context
 from manager.controllers.childtls import configure_trust
+from manager.controllers.scanning.download import _create_tls_context
 from proto.containers.logtargets import LogTarget
 from worker.runtime.logservers.connections import _tls
 
@@ -28,6 +29,7 @@ def create_in_child(folder):
 
 
 CLIENTS = {
+    "advisories": lambda _: _create_tls_context(),
     "child process": create_in_child,
     "swarm": lambda folder: _tls_context(DaemonAddress("tcp://server", str(folder), has_tls=True)),
     "log driver": lambda folder: _tls(
@@ -51,6 +53,8 @@ def test_handshake_succeeds_where_python_is_strict(client, tmp_path, monkeypatch
     monkeypatch.setattr(ssl.SSLContext, "wrap_socket", ssl.SSLContext.wrap_socket)
     monkeypatch.setenv("REQUESTS_CA_BUNDLE", "")
     subprocess.run(["sh", "-ec", MAKE], cwd=tmp_path, capture_output=True, check=True)
+    if client == "advisories":
+        monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
     server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server.load_cert_chain(tmp_path / "server.pem", tmp_path / "server.key")
     near, far = socket.socketpair()
