@@ -1,4 +1,4 @@
-"""Renders HAProxy's configuration, for versions 2.6 to 3.0. Pure.
+"""Renders HAProxy's configuration, for versions 2.6 to 3.2. Pure.
 
 An *edge* frontend takes a request from the client. It passes a read to the route's pool, and relays
 any other request over a Unix socket to the frontend with the routes. README.md says why.
