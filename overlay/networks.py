@@ -372,6 +372,8 @@ class OverlayNetworks(Overlays):
             async with asyncio.timeout(NETWORK_SECONDS_MAX), self._updated:
                 await self._updated.wait_for(lambda: not missing())
         except TimeoutError as error:
+            if not missing():
+                return  # The update has arrived, but is still being applied.
             raise UnavailableError(
                 f"this node has not received network {missing()[0]} from the managers within "
                 f"{NETWORK_SECONDS_MAX:.0f} s; it may have been removed"
