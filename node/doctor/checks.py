@@ -232,7 +232,7 @@ def _check_lxc(node: NodeReadings) -> Iterator[Check]:
             "kernel",
             "warning",
             f"net.core.wmem_default is {node.send_buffer_bytes}, so this unprivileged container "
-            "cannot write the rules for hundreds of services or published ports.",
+            "may fail to write the rules for hundreds of published ports.",
             f"Set it and net.core.wmem_max to {_SEND_BUFFER_BYTES_MIN} on the container's host, "
             "and restart swarmd.",
         )
@@ -450,7 +450,7 @@ def _daemon(node: NodeReadings) -> Iterator[Check]:
             ),
         ),
         (
-            not node.has_user_ranges,
+            not (node.has_user_ranges or node.is_unprivileged),
             (
                 "User namespaces are disabled, so root in a container is root on the host (CIS, "
                 "section 2)."
