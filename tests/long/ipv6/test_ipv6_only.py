@@ -90,9 +90,10 @@ def test_build_downloads_and_its_image_reaches_another_node(cluster, tmp_path):
 @pytest.mark.parametrize(
     "command", [("image", "pull", "old.test/web:1"), ("build", "https://old.test/site.git")]
 )
-def test_server_without_ipv6_is_explained(cluster, command):
-    """A registry and a git server."""
-    done = cluster.swarm("m1", *command, check=False)
+@pytest.mark.parametrize("host", ["m1", "w2"])
+def test_server_without_ipv6_is_explained(cluster, host, command):
+    """A registry and a git server. Not even a bridge of w2 has an IPv4 address."""
+    done = cluster.swarm(host, *command, check=False)
     assert done.returncode
     assert "this node has only IPv6" in done.stderr
 

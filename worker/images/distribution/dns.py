@@ -14,6 +14,7 @@ import socket
 from aiohttp.abc import AbstractResolver, ResolveResult
 from typing_extensions import override
 
+from resolver.routes import explain_ipv6_only
 from worker.images.registriesconf import LOOKUP_ENVIRONMENT
 
 
@@ -72,5 +73,7 @@ async def _lookup(host: str) -> list[str]:
         raise
     addresses = [line.split()[0] for line in output.decode(errors="replace").splitlines() if line]
     if not addresses:
-        raise socket.gaierror(socket.EAI_NONAME, "no such host, or no name server responds")
+        # Without an IPv4 address, the C library does not even ask for those of a name.
+        reason = "no such host, or no name server responds" + explain_ipv6_only()
+        raise socket.gaierror(socket.EAI_NONAME, reason)
     return list(dict.fromkeys(addresses))

@@ -294,8 +294,7 @@ def translated(domain: str, limits: Limits, url: URL | None = None) -> Iterator[
                 f'[[registry]], location = "{domain}", insecure = true'
             ) from None
         is_reset = isinstance(cause, ConnectionResetError)
-        # Without an IPv4 address, the C library does not even ask for those of a name.
-        has_no_route = cause.errno == errno.ENETUNREACH or isinstance(cause, socket.gaierror)
+        has_no_route = cause.errno == errno.ENETUNREACH
         reason = _reason(cause) + (explain_ipv6_only() if has_no_route else "")
         raise ConnectError(f"{unreachable}: {reason}", is_temporary=is_reset) from None
     except (aiohttp.ClientError, OSError, UnicodeError) as error:
