@@ -305,6 +305,10 @@ def request_conversion(
         rights.require(action, facts.collection, f"volume {facts.name}")
     if facts.obstacle:
         raise PreconditionError(f"volume {facts.name} cannot be converted: {facts.obstacle}")
+    if facts.replica_obstacle:
+        raise PreconditionError(
+            f"volume {facts.name} cannot be converted on node {node.name}: {facts.replica_obstacle}"
+        )
     _refuse_busy(tx, node.id, [facts.name])
     row, services = find_volume(tx, facts.name), list_users(tx, facts.name)
     for service in _list_services(tx, list_slots(tx, node.id, facts)) + services:

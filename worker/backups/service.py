@@ -30,6 +30,7 @@ from worker.backups.restoring import discard_staging, restore_backup
 from worker.backups.session import Attachment, Host, Session
 from worker.backups.taking import take_backup, take_backups
 from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
+from worker.copying.support import find_replica_obstacle
 from worker.copying.volumes import find_obstacle, find_volume
 from worker.standalone.containers import StandaloneContainers
 from worker.task.container import ANONYMOUS_LABEL
@@ -161,4 +162,6 @@ def _list_volumes(host: Host, volumes: list[Volume]) -> Inventory:
         if not volume.owner and ANONYMOUS_LABEL not in volume.labels
         if not volume.replica_id or host.agent.gate().owns(volume.replica_id)
     )
-    return Inventory(tuple(found), find_missing_program("restic"))
+    obstacle = find_replica_obstacle()
+    facts = tuple(msgspec.structs.replace(known, replica_obstacle=obstacle) for known in found)
+    return Inventory(facts, find_missing_program("restic"))

@@ -26,6 +26,8 @@ class VolumeFacts(msgspec.Struct, frozen=True, kw_only=True):
     users: tuple[VolumeUser, ...] = ()
     obstacle: str = ""
     is_replicated: bool = False
+    replica_obstacle: str = ""
+    """Why its node could not keep it as a replicated volume."""
 
 
 class Inventory(Message, frozen=True):

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from worker.copying import support
 from worker.files import beneath, kernel
 from worker.replication.chunks import Allocation
 from worker.runtime import syscalls
@@ -44,7 +45,7 @@ _LOOP_CONFIG = struct.Struct("=II52xI240x")
 _LOOP_AUTOCLEAR, _LOOP_DIRECT_IO = 4, 16
 _LOOP_ATTEMPTS_MAX = 64
 _BLOCK_BYTES = 4096
-LOOP_CONTROL = Path("/dev/loop-control")
+LOOP_CONTROL = support.LOOP_CONTROL
 
 _MS_NOATIME = 0x400
 # Before Linux 6.15, direct I/O of a program such as MariaDB causes false checksum errors. A

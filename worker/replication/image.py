@@ -12,7 +12,6 @@ lists it, which is written after a sync: a power cut may leave it read-only with
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 from collections.abc import Collection
 from pathlib import Path
@@ -24,9 +23,9 @@ from disk.files import sync_directory
 from proto.errors import PreconditionError, RuntimeFailedError, SwarmError, reason_of
 from proto.objects import ReplicatedVolume
 from proto.replication.snapshots import REPLACED, format_snapshot_id, is_snapshot_id
-from proto.system.nesting import IS_UNPRIVILEGED, is_lxc
 from proto.system.paths import path_exists
 from proto.world import external
+from worker.copying.support import find_replica_obstacle
 from worker.files import kernel, tree
 from worker.replication import btrfs, nested
 from worker.replication.records import replace_record
@@ -84,14 +83,8 @@ class CopyRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 def check_support() -> None:
     """Raise `PreconditionError` if this node cannot keep copies."""
-    if IS_UNPRIVILEGED or (is_lxc() and not btrfs.LOOP_CONTROL.exists()):
-        raise PreconditionError(
-            "it is a container that may not mount loop devices: use a virtual machine"
-        )
-    if not (shutil.which("btrfs") and shutil.which("mkfs.btrfs")):
-        raise PreconditionError("it lacks the programs of btrfs: install the package btrfs-progs")
-    if not path_exists(btrfs.LOOP_CONTROL):
-        raise PreconditionError(f"it has no loop devices ({btrfs.LOOP_CONTROL} is missing)")
+    if obstacle := find_replica_obstacle():
+        raise PreconditionError(obstacle)
 
 
 def _check_sector_size() -> None:

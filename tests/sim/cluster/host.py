@@ -19,6 +19,7 @@ from proto.world import enter_world
 from tests.sim.node.loop import LoopClock
 from tests.sim.node.storage import Disk
 from tests.sim.seeded import SeededWorld
+from worker.copying.support import find_replica_obstacle
 from worker.images.store import ImageStore
 from worker.standalone.containers import StandaloneContainers
 from worker.volume.store import VolumeStore
@@ -68,6 +69,7 @@ class Host:
         self.opened, self.on_start = [], []
         self.on_signal, self.on_exit = self.machine.runtime.on_signal, self.machine.runtime.on_exit
         self.program = self._starts = 0
+        self.replica_obstacle = ""
         self.node = self._signals = None
 
     @property
@@ -136,6 +138,7 @@ class Host:
     def _list_models(self):
         loop = self._loop
         return {
+            find_replica_obstacle: lambda: self.replica_obstacle,
             endpoints.secure_channel: rpcclient.Channel,
             endpoints.secure_server: rpcserver.Server,
             endpoints.server_credentials: lambda credentials: credentials,

@@ -2,6 +2,8 @@
 
 import pytest
 
+from .cluster import open_cluster
+from .play import Player
 from .test_nodes import cluster
 
 __all__ = ["cluster"]
@@ -22,3 +24,18 @@ def test_rotation_names_the_services_whose_update_is_paused(cluster, noun):
     outcome = cluster.run("n1", f"{noun} update key {file}")
     (warning,) = outcome.errors.splitlines()
     assert (outcome.code, "service stuck is paused" in warning) == (0, True)
+
+
+def test_conversion_that_the_node_cannot_do_stops_no_task():
+    """That is so in an LXC container."""
+    with open_cluster(1) as lone:
+        Player(lone).perform("cluster 1 0 replica")
+        options = "-d --no-resolve-image --mount source=rows,target=/rows"
+        lone.require("n1", f"service create --name store {options} web:1")
+        lone.wait(10)
+        (task,) = lone.list_running("store")
+        lone.hosts["n1"].replica_obstacle = "it has no loop devices"
+        outcome = lone.run("n1", "volume convert --opt size=256M rows")
+        assert "cannot be converted on node n1: it has no loop devices" in outcome.errors
+        lone.wait(10)
+        assert lone.list_running("store") == [task]
