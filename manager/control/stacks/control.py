@@ -34,7 +34,7 @@ from manager.control.stacks.variables import fill_secrets
 from manager.store import Store, Transaction, View
 from manager.store.replicated import list_stack_volumes, list_users
 from manager.store.revisions import has_objects, revisions_of
-from manager.store.sources import cancel_deployment
+from manager.store.sources import cancel_deployment, get_source
 from proto.deployments.projects import WireStoredProject
 from proto.errors import InvalidError, NotImplementedYetError, PreconditionError
 from proto.ids import ServiceID
@@ -240,6 +240,11 @@ class StackControl:
             outcome = _deploy(target, view, deployment, checks, named, rng=self._rng, review=review)
             if restores_volumes:
                 _require_nodes(target, stack)
+            if steps is None and action == "stack.deploy" and get_source(view, stack):
+                notes.append(
+                    f"stack {stack} follows a git repository, so its next commit undoes changes "
+                    "that are not committed and pushed"
+                )
             outcome = outcome._replace(warnings=(*outcome.warnings, *notes))
             if steps is not None:
                 steps.record(target, outcome.revision)

@@ -105,6 +105,15 @@ def test_push_fail_roll_back_and_drift(cluster, shop):
     assert not cluster.source("shop")["HasDrift"]
 
 
+@pytest.mark.usefixtures("shop")
+def test_deployment_by_hand_is_told_of_the_repository(cluster):
+    """The next commit would undo it. A commit gets no such warning."""
+    options = ("--dry-run", "--resolve-image=never", "-c", "-", "shop")
+    said = cluster.stack("deploy", *options, data="services: {extra: {image: x:1}}", check=False)
+    assert "follows a git repository" in said
+    assert "follows a git repository" not in json.dumps(cluster.deployments("shop"))
+
+
 def test_preview_has_its_own_things_and_loses_them_with_its_branch(cluster, shop):
     """Production's host becomes the preview's, and its secrets stay out of reach."""
     cluster.stack("env", "set", "shop", "--previews", "PASSWORD", "--secret", data="throwaway")
