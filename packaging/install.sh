@@ -70,6 +70,7 @@ read_token() {
         stty "$terminal" </dev/tty
         echo >/dev/tty
     fi
+    token=${token#"$(printf '\357\273\277')"} # An editor's byte order mark.
     case $token in
     SWMTKN-*) ;;
     "") fail "join needs a token: set SWARM_JOIN_TOKEN, or pass --token" ;;

@@ -70,14 +70,15 @@ def parse_join_token(text: str) -> JoinToken:
     if not text.strip():
         raise InvalidError(
             "a join token is necessary to join the cluster: get it on a manager with: swarm "
-            "join-token worker"
+            "join-token worker (or manager)"
         )
     match = _TOKEN.fullmatch(text.strip())
     digest = int(match["digest"], 36) if match is not None else 1 << _SHA256_BITS
     if match is None or digest >> _SHA256_BITS:
         raise InvalidError(
             f"invalid join token: expected {PREFIX}-, followed by {DIGEST_LENGTH} and "
-            f"{SECRET_LENGTH} characters; get it on a manager with: swarm join-token worker"
+            f"{SECRET_LENGTH} characters; get it on a manager with: swarm join-token "
+            "worker (or manager)"
         )
     return JoinToken(f"{digest:064x}", match["secret"])
 

@@ -180,7 +180,7 @@ async def _fetch_root(remote_addr: str, token: JoinToken, now: float) -> str:
             raise DeniedError(
                 "remote CA does not match fingerprint: the token belongs to a different swarm "
                 f"than {remote_addr}, or the swarm's root CA has been rotated; get a new token "
-                "with: swarm join-token worker"
+                "with: swarm join-token worker (or manager)"
             )
         # The digest proves that this is the cluster's root, so its dates can be used to check the
         # clock of this machine.

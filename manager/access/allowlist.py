@@ -163,12 +163,20 @@ LABELS: Mapping[str, Rule] = {
 """The rule for each label, or option of a network attachment, that begins with `swarm.`."""
 
 
+def _describe_unknown(label: str) -> str:
+    from proto.services.labelhints import find_hint  # noqa: PLC0415 -- only for mistakes
+
+    shown = printable(label, 100)
+    hint = find_hint(shown.removeprefix(LABEL_PREFIX), "service", has_prefix=True)
+    return f"the unknown label {shown}{hint}"
+
+
 def label_violations(labels: Mapping[str, str]) -> Iterator[str]:
     """Describe the labels that need host access; an unknown one with the prefix `swarm.` does."""
     for label, value in labels.items():
         if label.startswith(LABEL_PREFIX):
             known = ROUTE_LABEL if label.startswith(f"{ROUTE_LABEL}.") else label
-            rule = LABELS.get(known) or Only(f"the unknown label {printable(label, 100)}")
+            rule = LABELS.get(known) or Only(_describe_unknown(label))
             if isinstance(rule, Only) and not rule.test(value):
                 yield rule.what
 

@@ -373,7 +373,7 @@ def role_by_token(cluster: Cluster, token: str) -> NodeRole:
         raise DeniedError(
             "the join token does not match this cluster's root CA: it belongs to another cluster, "
             "or predates a root CA rotation; get the current token on a manager with: swarm "
-            "join-token worker"
+            "join-token worker (or manager)"
         )
     raise DeniedError(_not_valid(cluster))
 
@@ -381,7 +381,7 @@ def role_by_token(cluster: Cluster, token: str) -> NodeRole:
 def _not_valid(cluster: Cluster) -> str:
     return (
         f"the join token is not valid for cluster {cluster.id}; it may have been rotated; get the "
-        "current token on a manager with: swarm join-token worker"
+        "current token on a manager with: swarm join-token worker (or manager)"
     )
 
 

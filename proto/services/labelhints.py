@@ -39,11 +39,12 @@ def warn_of_labels(labels: Iterable[str], kind: str, owner: str) -> Iterator[str
         if match := _SIMILAR_PREFIX.match(label):
             name = label[match.end() :][:_NAME_CHARACTERS_MAX]
             name = "route" if name.startswith("route.") else name
-            if hint := _find_hint(name, kind, has_prefix=match[0] == _PREFIX):
+            if hint := find_hint(name, kind, has_prefix=match[0] == _PREFIX):
                 yield f"{owner} has the label {quoted(label)}, which has no effect{hint}"
 
 
-def _find_hint(name: str, kind: str, *, has_prefix: bool) -> str:
+def find_hint(name: str, kind: str, *, has_prefix: bool) -> str:
+    """Return the end of a message that says which label a name without its prefix may mean."""
     if has_prefix and name in _NAMES[kind].split():
         return ""
     import difflib  # noqa: PLC0415 -- only for mistakes

@@ -99,7 +99,11 @@ def _heartbeat(console: Console, flags: Flags, arguments: list[str]) -> None:
             f"the heartbeat to {settings['Heartbeat']} fails: {settings['HeartbeatError']}"
         )
     origin = settings["Heartbeat"]
-    console.line(f"The leader calls {origin} every minute." if origin else "The heartbeat is off.")
+    console.line(
+        f"The leader calls your URL at {origin} every minute."
+        if origin
+        else "The heartbeat is off."
+    )
 
 
 _NAMES = "CHANNEL [CHANNEL...]"

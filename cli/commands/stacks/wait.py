@@ -38,7 +38,10 @@ class _Watch:
         if self.step.is_done:
             return
         self.has_routes = has_routes(view.service["Spec"])
-        advice = f"Use `swarm service ps --no-trunc {self._name}` to see its tasks."
+        advice = (
+            f"Use `swarm service ps --no-trunc {self._name}` to see its tasks, and "
+            f"`swarm service logs {self._name}` for their output."
+        )
         reason = self._failures.observe(view)
         if reason:
             raise CommandError(f"service {self._name} failed to start: {reason}\n{advice}")

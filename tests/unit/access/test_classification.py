@@ -104,6 +104,7 @@ REACHING = [
     ("network option", network(target="app", driver_options={"com.docker.network.x": "1"})),
     ("log driver", spec_of(task={"log_driver": Driver("syslog")})),
     ("priority above 50", spec_of(labels={"swarm.priority": "51"})),
+    ("did you mean swarm.route", spec_of(labels={"swarm.rout": ""})),
     ("unknown label swarm.new", spec_of(labels={"swarm.new": ""})),
     ("driver other than", NetworkSpec(driver="macvlan")),
     ("configuration network", NetworkSpec(config_from="uplink")),
