@@ -3,7 +3,7 @@
 Prints one JSON line. `init_s`, `worker_join_s`, `manager_join_s`: from the call to the node being
 Ready, and a voter if it is a manager; medians. `leader_s`: from kill -9 of the leader's daemon to
 the first `service create` that another manager answers with success. `worker_s`: from a worker
-host's loss of power to its 4 of 20 tasks RUNNING elsewhere. p50, max and how many; all is measured
+host's loss of power to its 4 of 20 tasks RUNNING elsewhere. p50, min, max, count; all is measured
 over HTTP at the daemons' sockets, as the peer's measure.py does. `swarm_timeouts` has the last two
 with Docker Swarm's own settings: heartbeats of 5 s, three of them; elections of 10 to 20 ticks of
 1 s. `takeover`: the leader's daemon is killed, its host loses power, or the daemon is stopped, in
@@ -319,6 +319,7 @@ def losses(reps, *, cluster_spec=None, options=()):
 def summary(times):
     return {
         "p50": round(statistics.median(times), 2),
+        "min": round(min(times), 2),
         "max": round(max(times), 2),
         "n": len(times),
     }
