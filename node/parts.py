@@ -387,6 +387,11 @@ class Parts:
         )
         return logs.read(tasks, options)
 
+    def is_refused(self) -> bool:
+        """Tell whether the cluster's leader has rejected this node, as after its removal."""
+        agent = self.resources.agent
+        return agent is not None and bool(agent.refusal)
+
     def find_deployer(self) -> str:
         """Return the module of the process that deploys a commit, which is a client."""
         return find_module(node.git.main.main)

@@ -51,6 +51,9 @@ class Services(Protocol):
     ) -> AsyncGenerator[tuple[Task, LogRecord]]:
         """Yield the output of tasks on any node."""
 
+    def is_refused(self) -> bool:
+        """Tell whether the cluster's leader has rejected this node, as after its removal."""
+
     def find_deployer(self) -> str:
         """Return the module of the process that deploys a commit."""
 

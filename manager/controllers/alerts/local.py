@@ -65,6 +65,7 @@ async def keep_local_alerts(context: Context) -> None:
 class _LocalAlerter:
     def __init__(self, context: Context, group: asyncio.TaskGroup) -> None:
         self._manager = context.manager
+        self._services = context.services
         self._alerts = context.manager.local_alerts
         self._node_id = context.manager.node_id
         self._path = context.services.config.state_dir / FILE_NAME
@@ -110,6 +111,8 @@ class _LocalAlerter:
             row.subject == "quorum" and not row.resolved_at for row in self._alerts.values()
         )
         is_lost = now - self._lost_at < LAPSE_SECONDS or (is_raised and not leader)
+        # A removed manager hears nobody, although the cluster has its quorum.
+        is_lost = is_lost and not self._services.is_refused()
         is_full = now - self._full_at < LAPSE_SECONDS
         is_leader = is_leader and self._progress.has_led_in_vain(now)
         return Standing(self._node_id, is_lost, self._disk_error if is_full else "", is_leader)

@@ -39,3 +39,19 @@ def test_conversion_that_the_node_cannot_do_stops_no_task():
         assert "cannot be converted on node n1: it has no loop devices" in outcome.errors
         lone.wait(10)
         assert lone.list_running("store") == [task]
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_removed_manager_that_returns_reports_no_lost_quorum(is_removed):
+    """That alert would never end. A manager that is only cut off does raise it."""
+    with open_cluster(1) as three:
+        tell = Player(three).perform
+        tell("cluster 3 0")
+        tell("after 0 unplug n3 for 60" if is_removed else "after 0 isolate n3 for 400")
+        three.wait(30)
+        if is_removed:
+            three.require("n1", "node demote n3")
+            three.wait(5)
+            three.require("n1", "node rm n3")
+        three.wait(150)
+        assert ("has no quorum" in three.require("n3", "alert ls")) != is_removed
