@@ -1,6 +1,6 @@
 """One running process of HAProxy, with the layout that it holds.
 
-`NUMBER.json` in the run directory has the layout, for the next daemon. The file is absent while
+`NUMBER.2.json` in the run directory has the layout, for the next daemon. The file is absent while
 commands are under way, so a crash cannot leave a wrong one.
 """
 
@@ -29,6 +29,9 @@ from worker.runtime import procfs, spawn
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
+# Each format of the layout has its own file. After a downgrade the daemon then finds none, and
+# replaces the process. The former format has no pools, and is a subset of the present one.
+_LAYOUT, _FORMER_LAYOUT = "2.json", "json"
 _POLL_SECONDS = 0.005
 # For more backends than these, one query of all is faster.
 _SINGLE_QUERIES_MAX, _ALL = 50, "-1"
@@ -82,8 +85,10 @@ class Process:
             self._record(layout)
             return
         try:
-            self.layout = msgspec.json.decode(self._file("json").read_bytes(), type=Layout)
-        except (FileNotFoundError, msgspec.DecodeError) as error:
+            with contextlib.suppress(FileNotFoundError):
+                self._file(_FORMER_LAYOUT).replace(self._file(_LAYOUT))
+            self.layout = msgspec.json.decode(self._file(_LAYOUT).read_bytes(), type=Layout)
+        except (OSError, msgspec.DecodeError) as error:
             log.info("proxy_layout_unknown", reason=reason_of(error))
             return
         self.is_exact = True
@@ -99,7 +104,7 @@ class Process:
     def _record(self, layout: Layout) -> None:
         self.layout, self.is_exact = layout, True
         try:
-            self._file("json").write_bytes(msgspec.json.encode(layout))
+            self._file(_LAYOUT).write_bytes(msgspec.json.encode(layout))
         except OSError as error:
             # This only costs the next daemon a reload.
             log.warning("proxy_layout_not_saved", error=reason_of(error))
@@ -126,7 +131,7 @@ class Process:
         if not (routes.commands or added or removed):
             return []
         was_exact, self.is_exact = self.is_exact, False
-        self._file("json").unlink(missing_ok=True)
+        self._file(_LAYOUT).unlink(missing_ok=True)
         loaded, refused = dict(layout.certificates), []
         for certificate in added:
             name = plan.certificate_name(certificate)
@@ -197,7 +202,7 @@ class Process:
     async def retire(self) -> None:
         """Make the process close its listeners, and pass all further requests to its successor."""
         procfs.send_signal(self.pid, self._started, signal.SIGUSR1)
-        self._file("json").unlink(missing_ok=True)
+        self._file(_LAYOUT).unlink(missing_ok=True)
         self._file("sock").unlink(missing_ok=True)
         try:
             async with asyncio.timeout(REPLY_SECONDS_MAX):
@@ -240,7 +245,7 @@ class Process:
 
     def remove_files(self) -> None:
         """Remove the files of a process that has exited."""
-        for suffix in ("pid", "sock", "json"):
+        for suffix in ("pid", "sock", _LAYOUT, _FORMER_LAYOUT):
             self._file(suffix).unlink(missing_ok=True)
 
 

@@ -9,11 +9,12 @@ from tests.integration.backups.conftest import list_running, set_directory_targe
 from tests.integration.backups.test_drills import drill
 from tests.integration.replication.conftest import run_in_task, wait_for_copies
 from tests.long.migration.test_binding_upgrade import folder, upgrade
-from tests.long.migration.test_upgrade import has_risen, using
+from tests.long.migration.test_upgrade import PRESENT, has_risen, using
 from tests.support.gitcluster import DOCKERFILE, run_git_lab
 
 __all__ = ["folder"]
 
+NODES = ("m1", "m2", "w1", "w2")
 HOST = "shop.example.com"
 COMPOSE = """
 services:
@@ -34,10 +35,10 @@ volumes:
 
 @pytest.fixture
 def cluster(folder):
-    """A manager and two workers of the release."""
+    """Two managers and two workers of the release."""
     with contextlib.ExitStack() as stack:
         with using(folder):
-            made = stack.enter_context(run_git_lab("appup", 1, 2))
+            made = stack.enter_context(run_git_lab("appup", 2, 2))
         # On a busy machine a restart takes longer than three heartbeats.
         made.swarm("m1", "update", "--dispatcher-heartbeat", "10s")
         yield made
@@ -55,6 +56,7 @@ def test_commits_backups_and_failover_work_at_each_step(cluster, folder):
 
     def write_and_back_up(text):
         cluster.await_page(HOST, text)
+        cluster.wait_for(f"https://{HOST}/", NODES)
         run_in_task(cluster, "shop_web", f"echo {text} >>/data/rows")
         rows.append(text)
         check_data()
@@ -70,14 +72,22 @@ def test_commits_backups_and_failover_work_at_each_step(cluster, folder):
         first = cluster.swarm("m1", "volume", "backups", "-q", "shop_data").stdout.split()[0]
     assert cluster.api("m1", "GET", "/version")["Version"] == "0.2.0"
 
-    for name in ("m1", owner, standby):
+    # While m1 has the release, the others can go back to it.
+    others = ("m2", owner, standby)
+    steps = [(others, PRESENT), (others, folder), (("m2", "m1"), PRESENT)]
+    for names, code in (*steps, ((owner,), PRESENT), ((standby,), PRESENT)):
         tasks = list_running(cluster, "shop_web")
-        upgrade(cluster, name)
+        for name in names:
+            upgrade(cluster, name, code)
         cluster.await_page(HOST, rows[-1])
         assert wait_for_copies(cluster, "shop_data") == [owner, standby]
         assert list_running(cluster, "shop_web") == tasks
-        cluster.await_commit("shop", repository.commit({"page": name}))
-        write_and_back_up(name)
+        page = f"page{len(rows)}"
+        assert (
+            cluster.await_commit("shop", repository.commit({"page": page}))["State"] == "deployed"
+        )
+        write_and_back_up(page)
+    assert not [name for name in NODES if "Traceback" in cluster.host(name).log.read_text()]
     assert has_risen(cluster, FEATURE_LEVEL)
     cluster.swarm("m1", "backup-target", "verify")
     drill(cluster)

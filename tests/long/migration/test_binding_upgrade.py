@@ -47,12 +47,12 @@ def replace_task(cluster, name, *options):
     wait_for(lambda: list_running(cluster, name) not in (old, []), f"{name} has a new task")
 
 
-def upgrade(cluster, name):
-    """Restart a daemon with the present code."""
+def upgrade(cluster, name, code=PRESENT):
+    """Restart a daemon with the present code, or with other code."""
     log = cluster.host(name).log
     sessions = log.read_text().count("session_opened")
     cluster.lab.kill_daemon(name, "TERM")
-    with using(PRESENT):
+    with using(code):
         cluster.lab.start(name)
     wait_for(lambda: log.read_text().count("session_opened") > sessions, f"{name} is back")
 

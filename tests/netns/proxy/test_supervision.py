@@ -231,7 +231,7 @@ async def test_interrupted_change_makes_the_next_daemon_reload(site):
     """Without the recorded layout, the process is replaced."""
     await site.serve(["web.1"], web=ROUTE)
     pids = site.pids
-    (site.directory / "run/1.json").unlink()
+    (site.directory / "run/1.2.json").unlink()
     await site.restart_daemon()
     await site.serve(["web.2"], web=ROUTE)
     await until(lambda: not pids & site.pids)
