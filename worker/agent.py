@@ -316,18 +316,17 @@ class Agent:
         thread = self._thread = jobthread.start_job_thread(
             DATABASE_THREAD, asyncio.get_running_loop()
         )
-        self._db_closing = None
         path, wall = self._state_dir / DATABASE, self._clock.wall()
         opening = asyncio.create_task(
             thread.run(lambda: WorkerDB(path, wall=wall, submit=self._write))
         )
         try:
-            self._db = await asyncio.shield(opening)
+            self._db, self._db_closing = await asyncio.shield(opening), None
         except asyncio.CancelledError:
             # `close`, which comes next, has to close it, unless the disk hangs.
             await asyncio.wait([opening], timeout=SAVE_SECONDS_MAX)
             if opening.done():
-                self._db = opening.result()
+                self._db, self._db_closing = opening.result(), None
             raise
         return self._db
 
