@@ -48,7 +48,7 @@ def judge_run(suite, exit_code, outcomes):
     detail = ", ".join(f"{count} {outcome}" for outcome, count in sorted(counts.items()))
     if exit_code or counts["failed"]:
         return FAILED, detail if counts["failed"] else f"exit code {exit_code}"
-    if counts["skipped"]:
+    if counts["skipped"] and not suite.may_skip:
         return NOT_RUN, detail
     if suite.uses_pytest and not counts["passed"]:
         return NOT_RUN, "no test ran"

@@ -15,6 +15,7 @@ class Suite(NamedTuple):
         programs: what must be on PATH and is in no package of Debian 12.
         ignored: test files that another suite runs.
         uses_pytest: if so, the suite has run only if a test has passed.
+        may_skip: whether it counts with skipped tests, as CI does.
     """
 
     name: str
@@ -24,6 +25,7 @@ class Suite(NamedTuple):
     programs: tuple[str, ...] = ()
     ignored: tuple[str, ...] = ()
     uses_pytest: bool = True
+    may_skip: bool = False
 
     @property
     def command(self):
@@ -32,7 +34,7 @@ class Suite(NamedTuple):
 
 
 SUITES = (
-    Suite("package-ci", programs=CONDA),
+    Suite("package-ci", programs=CONDA, may_skip=True),
     Suite("test-long"),
     Suite("migration"),
     Suite("ui-test"),

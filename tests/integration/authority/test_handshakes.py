@@ -22,7 +22,7 @@ from manager.authority.rotation import NewRoot, RootRotator, begin_rotation, pro
 from nodeport.certificates import CAService
 from nodeport.endpoints import secure_channel, secure_server, server_credentials
 from nodeport.errors import error_of_call
-from pki.contexts import client_context, load_identity
+from pki.contexts import client_context, server_context
 from pki.identity import MANAGER_ROLE, Credentials, full_name
 from pki.renewal import Renewer
 from proto.access.csr import new_key_and_csr
@@ -64,11 +64,8 @@ def rsa_root():
 
 def shake_hands(client: Credentials, server: Credentials) -> None:
     """Make a handshake of the standard library's `ssl`, in memory; raises if either refuses."""
-    listening = ssl.create_default_context(
-        ssl.Purpose.CLIENT_AUTH, cadata=server.roots_pem.decode()
-    )
+    listening = server_context(server)
     listening.verify_mode = ssl.CERT_REQUIRED
-    load_identity(listening, server)
     to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
     calling = client_context(client.roots_pem.decode(), client)
     ends = [

@@ -62,7 +62,11 @@ class Rules:
 
     def _detects(self, cases: list[Probe], function: FunctionType, source: str) -> bool:
         module = compile(source, "<mistake>", "exec")
-        (code,) = (value for value in module.co_consts if isinstance(value, CodeType))
+        (code,) = (
+            value
+            for value in module.co_consts
+            if isinstance(value, CodeType) and value.co_name == function.__name__
+        )
         self._is_detected = False
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(function, "__code__", code)
