@@ -24,8 +24,10 @@ async def started(cluster: Cluster, host: Host, number: int) -> Attachment:
     return await host.do(host.bridge.attach(cluster.container(number)))
 
 
-def test_every_node_answers_and_tasks_see_the_client(tmp_path: Path) -> None:
+def test_every_node_answers_and_tasks_see_the_client(tmp_path: Path, monkeypatch) -> None:
     """Whichever node is asked, connections are spread over all tasks, none loses its address."""
+    # The first checks after a change write the rules again, which restarts the round robin.
+    monkeypatch.setattr("overlay.networks.CHECK_SECONDS", 3600.0)
 
     async def scenario(cluster: Cluster) -> None:
         _, two, three = cluster.hosts
