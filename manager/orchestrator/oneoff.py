@@ -15,6 +15,7 @@ from manager.orchestrator.plan import Slot, has_had_node, is_over, is_wanted, sl
 from manager.orchestrator.swap import swap
 from manager.orchestrator.update import is_dirty
 from proto.objects import Task, UpdateState
+from proto.services.dependencies import Condition, dependencies_of
 from proto.services.restarts import is_replaced
 from proto.services.updates import UPDATE_RESUMED
 from proto.states import TaskState
@@ -99,3 +100,14 @@ def is_gated(draft: Draft, task: Task) -> bool:
     if draft.placed_versions is None:
         draft.placed_versions = {t.spec_version for t in draft.state.tasks if has_had_node(t)}
     return task.spec_version not in draft.placed_versions
+
+
+def is_abandoned(draft: Draft, task: Task) -> bool:
+    """Tell whether a task's version had a gate, and was replaced before it ever started.
+
+    The present version may have no gate, but that task's migration may still not have run.
+    """
+    if draft.rules.is_job or draft.is_present(task) or not is_dirty(draft, task):
+        return False
+    conditions = dependencies_of(draft.spec_of(task).labels).values()
+    return Condition.COMPLETED in conditions and is_gated(draft, task)

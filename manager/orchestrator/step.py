@@ -30,7 +30,7 @@ from manager.orchestrator.kept import KeptSlots
 from manager.orchestrator.modes import mode_of
 from manager.orchestrator.moving import move
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.oneoff import explain_lost_run, find_gate, is_gated
+from manager.orchestrator.oneoff import explain_lost_run, find_gate, is_abandoned, is_gated
 from manager.orchestrator.pins import avoid_closed_node, find_former_pins, follow_owner
 from manager.orchestrator.plan import ServicePlan, ServiceState, is_over, is_wanted, slot_of
 from manager.orchestrator.preemption import is_waiting_for_others, preempt
@@ -303,6 +303,8 @@ def _sort_waiting(draft: Draft, pending: list[Task]) -> dict[tuple[int, str], li
 def _find_wait(draft: Draft, task: Task) -> str:
     if draft.gate and is_gated(draft, task):
         return draft.gate.reason
+    if is_abandoned(draft, task):
+        return "waiting to be replaced by a task of the present version"
     pin = draft.get_pin(task.spec_version)
     if pin is not None and pin.reason:
         return pin.reason
