@@ -146,14 +146,14 @@ def _tls_context(endpoint: DaemonAddress) -> ssl.SSLContext:
     """Return the context of TLS with the certificates that there are."""
     import ssl  # noqa: PLC0415 -- a unix socket needs none
 
+    from proto.system.tlsrules import accept_plain_cas  # noqa: PLC0415 -- it imports ssl
+
     folder = endpoint.certificates
     roots, certificate, key = (f"{folder}/{name}.pem" for name in ("ca", "cert", "key"))
     try:
         has_roots = os.path.exists(roots)  # noqa: PTH110 -- as above
         context = ssl.create_default_context(cafile=roots if has_roots else None)
-        # The default since Python 3.13. It rejects a CA made by `openssl req -x509`, as Docker's
-        # manual does it.
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        accept_plain_cas(context)
         # As in Docker's client, an intermediate CA can be the trusted one.
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
         if not endpoint.is_verified:

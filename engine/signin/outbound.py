@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator
 
 from proto.errors import ProviderError, reason_of
 from proto.objects import IdentityProvider
+from proto.system.tlsrules import accept_plain_cas
 
 PROVIDER_SECONDS_MAX = 10.0
 RESPONSE_BYTES_MAX = 1 << 20
@@ -18,8 +19,7 @@ RESPONSE_BYTES_MAX = 1 << 20
 @functools.lru_cache(maxsize=4)
 def _context(ca_pem: str) -> ssl.SSLContext:
     context = ssl.create_default_context(cadata=ca_pem or None)
-    # Python 3.13's default rejects many private CAs that other programs accept.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    accept_plain_cas(context)
     return context
 
 

@@ -10,6 +10,7 @@ import ssl
 from typing import Any
 
 from proto.system import linux
+from proto.system.tlsrules import accept_plain_cas
 
 
 def configure_trust(ca_pem: str = "") -> None:
@@ -23,12 +24,11 @@ def configure_trust(ca_pem: str = "") -> None:
     if path:
         os.environ["REQUESTS_CA_BUNDLE"] = path
 
-    # From Python 3.13 on, ssl and urllib3 reject a CA without key usage, as `openssl req -x509`
-    # creates it. Apprise has no way to pass a context.
+    # Apprise has no way to pass a context.
     wrap_socket = ssl.SSLContext.wrap_socket
 
     def wrap_leniently(context: ssl.SSLContext, *args: Any, **options: Any) -> ssl.SSLSocket:
-        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        accept_plain_cas(context)
         return wrap_socket(context, *args, **options)
 
     ssl.SSLContext.wrap_socket = wrap_leniently  # type: ignore[assignment,method-assign]

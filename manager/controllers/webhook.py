@@ -13,6 +13,7 @@ import aiohttp
 from yarl import URL
 
 from proto.errors import UnavailableError, reason_of
+from proto.system.tlsrules import accept_plain_cas
 
 CALL_SECONDS_MAX = 10.0
 
@@ -20,8 +21,7 @@ CALL_SECONDS_MAX = 10.0
 @functools.lru_cache(maxsize=2)
 def _create_context(ca_pem: str) -> ssl.SSLContext:
     context = ssl.create_default_context()
-    # Python 3.13's default rejects many private CAs that other programs accept.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    accept_plain_cas(context)
     if ca_pem:
         context.load_verify_locations(cadata=ca_pem)
     return context

@@ -19,6 +19,7 @@ import aiohttp
 from yarl import URL
 
 from proto.errors import UnavailableError, reason_of
+from proto.system.tlsrules import accept_plain_cas
 from proto.text import printable
 from worker.build.dockerfile.sources import without_credentials
 from worker.build.gitremote import is_same_origin
@@ -113,8 +114,7 @@ async def open_client(resolver: Resolver | None, failure: str) -> AsyncIterator[
         UnavailableError: a request has failed; the message starts with `failure`.
     """
     trusted = await asyncio.to_thread(ssl.create_default_context)
-    # From Python 3.13 on, the default rejects private CAs without key usage.
-    trusted.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    accept_plain_cas(trusted)
     try:
         async with aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(resolver=resolver, ssl=trusted),

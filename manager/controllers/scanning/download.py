@@ -12,6 +12,7 @@ from pathlib import Path
 
 from manager.controllers.scanning.jobs import ARCHIVE_BYTES_MAX
 from proto.errors import InvalidError, UnavailableError, reason_of
+from proto.system.tlsrules import accept_plain_cas
 from worker.diskspace import check_reserve
 
 SILENCE_SECONDS_MAX = 60.0
@@ -20,8 +21,7 @@ _PIECE_BYTES = 1 << 20
 
 def _create_tls_context() -> ssl.SSLContext:
     context = ssl.create_default_context()
-    # From Python 3.13 on, the default rejects private CAs without key usage.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    accept_plain_cas(context)
     return context
 
 

@@ -14,6 +14,7 @@ import msgspec
 from proto.containers.logtargets import LogTarget
 from proto.errors import SettingsRefusedError
 from proto.system import linux
+from proto.system.tlsrules import accept_plain_cas
 
 CONNECT_SECONDS_MAX = 10.0
 RECEIPT_SECONDS_MAX = 30.0
@@ -78,8 +79,7 @@ async def connect(target: LogTarget) -> LogConnection:
 
 def _tls(target: LogTarget) -> ssl.SSLContext:
     context = ssl.create_default_context(cafile=target.authorities or None)
-    # The default since Python 3.13. It rejects a CA made by `openssl req -x509`; Docker does not.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    accept_plain_cas(context)
     if target.is_unchecked:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
