@@ -89,6 +89,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
         is_unprivileged: whether it is a container with a user namespace.
         is_lxc: whether it is an LXC container.
         send_buffer_bytes: net.core.wmem_default, which a container cannot read as a sysctl.
+        inner_mounts: each local volume that has a file system mounted in it, with the path there.
     """
 
     is_locked: bool = False
@@ -134,6 +135,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
     is_unprivileged: bool = False
     is_lxc: bool = False
     send_buffer_bytes: int = _SEND_BUFFER_BYTES_MIN
+    inner_mounts: tuple[tuple[str, str], ...] = ()
 
 
 def checks_of(node: NodeReadings) -> list[Check]:
@@ -416,6 +418,13 @@ def _backup(node: NodeReadings) -> Iterator[Check]:
             f"The last scheduled backup lacks the cluster's images: {node.images_omitted}.",
             "Free some space, or set another directory in /etc/default/swarm-backup, and run the "
             "backup again. If the images are safe elsewhere, set SWARM_BACKUP_IMAGES=no there.",
+        )
+    for volume, path in node.inner_mounts:
+        yield Check(
+            "backups",
+            "warning",
+            f"Backups of volume {volume} leave out {path!r}, where a file system is mounted.",
+            "Move its files into the volume and unmount it, or back it up by other means.",
         )
 
 

@@ -43,6 +43,7 @@ from resolver.routes import is_ipv6_only
 from worker.runtime import apparmor, cgroups, dockersocket, hostdns
 from worker.runtime.directory import stored_configs
 from worker.task.summary import ContainerSummary
+from worker.volume.store import list_inner_mounts
 
 SETTLE_SECONDS = 2.0
 """How long something has to be without a container, since containers come and go meanwhile."""
@@ -170,6 +171,7 @@ def _read(
         is_unprivileged=nesting.IS_UNPRIVILEGED,
         is_lxc=nesting.is_lxc(),
         send_buffer_bytes=_read_send_buffer_bytes(),
+        inner_mounts=list_inner_mounts(config.worker_dir),
     )
 
 

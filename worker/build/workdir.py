@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import os
-import re
 from pathlib import Path
 
 from worker.build.settings import BuilderSettings
 from worker.files import tree
 from worker.runtime import syscalls
-
-_MOUNT_POINT_FIELD = 4
+from worker.runtime.procfs import list_mounts_below
 
 
 def remove_with_mounts(directory: Path) -> None:
@@ -19,12 +16,8 @@ def remove_with_mounts(directory: Path) -> None:
     Raises:
         OSError: something cannot be unmounted or deleted.
     """
-    prefix = os.fsencode(directory.resolve()) + b"/"
-    for line in reversed(Path("/proc/self/mountinfo").read_bytes().splitlines()):
-        field = line.split(b" ")[_MOUNT_POINT_FIELD]
-        point = re.sub(rb"\\([0-7]{3})", lambda found: bytes([int(found[1], 8)]), field)
-        if point.startswith(prefix):
-            syscalls.unmount_all(os.fsdecode(point))
+    for point in reversed(list_mounts_below(directory)):
+        syscalls.unmount_all(str(directory.resolve() / point))
     tree.remove(directory)
 
 

@@ -226,7 +226,18 @@ def mount_names(pid: int) -> frozenset[bytes]:
     Raises:
         OSError: it has ended.
     """
-    lines = Path(f"/proc/{pid}/mountinfo").read_bytes().split(b"\n")
-    names = (line.split(b" ")[4].rpartition(b"/")[2] for line in lines if line)
+    return frozenset(point.rpartition(b"/")[2] for point in _read_mount_points(str(pid)))
+
+
+def list_mounts_below(directory: Path) -> list[Path]:
+    """Return this process's mount points below a directory, relative to it and oldest first."""
+    prefix = os.fsencode(directory.resolve()) + b"/"
+    points = (point for point in _read_mount_points("self") if point.startswith(prefix))
+    return [Path(os.fsdecode(point.removeprefix(prefix))) for point in points]
+
+
+def _read_mount_points(process: str) -> list[bytes]:
+    lines = Path(f"/proc/{process}/mountinfo").read_bytes().split(b"\n")
+    points = (line.split(b" ")[4] for line in lines if line)
     # Spaces, line breaks and backslashes are written as octal numbers.
-    return frozenset(name.decode("unicode_escape").encode("latin-1") for name in names)
+    return [point.decode("unicode_escape").encode("latin-1") for point in points]

@@ -43,6 +43,7 @@ from proto.world import draw_name
 from worker.files import tree
 from worker.options.mounts import VolumePath, VolumeRequest
 from worker.runtime.api import ContainerConfig, ContainerMount
+from worker.runtime.procfs import list_mounts_below
 from worker.volume.access import check_mount, name_taken
 from worker.volume.mounts import VolumeMounts
 from worker.volume.options import directory_of, filesystem_of
@@ -52,6 +53,7 @@ from worker.volume.record import LOCAL_DRIVER, NOBODY, Volume
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _RECORD = "volume.json"
+_DIRECTORY = "volumes"
 DATA = "_data"
 # No volume's name begins with a dot.
 _DELETING = ".gone-"
@@ -65,7 +67,7 @@ class VolumeStore:
 
     def __init__(self, state_dir: Path) -> None:
         """Use `<state_dir>/volumes`, which is created when it is needed."""
-        self._root = state_dir / "volumes"
+        self._root = state_dir / _DIRECTORY
         self._mounts = VolumeMounts(state_dir)
         # Volumes with a damaged record for which this was logged.
         self._damaged: set[str] = set()
@@ -626,3 +628,13 @@ def _of_plugin(driver: str, name: str, mountpoint: str = "") -> Volume:
 def _is_rest(directory: Path) -> bool:
     """Tell whether a directory is left over from the removal of a volume."""
     return directory.name.startswith(_DELETING)
+
+
+def list_inner_mounts(state_dir: Path) -> tuple[tuple[str, str], ...]:
+    """Return the volume and the path of each file system that is mounted inside a volume."""
+    found = set()
+    for point in list_mounts_below(state_dir / _DIRECTORY):
+        name, *rest = point.parts
+        if rest[1:] and rest[0] == DATA:
+            found.add((name, "/".join(rest[1:])))
+    return tuple(sorted(found))

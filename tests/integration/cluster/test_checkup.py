@@ -46,6 +46,20 @@ def test_a_follower_shows_the_checks_of_all_nodes(cluster, eventually):
     assert "w1: These containers mount system directories: nosy" in said
 
 
+def test_file_system_inside_a_volume_is_reported(cluster, eventually):
+    """Containers see its files, and backups do not. One that holds a whole volume is backed up."""
+    worker = cluster.host("w1")
+    mount = 'mkdir -p "$0" && mount -t tmpfs none "$0"'
+    for name, inner in (("whole", ""), ("part", "/big files")):
+        cluster.docker("w1", "volume", "create", name)
+        path = cluster.docker("w1", "volume", "inspect", "-f", "{{.Mountpoint}}", name).stdout
+        worker.exec("sh", "-c", mount, path.strip() + inner)
+    eventually(lambda: ("backups", "w1") in doctor(cluster, "m1")[1])
+    said = cluster.swarm("m1", "doctor", check=False).stdout
+    assert "Backups of volume part leave out 'big files'" in said
+    assert "Backups of volume whole" not in said
+
+
 def test_faults_of_a_worker_are_found(cluster, eventually):
     """A socket for everybody and a stray directory from afar; a firewall on the node itself."""
     worker = cluster.host("w1")

@@ -45,6 +45,7 @@ from worker.runtime.api import ContainerConfig, ContainerMount, LogConfig
         ({"certificate_age": 1.5}, "certificates", "failure"),
         ({"certificate_age": -1.0, "is_certificate_early": True}, "certificates", "failure"),
         ({"images_omitted": "they are too large"}, "images", "warning"),
+        ({"inner_mounts": (("data", "media"),)}, "backups", "warning"),
         ({"stopped": 500}, "leftovers", "advice"),
         ({"insecure_registries": ("registry:5000",)}, "security", "advice"),
         (
