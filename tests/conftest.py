@@ -29,6 +29,10 @@ def record_outcome(report):
     if OUTCOMES and (not report.passed or report.when == "call"):
         with Path(OUTCOMES).open("a") as file:
             print(report.outcome, report.nodeid, file=file)
+    if OUTCOMES and report.failed:
+        # pytest shows it only when the suite ends, which can be an hour later.
+        with Path(OUTCOMES).with_suffix(".failures").open("a", errors="backslashreplace") as file:
+            print(report.nodeid, report.longreprtext, sep="\n", file=file)
 
 
 pytest_collectreport = pytest_runtest_logreport = record_outcome

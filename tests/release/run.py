@@ -83,6 +83,7 @@ class Check:
             return NOT_RUN, f"install {' and '.join(missing)}"
         outcomes, servers = self.folder / f"{suite.name}.outcomes", self.folder / "servers"
         outcomes.write_text("")
+        outcomes.with_suffix(".failures").unlink(missing_ok=True)
         servers.mkdir(exist_ok=True)
         environment = clean_environment(os.environ) | {
             "PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin:{servers}/usr/sbin",
