@@ -40,6 +40,7 @@ class Recorder:
         self._tasks = tasks
         self._clock = clock
         self._thread = ThreadPoolExecutor(1, "history")
+        self._is_closed = False
 
     async def run(self) -> NoReturn:
         """Sample at the end of each minute of the wall clock, until cancelled."""
@@ -101,10 +102,13 @@ class Recorder:
         )
 
     def close(self) -> None:
-        """Let the thread end after its present job."""
-        self._thread.shutdown(wait=False, cancel_futures=True)
+        """Let the thread end after the jobs that callers wait for, and refuse later ones."""
+        self._is_closed = True
+        self._thread.shutdown(wait=False)
 
     async def _call(self, job: Callable[[], T]) -> T:
+        if self._is_closed:
+            raise UnavailableError("cannot measure this node: its daemon is stopping")
         try:
             return await asyncio.get_running_loop().run_in_executor(self._thread, job)
         except OSError as error:

@@ -163,3 +163,11 @@ async def test_a_request_reaches_the_present_and_reports_a_failing_file(machine)
     with pytest.raises(UnavailableError, match="cannot measure this node"):
         await recorder.measure()
     recorder.close()
+
+
+async def test_measurement_after_the_close_is_refused(machine):
+    """The memory watch and the managers' requests outlive the recorder while the daemon stops."""
+    recorder = Recorder(HistoryFile(machine.folder / "history.db"), machine.sampler, tuple, machine)
+    recorder.close()
+    with pytest.raises(UnavailableError, match="its daemon is stopping"):
+        await recorder.measure_memory()
