@@ -54,20 +54,24 @@ def check_checkout(checkout: Path = CHECKOUT) -> None:
 
 
 def build_package(release: Release, say: Callable[[str], object]) -> Path:
-    """Return the package of the checkout's last commit, which is built once. Hold the lock."""
+    """Return the package of the checkout's last commit. Hold the release's lock.
+
+    It is built once for each architecture, and each release keeps its own link to it.
+    """
     commit = run(["git", "-C", str(CHECKOUT), "rev-parse", "--short=12", "HEAD"]).strip()
     built = release.directory / f"build-{commit}"
     if not built.exists():
-        say(f"Building the package of commit {commit} for {release.name}")
         for older in release.directory.glob("build-*"):
             tree.remove(older)
-        unfinished = release.directory / "build-unfinished"
-        command = [
-            str(CHECKOUT / "tools/deb"),
-            release.suite,
-            str(unfinished),
-            release.architecture,
-        ]
-        build_step(f"build the package for {release.name}", command)
+        unfinished, architecture = release.directory / "build-unfinished", release.architecture
+        if other := next(
+            release.directory.parent.glob(f"*/{built.name}/*_{architecture}.deb"), None
+        ):
+            unfinished.mkdir()
+            (unfinished / other.name).hardlink_to(other)
+        else:
+            say(f"Building the package of commit {commit} for {architecture}")
+            command = [str(CHECKOUT / "tools/deb"), "", str(unfinished), architecture]
+            build_step(f"build the package for {architecture}", command)
         unfinished.rename(built)
     return next(built.glob("*.deb"))

@@ -9,9 +9,9 @@ import pytest
 
 from lab.state import LabState, VmState
 from lab.vm import qemu, seed
-from lab.vm.disks import build_step
+from lab.vm.disks import Release, build_step
 from lab.vm.options import VmOptions, choose_accelerator, match_packages
-from lab.vm.packages import check_checkout, given_packages
+from lab.vm.packages import build_package, check_checkout, given_packages
 from proto.errors import InvalidError, RuntimeFailedError, UnavailableError
 
 
@@ -179,3 +179,21 @@ def test_state_of_a_lab_from_before_vms_still_loads():
     """Its hosts are namespaces."""
     saved = b'{"name":"lab","hosts":[{"name":"m1","role":"manager","address":"10.77.0.1"}]}'
     assert msgspec.json.decode(saved, type=LabState).host("m1").vm is None
+
+
+def test_releases_of_one_architecture_share_a_build(tmp_path, monkeypatch):
+    """A build takes minutes, and its package fits all releases."""
+    builds = []
+
+    def build(_what, command):
+        *_, folder, architecture = command
+        builds.append(architecture)
+        Path(folder).mkdir(parents=True)
+        Path(folder, f"swarm-orchestrator_1_{architecture}.deb").write_text(architecture)
+
+    monkeypatch.setattr("lab.vm.packages.build_step", build)
+    for suite, architecture in [("bookworm", "amd64"), ("trixie", "amd64"), ("trixie", "arm64")]:
+        release = Release(suite, print, tmp_path, architecture)
+        with release.locked():
+            assert build_package(release, print).read_text() == architecture
+    assert builds == ["amd64", "arm64"]
