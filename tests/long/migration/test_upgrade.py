@@ -71,7 +71,9 @@ def coming(tmp_path_factory):
 
 def using(code):
     """Let the daemons that are started meanwhile run some version."""
-    return mock.patch.dict(os.environ, PYTHONPATH=str(code))
+    needs_calls = not any((code / "proto").rglob("linux.py"))
+    path = f"{code}:{ROOT}/tests/long/migration/oldcalls" if needs_calls else str(code)
+    return mock.patch.dict(os.environ, PYTHONPATH=path)
 
 
 @pytest.fixture(scope="module")
