@@ -99,7 +99,10 @@ class _Conversation:
     async def _ping(self) -> None:
         while True:
             await asyncio.sleep(PING_SECONDS)
-            await self._channel.send(m.Ping(get_idle_seconds()))
+            try:
+                await self._channel.send(m.Ping(get_idle_seconds()))
+            except UnavailableError:
+                return  # The node may have sent its result first. If not, `_listen` fails.
 
     async def _listen(self) -> None:
         activity: int | None = 0
