@@ -37,6 +37,7 @@ class DaemonAddress(NamedTuple):
         has_tls: whether a TCP connection uses TLS.
         is_verified: whether the daemon has to prove that it is the right one.
         token: a bearer token, which is sent only over verified TLS.
+        prefers_docker: whether SSH leads to Docker on a host that has Swarm too.
     """
 
     host: str
@@ -44,6 +45,7 @@ class DaemonAddress(NamedTuple):
     has_tls: bool = False
     is_verified: bool = True
     token: str = ""
+    prefers_docker: bool = False
 
 
 def endpoint_of(host: str) -> DaemonAddress:
@@ -68,7 +70,8 @@ def connection_with(endpoint: DaemonAddress) -> Connection:
     if scheme == "ssh":
         from cli.connection.sshstream import SshStream, ssh_command  # noqa: PLC0415 -- only for SSH
 
-        return Connection(partial(SshStream, ssh_command(host)), "docker")
+        command = ssh_command(host, prefers_docker=endpoint.prefers_docker)
+        return Connection(partial(SshStream, command), "docker")
     if scheme not in {"tcp", "http", "https"}:
         raise CommandError(f"unable to parse docker host `{host}`")
     if endpoint.has_tls:

@@ -14,15 +14,16 @@ from urllib.parse import unquote, urlsplit
 from cli.errors import CommandError
 from proto.marks import override
 
-# A host with both gives Swarm's daemon; one without Swarm is a source for `swarm adopt`.
 _REMOTE = (
-    'for name in swarm docker; do command -v $name >/dev/null && exec $name "$@"; done; '
+    'for name in {}; do command -v $name >/dev/null && exec $name "$@"; done; '
     'echo "swarm is not on the PATH of SSH sessions on $(uname -n)" >&2; exit 127'
 )
 
 
-def ssh_command(host: str) -> list[str]:
+def ssh_command(host: str, *, prefers_docker: bool = False) -> list[str]:
     """Return the command line whose input and output lead to the daemon at an address.
+
+    A host with both Swarm and Docker gives Swarm's daemon, unless `prefers_docker` is set.
 
     Raises:
         CommandError: the address is malformed.
@@ -38,12 +39,13 @@ def ssh_command(host: str) -> list[str]:
     if not url.hostname or url.hostname.startswith("-") or url.query or url.fragment:
         raise CommandError(f"invalid SSH address {host}: {form}")
     remote = ["--host", f"unix://{unquote(url.path)}"] if url.path.strip("/") else []
+    script = _REMOTE.format("docker swarm" if prefers_docker else "swarm docker")
     return [
         *("ssh", "-T", "-o", "ConnectTimeout=30"),
         *(("-l", unquote(url.username)) if url.username else ()),
         *(("-p", str(port)) if port is not None else ()),
         *("--", url.hostname),
-        shlex.join(["sh", "-c", _REMOTE, "sh", *remote, "system", "dial-stdio"]),
+        shlex.join(["sh", "-c", script, "sh", *remote, "system", "dial-stdio"]),
     ]
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from cli.commands import common
 from cli.commands.services.create import registry_headers
 from cli.connection.contexts import endpoint_in
+from cli.connection.endpoint import endpoint_of
 from cli.connection.transport import Engine, quoted
 from cli.errors import CommandError, DaemonError
 from cli.files.contentfile import read_content
@@ -39,8 +40,9 @@ def _inventory(engine: Engine) -> dict[Kind, list[Json]]:
 
 def _read_docker(source: str, own_id: str) -> Inventory:
     is_address = ":" in source or "/" in source
+    address = endpoint_of(source) if is_address else endpoint_in(source)
     # Without a version in the path an engine answers in its own, whichever that is.
-    docker = Engine(source if is_address else endpoint_in(source), is_versioned=False)
+    docker = Engine(address._replace(prefers_docker=True), is_versioned=False)
     with contextlib.closing(docker):
         try:
             is_own = docker.get("/swarm")["ID"] == own_id

@@ -1,6 +1,7 @@
 """Addresses of the form `ssh://`."""
 
 import shlex
+import subprocess
 
 import pytest
 
@@ -23,3 +24,14 @@ def test_malformed_address_is_rejected(host):
     with pytest.raises(CommandError, match=r"use ssh://\[USER@\]HOST") as raised:
         ssh_command(host)
     assert ":word" not in raised.value.message
+
+
+@pytest.mark.parametrize("expected", ["swarm", "docker"])
+def test_host_with_both_clients_runs_the_preferred_one(expected, tmp_path):
+    """`swarm adopt` needs Docker's daemon, and all other commands Swarm's."""
+    for name in ("swarm", "docker"):
+        (tmp_path / name).write_text(f"#!/bin/sh\necho {name}\n")
+        (tmp_path / name).chmod(0o755)
+    remote = ssh_command("ssh://old", prefers_docker=expected == "docker")[-1]
+    said = subprocess.check_output(shlex.split(remote), env={"PATH": f"{tmp_path}:/bin"}, text=True)
+    assert said.strip() == expected
