@@ -184,7 +184,9 @@ class SwarmNode:
             examine=self._examine,
         )
         self._life = self._parts.life
-        self.peers = OtherManagers(self._parts.certificate, lambda: self._manager, self._managing)
+        self.peers = OtherManagers(
+            self._parts.certificate, lambda: self._manager, self._managing, self._get_refusal
+        )
 
     @property
     def _manager(self) -> Manager | None:
@@ -480,8 +482,10 @@ class SwarmNode:
 
     def _reason(self) -> str:
         """Say why this node cannot take part in its swarm; "" if it can."""
-        refusal = self.agent.refusal if self.agent is not None else ""
-        return self._life.error or refusal or self._parts.certificate.problem()
+        return self._life.error or self._get_refusal() or self._parts.certificate.problem()
+
+    def _get_refusal(self) -> str:
+        return self.agent.refusal if self.agent is not None else ""
 
     def _quorum_lost(self) -> str:
         """Say why nothing can be changed now; "" if it can, or probably can after an election."""

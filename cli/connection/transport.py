@@ -25,8 +25,7 @@ BAD_REQUEST = 400
 # Source: RFC 7234, 5.5.1.
 STALE_CODE = "110 "
 STALE_WARNING = (
-    "warning: this manager has no quorum: the response may be stale, and changes are not possible "
-    "until the quorum is restored"
+    "warning: this manager has no quorum, or the managers are slow: the response may be stale"
 )
 _DISK_WARNING = (
     "warning: this manager's disk is full or failing: what it shows of the cluster may be stale"

@@ -111,6 +111,10 @@ def next_attempt(
 
 def no_leader(quorum: Quorum) -> str:
     """Return the message that says why there is no leader, and what the user can do."""
+    if quorum.refusal and not quorum.is_reachable:
+        return (
+            f"this manager does not have a leader: {quorum.refusal} (a manager needs leave --force)"
+        )
     state = (
         f"the swarm does not have a leader: {quorum.reachable} of {quorum.total} managers reachable"
     )

@@ -16,13 +16,15 @@ from proto.sessions.managers import ManagerPeer
 class Quorum(msgspec.Struct, frozen=True):
     """The number of managers, how many of them this one can reach, and whether there is a leader.
 
-    This manager itself counts as reachable. `disk_fault` says why it cannot write its Raft log.
+    This manager itself counts as reachable. `disk_fault` says why it cannot write its Raft log,
+    and `refusal` why the cluster does not accept it, as after its removal.
     """
 
     reachable: int
     total: int
     has_leader: bool
     disk_fault: str = ""
+    refusal: str = ""
 
     @property
     def majority(self) -> int:

@@ -26,6 +26,7 @@ class OtherManagers:
         certificate: NodeCertificate,
         manager: Callable[[], Manager | None],
         working: Callable[[], Manager],
+        refusal: Callable[[], str] = str,
     ) -> None:
         """Keep the functions that return the present manager.
 
@@ -33,10 +34,12 @@ class OtherManagers:
             certificate: this node's.
             manager: returns this node's manager, if it has one.
             working: returns the manager, or raises the reason why there is none.
+            refusal: returns why the leader has rejected this node, if it has.
         """
         self._certificate = certificate
         self._manager = manager
         self._working = working
+        self._refusal = refusal
 
     @property
     def is_leader(self) -> bool:
@@ -61,7 +64,7 @@ class OtherManagers:
         """Count the managers that are connected to this one."""
         manager = self._working()
         reachable, total, has_leader = manager.quorum()
-        return Quorum(reachable, total, has_leader, manager.raft.disk_fault)
+        return Quorum(reachable, total, has_leader, manager.raft.disk_fault, self._refusal())
 
     def credentials(self) -> Credentials:
         """Return the credentials that this node presents."""

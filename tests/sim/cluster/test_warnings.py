@@ -57,3 +57,6 @@ def test_removed_manager_that_returns_reports_no_lost_quorum(is_removed):
             three.require("n1", "node rm n3")
         three.wait(150)
         assert ("has no quorum" in three.require("n3", "alert ls")) != is_removed
+        errors = three.run("n3", "network create -d overlay back").errors
+        assert ("--force-new-cluster" in errors) != is_removed
+        assert ("leave --force" in errors) == is_removed
