@@ -11,7 +11,7 @@ from manager.access.caller import rights_in
 from manager.access.places import default_node_collections
 from manager.store import View
 from manager.store.left_data import list_data_nodes
-from manager.store.replicated import list_local_names
+from manager.store.replicated import list_local_names, list_unsent
 from proto.access.collections import SHARED, SYSTEM, collection_of_node
 from proto.errors import PreconditionError
 from proto.monitoring.checks import some_of
@@ -157,6 +157,8 @@ def _warn_of_owned(view: View, node: Node) -> Iterator[str]:
                 yield f"the replicated volume {row.name} has no other copy, and is lost"
             elif row.owner == node.id:
                 yield f"the replicated volume {row.name} loses its last writes"
+            if node.id in row.members and (unsent := list_unsent(row)):
+                yield f"the replicated volume {row.name} may lose the snapshots {some_of(unsent)}"
 
 
 def _warn_of_local(view: View, node: Node) -> Iterator[str]:

@@ -11,8 +11,8 @@ from manager.replication.observations import Observations
 from manager.replication.placement import is_awaited
 from manager.replication.takeover import plan_takeover
 from manager.store import View
-from manager.store.replicated import is_up
-from proto.monitoring.checks import Check
+from manager.store.replicated import is_up, list_unsent
+from proto.monitoring.checks import Check, some_of
 from proto.names import is_volume_name
 from proto.objects import NodeRole, ReplicatedVolume, VolumeProblem, VolumeSettings
 from proto.replication.leases import LEASE_SECONDS
@@ -184,6 +184,13 @@ def check_volumes(view: View) -> Iterator[Check]:
     for row in rows:
         for problem in row.problems:
             yield Check("volumes", "warning", f"{describe_problem(row, problem)}.", problem.advice)
+        if unsent := list_unsent(row):
+            what = f"Volume {row.name} lacks writes from before a fail-over: see {some_of(unsent)}."
+            advice = (
+                f"Read them with swarm volume clone --snapshot {unsent[0]} {row.name} NAME, or "
+                f"delete them with swarm volume snapshot rm {row.name} {unsent[0]}."
+            )
+            yield Check("volumes", "warning", what, advice)
     for node in view.nodes:
         if names := ", ".join(filter(is_volume_name, node.description.left_copies)):
             what = f"Node {node.name} has copies from a former cluster: {names}."

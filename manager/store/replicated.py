@@ -25,6 +25,7 @@ from proto.objects.replication import (
     NO_NODE,
     REPLICATED_DRIVER,
     RUNNING,
+    TAKEN,
     WANTED,
     is_replicated_driver,
 )
@@ -244,3 +245,10 @@ def _may_leave(view: View, service: Service, row: ReplicatedVolume) -> bool:
         return bool(row.successor)
     others = [other for other in view.nodes if other.id != node.id and supports_replication(other)]
     return all(eligible(template, others) for template in _list_templates(view, service))
+
+
+def list_unsent(row: ReplicatedVolume) -> list[str]:
+    """Return the names of the snapshots with writes that a promotion has left behind."""
+    from proto.replication.snapshots import UNSENT, get_kind  # noqa: PLC0415 -- only with such volumes
+
+    return [s.name for s in row.snapshots if s.state == TAKEN and get_kind(s.id) == UNSENT]

@@ -222,6 +222,7 @@ def test_hanging_owner_is_fenced_before_its_copy_is_promoted(cluster):
         os.kill(daemon.pid, signal.SIGCONT)
     assert wait_for_copies(cluster, "db") == [standby, owner]
     (unsent,) = wait_for(lambda: list_snapshots(cluster, "db", "unsent"), "the unsent writes")
+    assert f"--snapshot {unsent['Name']} db" in cluster.swarm("m1", "doctor", check=False).stdout
     cluster.swarm(
         "m1", "volume", "clone", "--snapshot", unsent["Name"], "--opt", "copies=1", "db", "rescue"
     )

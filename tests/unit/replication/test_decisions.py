@@ -9,6 +9,7 @@ from manager.control.replicated import begin_restore, convert_restored, request_
 from manager.replication import requests
 from manager.replication.observations import Observations
 from manager.replication.operations import add_standby
+from manager.replication.problems import check_volumes
 from manager.store.replicated import find_pin, store_volume
 from proto.errors import InUseError, InvalidError, PreconditionError
 from proto.objects import (
@@ -20,7 +21,9 @@ from proto.objects import (
     ReplicatedVolume,
     Service,
     VolumeOrigin,
+    VolumeSnapshot,
 )
+from proto.objects.replication import TAKEN
 from proto.replication.leases import LEASE_SECONDS, LeaseRequest
 from proto.replication.reports import NAME_TAKEN
 from proto.replication.wire import VolumeChange
@@ -318,6 +321,17 @@ def test_removal_of_the_node_with_the_last_copy_warns(story):
     story.run(lambda tx: tx.delete(Node, "w1"))
     warnings = warn_of_removal(story.view, story.view.nodes.get("w2"))
     assert "the replicated volume db has no other copy, and is lost" in warnings
+
+
+def test_doctor_and_a_removal_name_the_writes_that_a_failover_left(story):
+    """Only the former owner has them."""
+    start(story)
+    kept = tuple(VolumeSnapshot(f"{kind}.1.a", kind, TAKEN) for kind in ("manual", "unsent"))
+    story.run(lambda tx: store_volume(tx, replace(story.find("db"), snapshots=kept)))
+    assert "from before a fail-over: see unsent." in str(list(check_volumes(story.view)))
+    warning = "the replicated volume db may lose the snapshots unsent"
+    assert warning in warn_of_removal(story.view, story.view.nodes.get("w2"))
+    assert warning not in warn_of_removal(story.view, story.view.nodes.get("w3"))
 
 
 def test_next_owner_repeats_an_interrupted_restore(story):
