@@ -36,7 +36,7 @@ export function SignIn() {
 
   async function submit() {
     try {
-      await signIn("session", form);
+      await signIn("session", { ...form, Username: form.Username.trim() });
     } catch (failure) {
       if (needsCode || !messageOf(failure).includes("TOTP code")) throw failure;
       setNeedsCode(true);
