@@ -62,6 +62,7 @@ async def _relay(
     except (TimeoutError, ConnectionError):
         return web.Response(status=408)
     headers = {name: request.headers[name] for name in SIGNATURE_HEADERS if name in request.headers}
+    path = request.path.removesuffix("/")
     known = [manager for manager in managers() if manager.node_id]
     for manager in rng.sample(known, len(known)):
         peer = ManagerPeer(manager.node_id, api_port_address(manager.address))
@@ -69,7 +70,7 @@ async def _relay(
             async with (
                 asyncio.timeout(SECONDS_MAX),
                 session.ask(
-                    peer, "POST", request.path, body=body, headers=headers, is_pooled=False
+                    peer, "POST", path, body=body, headers=headers, is_pooled=False
                 ) as response,
             ):
                 if response.status < web.HTTPInternalServerError.status_code:

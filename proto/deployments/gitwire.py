@@ -15,7 +15,7 @@ from proto.deployments.projects import WireStoredProject
 SOURCES_PATH = "/git/v1/stacks"
 WEBHOOK_PATH = "/.well-known/swarm/git/"
 """With a stack's name, the path of its webhook: on the API port, and on each host of the proxy."""
-WEBHOOK_PATTERN = WEBHOOK_PATH.replace(".", "[.]") + "[A-Za-z0-9][A-Za-z0-9_.-]*"
+WEBHOOK_PATTERN = WEBHOOK_PATH.replace(".", "[.]") + "[A-Za-z0-9][A-Za-z0-9_.-]*/?"
 SIGNATURE_HEADERS = (
     "X-Hub-Signature-256",
     "X-Gitea-Signature",

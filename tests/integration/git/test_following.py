@@ -55,12 +55,12 @@ def shop(cluster):
     return repository
 
 
-def notify(cluster, secret=None):
+def notify(cluster, secret=None, suffix=""):
     """Send GitHub's webhook through the worker's proxy, and return the status."""
     source = cluster.source("shop")
     signature = hmac.digest((secret or source["WebhookSecret"]).encode(), b"{}", "sha256").hex()
     header = f"X-Hub-Signature-256: sha256={signature}"
-    return cluster.get("w1", source["WebhookURL"], "-H", header, "-d", "{}")[0]
+    return cluster.get("w1", source["WebhookURL"] + suffix, "-H", header, "-d", "{}")[0]
 
 
 def push(cluster, repository, files):
@@ -79,7 +79,7 @@ def run_in(cluster, service, command):
 def test_push_fail_roll_back_and_drift(cluster, shop):
     """A commit is live after its webhook; nothing undoes a rollback but a commit that matters."""
     assert run_in(cluster, "shop_web", "echo $TITLE; cat /run/secrets/*") == "Shop\nproduction"
-    assert notify(cluster, "wrong") == 401
+    assert notify(cluster, "wrong") == notify(cluster, "wrong", suffix="/") == 401
     row = push(cluster, shop, {"app/web/page": "two"})
     assert (row["State"], row["Author"], row["Revision"]) == ("deployed", "Tester", 2)
     cluster.await_page(HOST, "two")
