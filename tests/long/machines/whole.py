@@ -6,6 +6,7 @@ import contextlib
 import functools
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -36,7 +37,9 @@ def run(*command: object, fails: bool = False, **more) -> str:
         timeout=3600,
         **{"cwd": ROOT, "input": "", **more},
     )
-    assert bool(done.returncode) == fails, f"{command}: {done.stdout[-6000:]}"
+    # Ansible goes on with the other hosts, so the cause can be far from the end.
+    causes = "\n".join(re.findall(r"^fatal: .*(?:\n .*){0,40}", done.stdout, re.MULTILINE))
+    assert bool(done.returncode) == fails, f"{command}: {causes}\n{done.stdout[-6000:]}"
     return done.stdout
 
 
