@@ -90,8 +90,9 @@ def test_reboot_waits_for_the_grace_period_only(rebooted, cluster, host):
         for entry in journal
         if (entry.get("JOB_TYPE"), entry.get("JOB_RESULT")) == ("stop", "done")
     }
-    assert last_alive < stopped["swarm-shutdown.service"] <= stopped["swarmd.service"]
-    assert last_alive < stopped["network.target"]
+    # The daemon exits by itself after the containers, so either service can be the first to stop.
+    for unit in ("swarm-shutdown.service", "swarmd.service", "network.target"):
+        assert last_alive < stopped[unit]
     # The same boot has seen other tests kill the daemon, and devices that were slow to appear.
     messages = [entry["MESSAGE"] for entry in journal]
     shutdown = messages[messages.index(MARK) :]
