@@ -69,8 +69,9 @@ class VirtualLoop(asyncio.SelectorEventLoop):
         _loop: asyncio.AbstractEventLoop,
         coro: Coroutine[Any, Any, Any],
         context: contextvars.Context | None = None,
+        **options: Any,
     ) -> asyncio.Task[Any]:
-        task = asyncio.Task(coro, loop=self, context=context)
+        task = asyncio.Task(coro, loop=self, context=context, **options)
         program = PROGRAM.get() if context is None else context.get(PROGRAM, 0)
         self._tasks_of.setdefault(program, WeakSet()).add(task)
         return task
