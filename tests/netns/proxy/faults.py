@@ -39,7 +39,8 @@ class FaultyTasks:
                 name, handle = ("web", self._http1) if i < 3 else ("rpc", self._http2)
                 server = Server(task_id=f"{name}.{i}", address=f"127.3.0.{i + 1}", port=8000)
                 listener = await asyncio.start_server(handle, server.address, server.port)
-                await stack.enter_async_context(listener)
+                # From Python 3.12 on, `async with` would wait until all clients have left.
+                stack.callback(listener.close)
                 stack.push_async_callback(stop_accepting, listener)
                 self.servers.append(server)
             yield self
