@@ -174,7 +174,7 @@ def test_bytes_of_any_kind_are_a_refusal(data):
 
 def test_what_is_nested_too_deeply_is_a_refusal():
     """The decoder skips members that it does not know, but not to any depth."""
-    nested = b"\x91" * 100_000 + b"\xc0"
+    nested = b"\x91" * 1_000_000 + b"\xc0"  # On Python 3.14, only the stack limits the depth.
 
     def with_another_item(value):
         items = msgspec.msgpack.decode(msgspec.msgpack.encode(value))
