@@ -18,3 +18,10 @@ if not hasattr(os, "memfd_create"):
     signal.pidfd_send_signal = lambda descriptor, number: call(
         "syscall", linux["_SYS_PIDFD_SEND_SIGNAL"], descriptor, number, 0, 0
     )
+    posix_spawn = os.posix_spawn
+
+    def spawn_in_group(*arguments, setsid=False, **options):
+        """Give the child its own process group where the caller asks for a session."""
+        return posix_spawn(*arguments, **options, **({"setpgroup": 0} if setsid else {}))
+
+    os.posix_spawn = spawn_in_group
