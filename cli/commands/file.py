@@ -145,10 +145,8 @@ def _update(noun: str) -> Run:
 def _roll_back(noun: str) -> Run:
     def roll_back(console: Console, _flags: Flags, arguments: list[str]) -> None:
         (name,) = arguments
-        path = f"/{noun}s/{quoted(name)}"
-        paused = _list_paused_users(console, noun, console.engine.get(path)["ID"])
-        console.engine.post(f"{path}/update", {}, query={"rollback": "previous"})
-        _warn_of_old_content(console, noun, paused)
+        path = f"/{noun}s/{quoted(name)}/update"
+        console.engine.post(path, {}, query={"rollback": "previous"})
         console.line(name)
 
     return roll_back

@@ -21,11 +21,9 @@ def test_rotation_names_the_services_whose_update_is_paused(cluster, noun):
         cluster.require("n1", f"service update -d --no-resolve-image --image crash:1 {name}")
     cluster.wait(30)
     file.write_text("new")
-    for command in (f"update key {file}", "rollback key"):
-        outcome = cluster.run("n1", f"{noun} {command}")
-        (warning,) = outcome.errors.splitlines()
-        assert (outcome.code, "service stuck is paused" in warning) == (0, True)
-        cluster.wait(30)
+    outcome = cluster.run("n1", f"{noun} update key {file}")
+    (warning,) = outcome.errors.splitlines()
+    assert (outcome.code, "service stuck is paused" in warning) == (0, True)
 
 
 def test_conversion_that_the_node_cannot_do_stops_no_task():
