@@ -37,7 +37,7 @@ from overlay.links import (
     wait_for_ipv6,
 )
 from overlay.netlink import NetlinkError, NetlinkSocket
-from overlay.nft import Nft, closing_soon, open_nft
+from overlay.nft import Nft, NftError, closing_soon, open_nft
 from proto.errors import ConflictError
 from proto.ids import ContainerID, NetworkID
 from proto.networking.networks import ParentLink
@@ -596,7 +596,13 @@ def observe_services(netns_path: str) -> service_rules.Services | None:
     """
     netns.enter_namespace(Path(netns_path))
     with closing_soon(_Rules()) as rules:
-        return rules.listed() if rules.has_table() else None
+        generation = rules_generation(rules.netfilter)
+        try:
+            return rules.listed() if rules.has_table() else None
+        except NftError:
+            if rules_generation(rules.netfilter) == generation:
+                raise
+            return None  # The table was deleted between the two listings.
 
 
 class _Rules:

@@ -313,7 +313,7 @@ def test_rules_in_a_container_that_somebody_deletes(cluster, failures, inside, e
         found = eventually(find_causes, what="they are found missing")
     eventually(lambda: not failures("web:80"), what="swarmd restores them")
     assert {hop["Node"] for hop in found} == {"w1"}
-    assert found[0]["Hop"] == "service"
+    assert found[0]["Hop"] == "service", found
     assert "the load-balancing table" in found[0]["What"]
 
 

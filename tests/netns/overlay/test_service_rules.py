@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from overlay import service_rules
-from overlay.nft import open_nft
+from overlay import segment, service_rules
+from overlay.nft import NftLibrary, open_nft
 
 from .conftest import CLIENT
 
@@ -53,6 +53,26 @@ def test_a_packet_that_finds_no_rules_is_not_sent_untranslated(
             nft.run(transaction.text())
             one.sendto(b"again", (ADDRESS, 80))
             assert await loop.sock_recv(server, 100) == b"again"
+        nft.close()
+
+    on_node(scenario)
+
+
+def test_table_that_is_deleted_while_it_is_read_counts_as_missing(on_node, monkeypatch):
+    """`swarm trace` and `network doctor` then name it, instead of failing on that node."""
+    list_json = NftLibrary.list_json
+
+    async def scenario(_lab):
+        def delete_and_list(context, command):
+            if command == f"list table inet {service_rules.TABLE}":
+                nft.run(service_rules.delete_text())
+            return list_json(context, command)
+
+        nft = open_nft()
+        nft.run(service_rules.table_text())
+        assert segment.observe_services("/proc/thread-self/ns/net") == {}
+        monkeypatch.setattr(NftLibrary, "list_json", delete_and_list)
+        assert segment.observe_services("/proc/thread-self/ns/net") is None
         nft.close()
 
     on_node(scenario)
