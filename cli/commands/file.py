@@ -98,14 +98,14 @@ def _inspect(noun: str) -> Run:
     return inspect
 
 
-def _list_paused_users(console: Console, noun: str, file_id: str) -> list[str]:
+def _list_paused_users(console: Console, noun: str, name_or_id: str) -> list[str]:
     """Return the services that get new content only when their update goes on."""
     kind, names = noun.title(), []
     for service in console.engine.get("/services"):
         spec, state = service["Spec"], service.get("UpdateStatus", {}).get("State", "")
         if state.endswith("paused") and not has_swap(spec.get("Labels") or {}):
             used = spec["TaskTemplate"].get("ContainerSpec", {}).get(f"{kind}s") or ()
-            if any(reference[f"{kind}ID"] == file_id for reference in used):
+            if any(name_or_id in {one[f"{kind}ID"], one[f"{kind}Name"]} for one in used):
                 names.append(spec["Name"])
     return names
 
@@ -145,8 +145,10 @@ def _update(noun: str) -> Run:
 def _roll_back(noun: str) -> Run:
     def roll_back(console: Console, _flags: Flags, arguments: list[str]) -> None:
         (name,) = arguments
-        path = f"/{noun}s/{quoted(name)}/update"
-        console.engine.post(path, {}, query={"rollback": "previous"})
+        path = f"/{noun}s/{quoted(name)}"
+        paused = _list_paused_users(console, noun, name)
+        console.engine.post(f"{path}/update", {}, query={"rollback": "previous"})
+        _warn_of_old_content(console, noun, paused)
         console.line(name)
 
     return roll_back

@@ -2,6 +2,7 @@
 
 import pytest
 
+from .client import run_command
 from .cluster import open_cluster
 from .play import Player
 from .test_nodes import cluster
@@ -21,9 +22,29 @@ def test_rotation_names_the_services_whose_update_is_paused(cluster, noun):
         cluster.require("n1", f"service update -d --no-resolve-image --image crash:1 {name}")
     cluster.wait(30)
     file.write_text("new")
-    outcome = cluster.run("n1", f"{noun} update key {file}")
-    (warning,) = outcome.errors.splitlines()
-    assert (outcome.code, "service stuck is paused" in warning) == (0, True)
+    for command in (f"update key {file}", "rollback key"):
+        outcome = cluster.run("n1", f"{noun} {command}")
+        (warning,) = outcome.errors.splitlines()
+        assert (outcome.code, "service stuck is paused" in warning) == (0, True)
+        cluster.wait(30)
+
+
+def test_rotation_needs_no_rights_on_services():
+    """The search for paused updates then finds none."""
+    with open_cluster(1) as lone:
+        Player(lone).perform("cluster 1 0 grant")
+        bundle, host = lone.root / "rotator", lone.hosts["n1"]
+        for line in (
+            "user create rotator",
+            "role create rotate --action secret.inspect,secret.update",
+            "grant create --subject rotator --role rotate --collection /Shared/shop",
+            f"client create rotator --user rotator -o {bundle}",
+        ):
+            lone.require("n1", line)
+        lone.require("n1", "secret create --collection /Shared/shop key -", "old")
+        for line in ("secret update key -", "secret rollback key"):
+            outcome = run_command(lone.loop, host, line, bundle, "new")
+            assert (outcome.code, outcome.output, outcome.errors) == (0, "key\n", "")
 
 
 def test_conversion_that_the_node_cannot_do_stops_no_task():
