@@ -57,7 +57,8 @@ _POOL_SETTINGS = [
     "http-reuse always",
     "no option http-server-close",
     "retries 1",
-    "retry-on conn-failure empty-response junk-response 502",
+    # Some servers send 408 as they close an idle connection (RFC 9110, section 15.5.9).
+    "retry-on conn-failure empty-response junk-response 408 502",
 ]
 # HAProxy 2.6 returns no HTTP/2 credit for the data of a stream that it has reset. It enlarges a
 # connection's window when it accepts the first data. So if the first upload were answered before

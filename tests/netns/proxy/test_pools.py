@@ -69,6 +69,29 @@ async def test_task_that_closes_idle_connections_fails_no_request(site):
     assert task.requests.count("GET /") > 10
 
 
+class ExpiringTask(Task):
+    """Ends each used connection with status 408, as the next request arrives."""
+
+    async def handle(self, request):
+        """The request is recorded all the same."""
+        is_used = request.transport in self.connections
+        response = await super().handle(request)
+        if is_used:
+            response.set_status(408)
+            response.force_close()
+        return response
+
+
+async def test_status_408_on_an_idle_connection_fails_no_request(site):
+    """The client has not been slow: the status is about the proxy's connection."""
+    task = site.tasks["web.0"] = ExpiringTask("web.0", "127.4.0.1")
+    await task.start()
+    await site.serve(["web.0"], web=ROUTE)
+    with contextlib.closing(Client()) as client:
+        assert [(await client.request("shop.test")).status for _ in range(6)] == [200] * 6
+    assert len(task.requests) > 6
+
+
 async def test_failed_read_goes_to_the_next_task_and_counts_for_both(site):
     """An update's comparison of tasks must see the failure that the client does not."""
     await start_closing_task(site, lambda _: True)
