@@ -23,6 +23,7 @@ from worker.backups.restic import Restic, copy_stream
 
 SEED, ROUNDS = int(os.environ.get("SWARM_SEED", "1")), int(os.environ.get("SWARM_ROUNDS", "1"))
 SHARED_BYTES, NEW_BYTES = 4 << 20, 4 << 20
+CHUNK_BYTES, WINDOW_BYTES = 512 << 10, 64
 JOURNAL_SECONDS = 3
 # The job, and the bytes that it sends or the number of the deletion before which the power fails.
 # A backup deletes only its lock. A prune deletes two indexes, and then packs.
@@ -37,13 +38,22 @@ MOMENTS = {
 }
 
 
+def draw_chunks(rng, size):
+    """Return data that restic splits at known places, so that two backups surely share chunks.
+
+    Each repository has a random hash function for that, but a window of zeros matches all of them.
+    """
+    count, end = size // CHUNK_BYTES, bytes(WINDOW_BYTES)
+    return b"".join(rng.randbytes(CHUNK_BYTES - WINDOW_BYTES) + end for _ in range(count))
+
+
 class Site:
     """Takes the steps of the leader's jobs, through the agent."""
 
     def __init__(self, machine, directory):
         self.machine, self._directory, self._rng = machine, directory, random.Random(SEED)
         self.limits, self.is_off = {}, True
-        self._snapshot, self._content = "", self._rng.randbytes(SHARED_BYTES)
+        self._snapshot, self._content = "", draw_chunks(self._rng, SHARED_BYTES)
 
     @contextlib.asynccontextmanager
     async def _open(self, *call):
@@ -106,7 +116,7 @@ class Site:
 
     async def backup(self):
         """Keep a third of the data, so that the next prune has to repack it."""
-        content = self._content[-SHARED_BYTES:] + self._rng.randbytes(NEW_BYTES + SHARED_BYTES)
+        content = self._content[-SHARED_BYTES:] + draw_chunks(self._rng, NEW_BYTES + SHARED_BYTES)
         snapshot = await save(self.open_restic("APPEND"), content)
         await self._call("write_file", f"records/db.{snapshot}", snapshot)
         self._snapshot, self._content = snapshot, content
