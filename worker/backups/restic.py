@@ -43,6 +43,7 @@ _INCOMPLETE = 3
 # restic 0.14 writes the number of the error, and 0.18 its text. For 0.16, see `_has_vanished`.
 _MISSING_FILE = re.compile(rb'("Err":2|: no such file or directory")\}')
 _PIPE_URL = re.compile(r'(?:[A-Za-z]+ )?"http://localhost/[^"]*"')
+_STACK_FRAME = re.compile(rb"\t\S+\.(?:go|s):\d+")
 _LINES_MAX, _LINE_CHARACTERS_MAX = 20, 400
 _SPARSE_VERSION = (0, 15)
 # A container may replace a folder by a link while it is read. Without `nosymfollow`, restic would
@@ -126,6 +127,9 @@ class _ResticErrors(ErrorLines):
 
     @override
     def _add(self, line: bytes, on_line: Callable[[str], None] | None) -> None:
+        if self.lines and _STACK_FRAME.fullmatch(line):
+            self.lines.pop()  # The frame's function. A stack trace follows the error's text.
+            return
         super()._add(line, on_line)
         if b'"message_type":"error"' in line and self.unread in {"", VANISHED}:
             self.unread = VANISHED if self._has_vanished(line) else self.lines[-1]

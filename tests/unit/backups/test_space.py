@@ -79,3 +79,13 @@ async def test_an_error_without_a_cause_is_excused_only_if_the_file_is_gone(name
     stream.feed_eof()
     await errors.read(stream)
     assert errors.unread == (restic.VANISHED if name == "gone" else f"{{{line}}}")
+
+
+async def test_cause_is_found_before_a_stack_trace():
+    """Version 0.14 prints one for an unexpected error, and it may be longer than the kept lines."""
+    stream, errors = asyncio.StreamReader(), restic._ResticErrors()
+    frames = b"main.run\n\tcmd/main.go:98\n" * 20 + b"runtime.goexit\n\truntime/asm_amd64.s:1594\n"
+    stream.feed_data(b"Unknown blob 3e70c315\n" + frames)
+    stream.feed_eof()
+    await errors.read(stream)
+    assert errors.summarize() == "Unknown blob 3e70c315"
