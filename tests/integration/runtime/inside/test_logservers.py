@@ -57,7 +57,7 @@ class Server:
         self._server.close()
         for writer in self._writers:
             writer.close()
-        Path(self.path).unlink()
+        Path(self.path).unlink(missing_ok=True)  # From Python 3.13, the server does that.
 
     async def _serve(self, reader, writer):
         self._writers.add(writer)
