@@ -1,8 +1,9 @@
 """Plays seeds or a story's file; see README.md."""
 
 import argparse
-import itertools
+import functools
 import math
+import multiprocessing
 import os
 import sys
 import time
@@ -19,6 +20,8 @@ from tests.sim.cluster.storyfile import read_story
 
 _LONG_RUN_SEEDS = 2000
 """A run of so many must reach every rare state."""
+_STORIES_PER_PROCESS = 50
+"""Each leaves about 10 MB behind, since killed daemons close nothing."""
 
 
 def fix_hash_seed():
@@ -40,12 +43,28 @@ def report(seed, story, options):
         (options.keep / f"{seed}.story").write_text("\n".join(lines))
         (options.keep / f"{seed}.trace").write_text("\n".join([*result.trace, result.failure, ""]))
     if options.trace:
-        print(*result.trace, sep="\n")
+        print(*result.trace, sep="\n", flush=True)
     if result.failure:
         print(f"seed {seed} failed: {result.failure}", flush=True)
     else:
         print(f"seed {seed} passed", file=sys.stderr)
     return result
+
+
+def _play_timed(options, item):
+    began = time.process_time()
+    return report(*item, options)._replace(trace=[]), time.process_time() - began
+
+
+def _play_all(stories, options):
+    """Yield each story's result with its CPU time."""
+    play_one = functools.partial(_play_timed, options)
+    if not options.jobs:
+        yield from map(play_one, stories)
+        return
+    context = multiprocessing.get_context("fork")
+    with context.Pool(options.jobs, maxtasksperchild=_STORIES_PER_PROCESS) as pool:
+        yield from pool.imap(play_one, stories)
 
 
 def main():
@@ -55,6 +74,7 @@ def main():
     parser.add_argument("--seed", type=int, default=0, help="the first")
     parser.add_argument("--count", type=int, default=1)
     parser.add_argument("--minutes", type=float, default=math.inf, help="of CPU time, at most")
+    parser.add_argument("--jobs", type=int, help="child processes, which limit a run's memory")
     parser.add_argument("--features", nargs="*", choices=NAMES, help="instead of drawing them")
     parser.add_argument("--shrink", action="store_true", help="print a short story for a failure")
     parser.add_argument("--trace", action="store_true", help="print the logs of all daemons")
@@ -67,10 +87,14 @@ def main():
     stories = list(map(read_story, options.files)) or (
         (s, draw_story(s, options.features)) for s in seeds
     )
-    in_time = itertools.takewhile(lambda _: time.process_time() < 60 * options.minutes, stories)
-    results = [report(seed, story, options)._replace(trace=[]) for seed, story in in_time]
+    results, cpu_seconds = [], 0
+    for result, spent in _play_all(stories, options):
+        results.append(result)
+        cpu_seconds += spent
+        if cpu_seconds >= 60 * options.minutes:
+            break
     failed, seconds = sum(bool(r.failure) for r in results), sum(r.seconds for r in results)
-    rate = seconds / time.process_time() / 60
+    rate = seconds / cpu_seconds / 60
     print(f"{failed} of {len(results)} failed; {rate:.1f} hours in a CPU minute", file=sys.stderr)
     reached = Counter(state for result in results for state in result.reached)
     print(

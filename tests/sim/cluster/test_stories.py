@@ -37,8 +37,8 @@ def test_stories_that_once_failed_pass(first):
 
 
 def test_a_seed_always_gives_the_same_trace():
-    """Also after another seed in the same process."""
-    alone = simulate("--seed", "5", "--trace").stdout.splitlines()
+    """Also in a child process, and after another seed in the same process."""
+    alone = simulate("--seed", "5", "--trace", "--jobs", "1").stdout.splitlines()
     later = simulate("--seed", "4", "--count", "2", "--trace").stdout.splitlines()
     assert later[-len(alone) :] == alone
 
