@@ -55,8 +55,10 @@ def start(runtime, config):
 
 
 async def run_shell(runtime, container, script):
-    """Return the output of a script."""
-    return (await runtime.exec(container, ("sh", "-c", script), timeout=60))[1].decode()
+    """Return the output of a script, through one pipe, since two would not keep its order."""
+    return (await runtime.exec(container, ("sh", "-c", f"exec 2>&1; {script}"), timeout=60))[
+        1
+    ].decode()
 
 
 def mount_seed(volume, target, **fields):
