@@ -50,7 +50,9 @@ def test_a_volume_is_created_restored_migrated_promoted_and_removed(site, admin,
         *("service", "create", "-d", "--name", "db", "--constraint", "node.role==worker"),
         *("--mount", "src=data,dst=/data", "web:1"),
     )
-    expect(find_copy(admin, "Standby")).to_contain_text(re.compile(r"Ready\d+ s"))
+    # A first copy on the manager stays until both workers have one.
+    expect(find_copy(admin, "Owner")).to_have_text([re.compile(r"^w\d")])
+    expect(find_copy(admin, "Standby")).to_have_text([re.compile(r"^w\d.*Ready\d+ s")])
     assert admin.act("Options", {"Size": "300M"}) == "swarm volume update --opt size=300M data"
     restore_snapshot(site, admin)
 
@@ -77,7 +79,9 @@ def test_a_volume_is_created_restored_migrated_promoted_and_removed(site, admin,
 
     site.cluster.lab.kill(owner)
     admin.go("Alerts")
-    admin.link("volume/data").click()
+    expect(admin.row(f"node/{owner}").first).to_contain_text("volume promote")
+    admin.go("Volumes")
+    admin.link("data").click()
     admin.button("Promote a copy").click()
     expect(admin.dialog).to_contain_text(f"The copy on {former} may lack the last")
     faults += faults_of(admin, "replicated-promotion")
