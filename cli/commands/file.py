@@ -105,7 +105,7 @@ def _list_paused_users(console: Console, noun: str, name_or_id: str) -> list[str
         spec, state = service["Spec"], service.get("UpdateStatus", {}).get("State", "")
         if state.endswith("paused") and not has_swap(spec.get("Labels") or {}):
             used = spec["TaskTemplate"].get("ContainerSpec", {}).get(f"{kind}s") or ()
-            if any(name_or_id in {one[f"{kind}ID"], one[f"{kind}Name"]} for one in used):
+            if any(name_or_id in {file[f"{kind}ID"], file[f"{kind}Name"]} for file in used):
                 names.append(spec["Name"])
     return names
 
