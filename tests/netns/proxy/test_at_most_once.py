@@ -102,6 +102,16 @@ async def test_every_fault_with_every_client(site, tasks):
     assert errors >= sum(attempts.values())
 
 
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+async def test_failed_post_on_a_used_connection_is_counted(site, protocol):
+    """In one hop, HAProxy 2.6 would hide it from alerts and from an update's comparison."""
+    await site.serve(["web.1"], web="shop.test:8000")
+    url = "https://shop.test/crash"
+    curl = await start_curl(site, protocol, url, REQUESTS["POST"], is_first=False)
+    assert await status_of(curl) == 502
+    assert sum(row.errors for row in await site.proxy.counters() if row.task_id) == 1
+
+
 async def test_tasks_that_speak_http2(site, tasks):
     """A task's refusal of a stream is not passed on, since the client would repeat it often."""
     for fault, protocol, kind in itertools.product(HTTP2_FAULTS, PROTOCOLS, ("GET", "POST")):
