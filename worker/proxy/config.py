@@ -156,7 +156,7 @@ def _shared(target: Target, surroundings: Surroundings) -> list[str]:
         for seconds in RATE_PERIODS.values()
     } | {"logins": "len 65 size 10000 expire 10m", "turns": "len 16 size 1m store gpc0"}
     return [
-        _section("global", _global(surroundings)),
+        _section("global", _global(target, surroundings)),
         _section("defaults clients", common + _client_settings(target, surroundings)),
         *(_edge(target.config, surroundings, is_tls=is_tls) for is_tls in (False, True)),
         *(_frontend(target.config, is_tls=is_tls) for is_tls in (False, True)),
@@ -177,7 +177,12 @@ def _shared(target: Target, surroundings: Surroundings) -> list[str]:
     ]
 
 
-def _global(surroundings: Surroundings) -> list[str]:
+def _global(target: Target, surroundings: Surroundings) -> list[str]:
+    # Each read copies a whole buffer, so this room is reserved only while a route needs it.
+    added_bytes = rules.ADDED_BYTES_MAX * any(
+        item.route.options.forward_auth or item.route.options.headers
+        for item in target.routes.values()
+    )
     return [
         f"uid {PROXY_UID}",
         f"gid {PROXY_UID}",
@@ -191,8 +196,8 @@ def _global(surroundings: Surroundings) -> list[str]:
         f"lua-load-per-thread {scripts.NAME}",
         "max-spread-checks 5s",
         # Headers that are somewhat too large must fit as well, to get a clear status.
-        f"tune.bufsize {rules.HEADER_BYTES_MAX * 3 // 2 + rules.ADDED_BYTES_MAX}",
-        f"tune.maxrewrite {4096 + rules.ADDED_BYTES_MAX}",
+        f"tune.bufsize {rules.HEADER_BYTES_MAX * 3 // 2 + added_bytes}",
+        f"tune.maxrewrite {4096 + added_bytes}",
         f"tune.http.maxhdr {HEADERS_MAX}",
         "tune.pattern.cache-size 0",
         *_NO_ZERO_COPY,

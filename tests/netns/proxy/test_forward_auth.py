@@ -92,6 +92,16 @@ async def test_admitted_request_has_only_the_services_identity(sso):
     assert (await get("app.test", headers=[f"{SIGNED_IN}; a={'x' * 60_000}"])).task == "web.1"
 
 
+@pytest.mark.usefixtures("sso")
+async def test_first_protected_route_gets_room_for_the_identity(site):
+    """A proxy without such routes has smaller buffers."""
+    for routes in ("app.test:8000", ROUTES):
+        await site.serve(["web.1", "sso.1"], web=routes)
+        response = await get("app.test", method="POST", headers=[SIGNED_IN], body=bytes(1 << 20))
+        assert response.status == 200
+    assert response.seen["headers"]["authorization"] == ["x" * 16_000]
+
+
 async def test_refusal_reaches_the_client_and_failure_admits_nobody(site, sso):
     """The task sees none of these requests."""
     response = await get("app.test")
