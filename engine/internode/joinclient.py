@@ -165,9 +165,8 @@ def _is_own(host: str) -> bool:
 
 async def _fetch_root(remote_addr: str, token: JoinToken, now: float) -> str:
     """Return the cluster's root certificate, checked against the digest in the token."""
-    timeout = aiohttp.ClientTimeout(total=REACH_SECONDS_MAX)
     async with (
-        aiohttp.ClientSession(timeout=timeout) as session,
+        aiohttp.ClientSession() as session,
         session.get(
             f"https://{remote_addr}/join/v1/root", ssl=unverified_context(), allow_redirects=False
         ) as answer,

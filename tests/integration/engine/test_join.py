@@ -157,7 +157,7 @@ async def test_who_never_answers_is_named(
     managers: Managers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Accepts and says nothing."""
-    monkeypatch.setattr(joinclient, "REACH_SECONDS_MAX", 0.5)
+    monkeypatch.setattr(joinclient, "ANSWER_SECONDS_MAX", 1.0)
     token = cluster_of(managers).join_tokens.worker
     with socket.socket() as silent:
         silent.bind(("127.0.0.1", 0))
@@ -165,7 +165,21 @@ async def test_who_never_answers_is_named(
         address = f"127.0.0.1:{silent.getsockname()[1]}"
         error = await refusal(managers, address, token)
     assert address in error.message
-    assert "did not respond" in error.message
+    assert "did not respond within 1 s" in error.message
+
+
+async def test_busy_manager_gets_the_whole_time_for_its_first_response(managers, monkeypatch):
+    """The short limit for reaching a port does not apply to it."""
+    monkeypatch.setattr(joinclient, "REACH_SECONDS_MAX", 0.01)
+
+    async def close_late(_, writer):
+        await asyncio.sleep(0.2)
+        writer.close()
+
+    async with await asyncio.start_server(close_late, "127.0.0.1", 0) as server:
+        address = f"127.0.0.1:{server.sockets[0].getsockname()[1]}"
+        error = await refusal(managers, address, cluster_of(managers).join_tokens.worker)
+    assert "cannot be reached" in error.message
 
 
 async def test_who_speaks_something_else_is_named(managers: Managers) -> None:
