@@ -106,8 +106,10 @@ def _control(path: Path | str, request: int, data: bytes) -> bytes:
 def _control_open(descriptor: int, request: int, data: bytes, path: Path | str) -> bytes:
     """Call ioctl(2); `fcntl.ioctl` would hold the interpreter's lock for so much data."""
     buffer = ctypes.create_string_buffer(data, len(data))
-    if result := _libc.ioctl(descriptor, ctypes.c_ulong(request), buffer):
-        # A resize or a balance returns a positive number while another one runs.
+    result = _libc.ioctl(descriptor, ctypes.c_ulong(request), buffer)
+    # A resize or a balance returns a positive number while another one runs. But on Debian's
+    # kernels, `_SUBVOLUME_INFO` returns 1 when it succeeds.
+    if result < 0 or (result and request in (_RESIZE, _BALANCE)):
         number = ctypes.get_errno() if result < 0 else errno.EBUSY
         is_partial_list = (request, number) == (_LIST_CHILDREN, errno.EOVERFLOW)
         if not is_partial_list:

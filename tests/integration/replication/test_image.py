@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.integration.replication.images import open_owner, with_own_mounts
 from tests.support import needs
 from worker.replication import btrfs
 from worker.replication.image import BUILDING, LIVE, Image
@@ -67,3 +68,15 @@ def test_synced_write_counts_as_a_change_after_a_power_cut(tmp_path):
     needs.program("btrfs")
     with ThreadPoolExecutor(1) as pool:
         pool.submit(check_power_cuts, tmp_path).result()
+
+
+@with_own_mounts
+def test_positive_result_is_an_error_only_for_a_resize_or_balance(tmp_path, monkeypatch):
+    """Linux 6.12 returns 1 with the description of a subvolume."""
+    with open_owner(tmp_path) as image:
+        call = btrfs._libc.ioctl
+        monkeypatch.setattr(btrfs._libc, "ioctl", lambda *arguments: call(*arguments) or 1)
+        image.take_snapshot(SENT)
+        assert image.find_unchanged([SENT]) == SENT
+        with pytest.raises(OSError, match="busy"):
+            btrfs.relocate_metadata(image.root)
