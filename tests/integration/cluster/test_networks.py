@@ -122,7 +122,8 @@ def test_what_a_node_has_a_route_to_is_avoided_or_named(cluster, network, create
     after = ipaddress.ip_network((int(taken.broadcast_address) + 1, taken.prefixlen))
     node_id = cluster.api("w2", "GET", "/info")["Swarm"]["NodeID"]
     create("here", 1, "--network", "before", "--constraint", f"node.id=={node_id}")
-    routes = [str(taken), str(after)]
+    # In this order, the report that names the first network has the other route too.
+    routes = [str(after), str(taken)]
     for route in routes:
         subprocess.run(
             cluster.host("w2").enter(["ip", "route", "add", "blackhole", route]), check=True

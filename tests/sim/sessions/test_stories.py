@@ -136,7 +136,7 @@ def miss_removals_in_snapshots(patch):
     class WithNode:
         def __init__(self, view, node_id):
             self._view = view
-            self.nodes = {node_id}
+            self.nodes = {node_id: view.nodes.get(node_id)}
 
         def __getattr__(self, name):
             return getattr(self._view, name)
