@@ -96,11 +96,19 @@ class FailureDetector:
         heartbeat: records a heartbeat of a connected node; the arguments are the node's ID and the
             time. This is the method of `Timeouts` itself, because thousands of heartbeats come in a
             second.
+        reconnect_until: when nodes must have found this leader, if there was none for a while.
         suspects: the nodes that are in their extra time; whoever hears one calls `heard`.
     """
 
     def __init__(
-        self, view: View, timeout_seconds: float, now: float, *, wall: float = 0.0, own_id: str = ""
+        self,
+        view: View,
+        timeout_seconds: float,
+        now: float,
+        *,
+        wall: float = 0.0,
+        own_id: str = "",
+        was_leaderless: bool = False,
     ) -> None:
         """Expect every node that was not down to register.
 
@@ -110,6 +118,7 @@ class FailureDetector:
             now: seconds, monotonic.
             wall: the same time in seconds since the epoch.
             own_id: the leader's own node.
+            was_leaderless: whether this leader has just started, or has lacked a majority.
         """
         self._own_id = own_id
         self.suspects: set[NodeID] = set()
@@ -128,6 +137,13 @@ class FailureDetector:
         self._next_orphan_at: float | None = None
         own = view.nodes.get(own_id)
         has_restarted = own is not None and own.absence is not None and own.absence.departure
+        self.reconnect_until = self._grace.until + RECONNECT_SECONDS
+        # The former nodes of a restored cluster are UNKNOWN, and are not waited for.
+        self._reconnecting = {
+            node.id
+            for node in view.nodes
+            if was_leaderless and node.status.state is not NodeState.UNKNOWN
+        }
         for node in view.nodes:
             if node.status.state is NodeState.DOWN:
                 self._set_down(node.id, node.down_since + ORPHAN_SECONDS)
@@ -142,7 +158,7 @@ class FailureDetector:
             if node.id == own_id:
                 self._timeouts.extend(node.id, now + OWN_SECONDS)
             elif has_restarted:
-                self._timeouts.extend(node.id, self._grace.until + RECONNECT_SECONDS)
+                self._timeouts.extend(node.id, self.reconnect_until)
             if node.absence is not None:
                 since = now - max(wall - node.absence.since, 0.0)
                 self._note_departure(node.id, node.absence.departure, since)
@@ -349,8 +365,10 @@ class FailureDetector:
 
     def _end_of(self, node_id: NodeID, now: float, extra: Callable[[NodeID], float]) -> float:
         """Return when the extra time of a node ends whose fixed timeout is over now."""
-        away_until = self._away_until.get(node_id)
-        return now + extra(node_id) if away_until is None else away_until
+        if (away_until := self._away_until.get(node_id)) is not None:
+            return away_until
+        is_reconnecting = node_id in self._reconnecting and self.is_expected(node_id)
+        return max(now, self.reconnect_until if is_reconnecting else now) + extra(node_id)
 
     def next_abandonment(self) -> float | None:
         """Return when to call `abandoned` next (wall clock); None if no node is down."""

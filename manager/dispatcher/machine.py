@@ -198,7 +198,12 @@ class DispatcherMachine:
         self._told = (False, facts.managers, cached_registries(facts.view))
         self._heartbeats = _heartbeats_of(facts.view)
         self._detector = FailureDetector(
-            facts.view, self._heartbeats.timeout_seconds, now, wall=facts.wall, own_id=facts.own_id
+            facts.view,
+            self._heartbeats.timeout_seconds,
+            now,
+            wall=facts.wall,
+            own_id=facts.own_id,
+            was_leaderless=facts.cut_off_seconds > 0,
         )
         self._outages = Outages(self._detector, facts, now)
         self._slowness = Slowness(facts.view.nodes, now, facts.wall)

@@ -35,7 +35,6 @@ RECENT_SECONDS = 10.0
 """For so long a node that has failed alone counts towards an outage, which may take one by one."""
 
 _UNDECIDED_SECONDS = 0.25
-_UNSEEN_SECONDS_MIN = 10.0
 _NOT_BACK = "it went silent together with other nodes, and did not return in time"
 
 
@@ -61,7 +60,7 @@ class Outages:
         self._unseen_until = float("-inf")
         if facts.cut_off_seconds and len(_list_others(facts)) >= NODES_MIN:
             rest = _compute_wait(facts.view) - facts.cut_off_seconds
-            self._unseen_until = now + max(rest, _UNSEEN_SECONDS_MIN)
+            self._unseen_until = max(now + rest, detector.reconnect_until)
 
     def judge(
         self,

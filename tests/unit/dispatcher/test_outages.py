@@ -11,6 +11,7 @@ from proto.objects import (
     ClusterSpec,
     Departure,
     EngineDescription,
+    Node,
     NodeAvailability,
     NodeDescription,
     NodeRole,
@@ -188,24 +189,43 @@ def test_leader_takes_held_tasks_out_for_a_node_that_cannot_ping():
     assert not is_serving(driver.view, driver.view.tasks.get("t"))
 
 
-@pytest.mark.parametrize(("cut_off", "seconds"), [(0, 6), (10, 25), (float("inf"), 10)])
-def test_last_node_is_held_after_an_outage_without_a_leader(cut_off, seconds, monkeypatch):
-    """It has the rest of the wait, and at least 10 s."""
-    driver = make()
-    facts, fields = driver.facts, {"cut_off_seconds": cut_off}
-    monkeypatch.setattr(driver, "facts", lambda: msgspec.structs.replace(facts(), **fields))
+def elect_after(driver, seconds):
+    """Begin a leadership after some time without a majority."""
+    facts = driver.facts
+    driver.facts = lambda: msgspec.structs.replace(facts(), cut_off_seconds=seconds)
     next_leader(driver)
+
+
+@pytest.mark.parametrize(("cut_off", "seconds"), [(0, 6), (10, 25), (float("inf"), 16)])
+def test_last_node_is_held_after_an_outage_without_a_leader(cut_off, seconds):
+    """It has the rest of the wait, and at least the time to reconnect."""
+    driver = make()
+    elect_after(driver, cut_off)
     hear(driver, "bcd", seconds - 0.5)
     assert not list_nodes(driver)[1]
     hear(driver, "bcd", 1)
     assert list_nodes(driver) == ("", "a")
 
 
+@pytest.mark.parametrize("others", ["", "bcd"])
+def test_volumes_wait_for_a_node_that_is_slow_to_find_a_crashed_leader(others):
+    """Its pause between attempts alone takes five of the usual six seconds."""
+    driver = make()
+    for name in set("bcd").difference(others):
+        driver.change(lambda tx, name=name: tx.delete(Node, name))
+    elect_after(driver, float("inf"))
+    hear(driver, others, 15.5)
+    assert is_up(driver.view, "a")
+    assert driver.view.nodes.get("a").status.state is NodeState.DISCONNECTED
+    hear(driver, others, 1)
+    assert not is_up(driver.view, "a")
+
+
 def test_restored_cluster_waits_for_no_former_node():
     """They are lost, or have to rejoin."""
     driver = make()
     driver.change(forget_states)
-    next_leader(driver)
+    elect_after(driver, float("inf"))
     hear(driver, "", 6.5)
     assert list_nodes(driver) == ("", "abcd")
 
