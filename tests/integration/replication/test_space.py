@@ -114,6 +114,8 @@ def test_new_copy_has_room_for_metadata(tmp_path):
     """It keeps that while it is mounted again and filled with data."""
     with open_owner(tmp_path) as owner:
         syscalls.unmount_all(str(owner.root))
+        # The loop device keeps its lock while another program, such as udev, has it open.
+        run("flock", "--timeout=60", owner.directory / "image", "true")
         owner.open(SIZE_BYTES, ())
         assert btrfs.measure_allocation(owner.root).metadata_bytes >= SIZE_BYTES // 10
         thin_out(owner)
@@ -122,7 +124,7 @@ def test_new_copy_has_room_for_metadata(tmp_path):
 
 @with_own_mounts
 def test_earlier_copy_whose_data_has_taken_all_chunks_recovers(tmp_path, monkeypatch):
-    """It has only the metadata chunk of mkfs.btrfs, and shows no free space."""
+    """It has only the metadata chunk of mkfs.btrfs, and no room for another."""
     monkeypatch.setattr(Space, "balance", lambda _: None)
     with open_owner(tmp_path) as owner:
         monkeypatch.undo()
@@ -133,8 +135,8 @@ def test_earlier_copy_whose_data_has_taken_all_chunks_recovers(tmp_path, monkeyp
             if i % 5:
                 (owner.data / str(i)).unlink()
         btrfs.sync(owner.root)
-        assert owner.measure()[1] == 0
-        balance(owner)
+        assert btrfs.measure_allocation(owner.root).unallocated_bytes <= 2 * MIB
+        assert balance(owner)
         write_files(owner, "small", 1900, 3000)
         assert owner.measure()[1] > 20 * MIB
 

@@ -18,7 +18,7 @@ SWARM = str(Path(sys.executable).parent / "swarm")
 STACK = Path(__file__).with_name("stack.yml")
 SUITES = {"m1": "bookworm", "w1": "trixie"}
 HOSTS = tuple(SUITES)
-DOWNLOADS = ("ufw", "firewalld", "docker.io")
+DOWNLOADS = ("ufw", "firewalld", "docker.io", "e2fsprogs")
 # Under emulation on a slow host, apt alone can take a quarter of an hour.
 SECONDS_MAX = 3600.0
 MESH_PORT, HOST_PORT = 8080, 8081

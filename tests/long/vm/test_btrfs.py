@@ -25,6 +25,7 @@ def write_archive(path):
 
 def test_copies_work_with_the_installed_package(installed, host, tmp_path):
     """Kernels differ even in what a successful call returns."""
+    installed.install(host, "e2fsprogs")
     write_archive(archive := tmp_path / "tests.tar")
     script = (
         'cd "$(mktemp -d -p /var/tmp)"; trap \'rm -r "$PWD"\' EXIT; tar -x; '
