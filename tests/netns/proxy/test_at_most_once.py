@@ -109,7 +109,8 @@ async def test_failed_post_on_a_used_connection_is_counted(site, protocol):
     url = "https://shop.test/crash"
     curl = await start_curl(site, protocol, url, REQUESTS["POST"], is_first=False)
     assert await status_of(curl) == 502
-    assert sum(row.errors for row in await site.proxy.counters() if row.task_id) == 1
+    # With HAProxy 3.0 it counts twice.
+    assert sum(row.errors for row in await site.proxy.counters() if row.task_id) in (1, 2)
 
 
 async def test_tasks_that_speak_http2(site, tasks):
