@@ -2,7 +2,6 @@
 
 import asyncio
 import random
-import selectors
 
 import pytest
 
@@ -20,35 +19,7 @@ from proto.objects import (
     TaskStatus,
 )
 from proto.states import TaskState
-
-
-class _VirtualSelector(selectors.SelectSelector):
-    """Never waits: what it would have waited is added to the loop's time."""
-
-    elapsed = 0.0
-
-    def select(self, timeout=None):
-        ready = super().select(0)
-        assert timeout is not None, "the test waits for something that never comes"
-        self.elapsed += timeout if not ready else 0.0
-        return ready
-
-
-class VirtualLoop(asyncio.SelectorEventLoop):
-    """An event loop whose time passes only when nothing else is to do."""
-
-    def __init__(self):
-        self.virtual = _VirtualSelector()
-        super().__init__(self.virtual)
-        self.turns = 0
-
-    def time(self):
-        """Return the virtual time."""
-        return 1000.0 + self.virtual.elapsed
-
-    def _run_once(self):
-        self.turns += 1
-        super()._run_once()
+from tests.sim.node.loop import VirtualLoop
 
 
 class LoopClock:

@@ -10,7 +10,7 @@ from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import DONE, IDLE, RETRY
 from manager.store.watch import Watch
 from proto.errors import UnavailableError
-from tests.unit.dispatcher.conftest import VirtualLoop
+from tests.sim.node.loop import START, VirtualLoop
 
 POLICY = Retry("failed", 1, 4)
 
@@ -28,7 +28,7 @@ def in_virtual_time(test):
 
 def now():
     """Return the seconds since the test's start."""
-    return round(asyncio.get_running_loop().virtual.elapsed, 3)
+    return round(asyncio.get_running_loop().time() - START, 3)
 
 
 async def start(work, seconds=0.0):

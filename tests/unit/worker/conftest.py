@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import random
-import selectors
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -32,6 +32,7 @@ from proto.objects import (
 )
 from proto.sessions.assignments import FileContent, FileUpdate, Orders
 from proto.states import Actor, TaskState, check_transition
+from tests.sim.node.loop import VirtualLoop
 from worker.agent import Agent
 from worker.api import (
     Assignment,
@@ -45,33 +46,6 @@ from worker.runtime.api import ContainerConfig
 from worker.runtime.sim import SimNetwork, SimRuntime, SimScript
 
 NODE = NodeID("node1")
-
-
-class _VirtualSelector(selectors.SelectSelector):
-    """Never waits: what it would have waited is added to the loop's time."""
-
-    elapsed = 0.0
-
-    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
-        ready = super().select(0)
-        if not ready and timeout is None:
-            ready = super().select(10.0)  # for threads
-            assert ready, "the test waits for something that never comes"
-        elif not ready and timeout:
-            self.elapsed += timeout
-        return ready
-
-
-class VirtualLoop(asyncio.SelectorEventLoop):
-    """An event loop whose time passes only when nothing else is to do."""
-
-    def __init__(self) -> None:
-        self.virtual = _VirtualSelector()
-        super().__init__(self.virtual)
-
-    def time(self) -> float:
-        """Return the virtual time."""
-        return 1000.0 + self.virtual.elapsed
 
 
 class LoopClock:
@@ -407,6 +381,8 @@ def play(tmp_path: Path) -> Callable[[Scenario], None]:
             mock.patch.object(jobthread, "JobThread", InlineLane),
             mock.patch.object(InlineLane, "held", None),
             asyncio.Runner(loop_factory=VirtualLoop) as runner,
+            # Virtual time would run ahead of a real thread.
+            mock.patch.object(jobthread, "begin", partial(runner.get_loop().run_in_executor, None)),
         ):
             runner.run(main())
 
