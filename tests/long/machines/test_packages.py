@@ -66,6 +66,8 @@ def test_the_life_of_an_installation(lab):
     shell("! ls /usr/bin/python*")
     assert "the configuration is valid" in shell("swarmd --check")
     assert "Git commit" in shell("swarm version")
+    annotations = "from node.start import main; print(main.__annotations__)"
+    assert shell(f"/usr/lib/swarm/bin/python3 -Ic '{annotations}'") == "{}\n"
     shell("swarm init")
     shell("swarm image load -i /root/images/web.tar")
     shell("swarm network create back; swarm network create --driver bridge own")
