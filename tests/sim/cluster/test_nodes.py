@@ -9,12 +9,12 @@ _CREATE = "n1$ service create -d --no-resolve-image --name web"
 
 
 @pytest.fixture
-def cluster():
+def cluster(request):
     """A manager and two workers; `tell` plays lines of a story."""
     with open_cluster(1) as cluster:
         player = Player(cluster)
         cluster.tell = lambda *lines: [player.perform(line) for line in lines]
-        cluster.tell("cluster 1 2", "wait 10")
+        cluster.tell(getattr(request, "param", "cluster 1 2"), "wait 10")
         yield cluster
 
 
@@ -39,6 +39,18 @@ def test_tasks_of_a_dead_daemon_run_elsewhere_within_seconds(cluster):
     replaced = cluster.list_running()[:6]
     cluster.wait(30)
     assert cluster.list_running() == replaced
+
+
+@pytest.mark.parametrize("fault", ["kill", "unplug"])
+@pytest.mark.parametrize("cluster", ["cluster 1 1", "cluster 1 2"], indirect=True)
+@pytest.mark.parametrize(("late_seconds", "is_kept"), [(8, True), (30, False)])
+def test_worker_has_time_to_find_a_manager_that_has_crashed(cluster, fault, late_seconds, is_kept):
+    """Its tasks are replaced only if it stays away."""
+    cluster.tell(f"{_CREATE} --replicas 6 web:1", "wait 4")
+    before = [task for task in cluster.list_running() if task.host.name == "n2"]
+    cut = f"after 0 isolate n2 for {40 + late_seconds}"
+    cluster.tell(f"after 0 {fault} n1 for 40", cut, "wait 120")
+    assert {task in cluster.list_running() for task in before} == {is_kept}
 
 
 def test_a_global_service_follows_the_nodes(cluster):
