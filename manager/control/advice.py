@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from manager.access.caller import rights_in
 from manager.allocator.kept_ports import REMEDY, KeptPorts
-from manager.proxy.overlap import has_gap
+from manager.proxy.overlap import advise_on_gap, has_gap
 from manager.proxy.traefik import traefik_warnings
 from manager.store import View
 from proto.access.collections import collection_of_node
@@ -61,7 +61,7 @@ def warnings_about(spec: ServiceSpec) -> list[str]:
     if has_gap(spec):
         warnings.append(
             f"service {spec.name} will fail requests during updates, which stop all its tasks at "
-            "once: use the update order start-first, or more replicas"
+            f"once: {advise_on_gap(spec)}"
         )
     return warnings + _label_warnings(spec)
 

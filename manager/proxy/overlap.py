@@ -11,6 +11,12 @@ from proto.objects import ReplicatedMode, Resources, ServiceSpec, UpdateConfig
 from proto.routing.routes import route_labels
 
 
+def _has_writable_mount(spec: ServiceSpec) -> bool:
+    return any(
+        not mount.read_only and mount.type != "tmpfs" for mount in spec.task.container.mounts
+    )
+
+
 def starts_first(spec: ServiceSpec, config: UpdateConfig | None) -> bool:
     """Tell whether a service's order is start-first, given its update or rollback settings."""
     if config is not None:
@@ -19,7 +25,7 @@ def starts_first(spec: ServiceSpec, config: UpdateConfig | None) -> bool:
     return (
         bool(route_labels(spec.labels))
         # Two tasks could write to the same files, or need the same address or capacity.
-        and all(mount.read_only or mount.type == "tmpfs" for mount in task.container.mounts)
+        and not _has_writable_mount(spec)
         and not any(has_fixed_address(place.driver_options) for place in task.networks)
         and task.resources.reservations == Resources()
     )
@@ -32,3 +38,10 @@ def has_gap(spec: ServiceSpec) -> bool:
     parallelism = (spec.update or UpdateConfig()).parallelism
     replicas = spec.mode.replicas if isinstance(spec.mode, ReplicatedMode) else None
     return not parallelism or (replicas is not None and 0 < replicas <= parallelism)
+
+
+def advise_on_gap(spec: ServiceSpec) -> str:
+    """Return what to do about a gap, without advising a second writer or a second, empty volume."""
+    if _has_writable_mount(spec):
+        return "that keeps two tasks from writing to its mounts"
+    return "use the update order start-first, or more replicas"

@@ -3,7 +3,15 @@
 import pytest
 
 from manager.control import warnings_about
-from proto.objects import NANOSECONDS, RestartPolicy, ServiceSpec, TaskSpec
+from proto.objects import (
+    NANOSECONDS,
+    ContainerSpec,
+    Mount,
+    RestartPolicy,
+    ServiceSpec,
+    TaskSpec,
+    UpdateConfig,
+)
 
 
 @pytest.mark.parametrize(
@@ -29,3 +37,14 @@ def test_a_window_in_which_the_restarts_have_no_room(attempts, delay, window, ex
     found = warnings_about(ServiceSpec(task=TaskSpec(restart=policy)))
     assert bool(expected) == bool(found)
     assert expected in "".join(found)
+
+
+@pytest.mark.parametrize("is_read_only", [False, True])
+def test_overlapping_tasks_are_not_advised_for_a_writable_volume(is_read_only):
+    """They could corrupt its data."""
+    mount = Mount(type="volume", source="data", target="/data", read_only=is_read_only)
+    task = TaskSpec(container=ContainerSpec(mounts=(mount,)))
+    spec = ServiceSpec(labels={"swarm.route": "shop.test:80"}, task=task, update=UpdateConfig())
+    (warning,) = warnings_about(spec)
+    assert "will fail requests during updates" in warning
+    assert ("start-first, or more replicas" in warning) == is_read_only
