@@ -37,6 +37,7 @@ class OomGuard:
         self._root = root
         self._proc = proc
         self._configs: dict[str, ContainerConfig] = {}
+        self._measured: dict[str, ContainerMemory] = {}
         self._marked: ContainerConfig | None = None
         self._exhausted_since: Pressure | None = None
 
@@ -47,7 +48,7 @@ class OomGuard:
             self._unmark(config)
 
     def poll(self, node: NodeMemory, now: float) -> None:
-        """Move the mark to the container at fault, and kill one if the node thrashes."""
+        """Move the mark to the container at fault, and kill one that thrashes or fills a tmpfs."""
         containers = self._measure_containers() if node.is_low else []
         culprit = policy.find_culprit(node, containers, prefers_expendable=False)
         # A mark would also change what happens when a container reaches its own limit.
@@ -57,10 +58,13 @@ class OomGuard:
         self._marked = wanted
         if culprit is not None and wanted is not None:
             self._mark(node, containers, culprit)
-        if self._has_thrashed(node, now):
-            victim = policy.find_culprit(node, containers, prefers_expendable=True)
-            if victim is not None:
-                self._kill(victim)
+        before, self._measured = self._measured, {row.id: row for row in containers}
+        has_thrashed = self._has_thrashed(node, now)
+        victim = policy.find_culprit(node, containers, prefers_expendable=True)
+        if victim is not None and (
+            has_thrashed or policy.is_filling_tmpfs(node, before.get(victim.id, victim), victim)
+        ):
+            self._kill(victim)
 
     def _find_directory(self, name: str) -> ContainerDirectory:
         return ContainerDirectory(self._containers_dir / name, self._containers_dir / name)
@@ -89,6 +93,7 @@ class OomGuard:
                         reserved_bytes=held if low == "max" else int(low),
                         has_limit=(cgroup / "memory.max").read_text().strip() != "max",
                         oom_score=config.oom_score_adj,
+                        tmpfs_bytes=readings.read_tmpfs_bytes(cgroup),
                     )
                 )
         return containers

@@ -57,6 +57,7 @@ class ContainerMemory(msgspec.Struct, frozen=True, kw_only=True):
     reserved_bytes: int = 0
     has_limit: bool = False
     oom_score: int = 0
+    tmpfs_bytes: int = 0
 
 
 class Pressure(msgspec.Struct, frozen=True):
@@ -115,6 +116,14 @@ def compute_oom_score(
     wanted = max(culprit.held_bytes, largest + _SCORE_MARGIN * node.total_bytes // _SCORE_MAX)
     score = max(wanted - process_bytes, 0) * _SCORE_MAX // node.total_bytes
     return min(score + max(culprit.oom_score, 0), _SCORE_MAX)
+
+
+def is_filling_tmpfs(node: NodeMemory, before: ContainerMemory, now: ContainerMemory) -> bool:
+    """Tell whether a container holds mostly tmpfs, which takes the last memory by the next poll."""
+    # Pages that are only unmapped raise the first, and take no memory.
+    growth = min(now.tmpfs_bytes - before.tmpfs_bytes, now.held_bytes - before.held_bytes)
+    is_growing = growth > max(node.available_bytes, 0)
+    return node.is_exhausted and is_growing and now.tmpfs_bytes > now.held_bytes // 2
 
 
 def is_thrashing(first: Pressure, last: Pressure) -> bool:

@@ -37,6 +37,12 @@ def read_held_bytes(cgroup: Path) -> int:
     return sum(stat.get(kind, 0) for kind in kinds) + int(swap.read_text() if swap.exists() else 0)
 
 
+def read_tmpfs_bytes(cgroup: Path) -> int:
+    """Return a cgroup's shared memory, without what is mapped, such as a database's buffers."""
+    stat = read_counters(cgroup / "memory.stat")
+    return max(stat.get("shmem", 0) - stat.get("file_mapped", 0), 0)
+
+
 def read_pressure(proc: Path, now: float) -> Pressure | None:
     """Read how long processes have waited for memory; None if the kernel does not measure it."""
     try:

@@ -207,6 +207,32 @@ def test_only_thrashing_kills(
 
 
 @pytest.mark.parametrize(
+    ("available", "before", "after", "is_killed"),
+    [
+        (10, (0, 780, 0), (0, 800, 0), True),
+        (-10, (0, 800, 0), (0, 800, 0), False),
+        (40, (0, 780, 0), (0, 800, 0), False),
+        (60, (0, 700, 0), (0, 800, 0), False),
+        (10, (0, 780, 780), (0, 800, 800), False),
+        (10, (0, 800, 800), (0, 800, 0), False),
+        (10, (700, 80, 0), (700, 100, 0), False),
+    ],
+    ids=["filling", "only-full", "slow", "room-left", "buffers", "unmapped", "large-process"],
+)
+def test_tmpfs_that_takes_the_last_memory(
+    tmp_path, process, *, available, before, after, is_killed
+):
+    """The kernel would gain nothing from its processes, and kill another container too."""
+    guard = create_guard(tmp_path)
+    for now, (anon, shared, mapped) in enumerate((before, after)):
+        stat = f"anon {anon * MIB}\nshmem {shared * MIB}\nfile_mapped {mapped * MIB}"
+        write_files(tmp_path, {"swarm/a/memory.stat": stat})
+        guard.poll(node(available), now)
+    process.terminate()
+    assert process.wait() == -(signal.SIGKILL if is_killed else signal.SIGTERM)
+
+
+@pytest.mark.parametrize(
     ("limit", "note", "is_node_oom"), [(0, b"", True), (MIB, b"", False), (MIB, b"node", True)]
 )
 def test_exit_says_whose_memory_ran_out(tmp_path, limit, note, is_node_oom):
