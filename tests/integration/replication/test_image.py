@@ -4,6 +4,7 @@ import ctypes
 import os
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
@@ -31,6 +32,9 @@ def write_synced(path, data):
 def cut_power(image, directory):
     """Return an opened copy with what is on the disk now."""
     directory.mkdir()
+    # If udev scanned the old device after the unmount, Linux 6.1 would refuse the copy as outdated.
+    if Path("/run/udev/control").exists():
+        subprocess.run(["udevadm", "settle"], check=True)
     subprocess.run(["cp", "--sparse=always", image.directory / "image", directory], check=True)
     syscalls.unmount_all(str(image.root))
     (survivor := Image(directory)).open(SIZE_BYTES, ())
