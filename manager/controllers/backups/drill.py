@@ -56,7 +56,7 @@ _INTERRUPTIONS_MAX, _PAUSE_SECONDS = 2, 5.0
 _NODES_MAX = 5
 """On how many nodes a drill looks for space."""
 _NODE_SECONDS_MAX = 300.0
-"""How long a scheduled drill waits for its volume's node, which may be rebooting."""
+"""How long a scheduled or interrupted drill waits for its volume's node, which may be rebooting."""
 
 
 class Drill(Work):
@@ -64,22 +64,22 @@ class Drill(Work):
 
     @override
     async def run(self) -> None:
-        for _ in range(_INTERRUPTIONS_MAX):
+        for interruptions in range(_INTERRUPTIONS_MAX):
             try:
-                return await self._attempt()
+                return await self._attempt(awaits_node=interruptions > 0 or not self.job.is_manual)
             except NotLeaderError:
                 raise
             except UnavailableError as error:  # A node's reboot says nothing about the backup.
                 self._report(Progress(f"starting again: {error.message}"))
                 await asyncio.sleep(_PAUSE_SECONDS)
-        return await self._attempt()
+        return await self._attempt(awaits_node=True)
 
-    async def _attempt(self) -> None:
+    async def _attempt(self, *, awaits_node: bool) -> None:
         jobs.require_target(self._store.view(), DRILL)
         await self.clean_up()
         repository = Repository(self._context, self.job.set_id)
         storage, state_dir = repository.storage, self._context.services.config.state_dir
-        await self._refresh_labels(repository.row)
+        await self._refresh_labels(repository.row, _NODE_SECONDS_MAX if awaits_node else 0)
         self._report(Progress("opening the records"))
         view, row = self._store.view(), repository.row
         rows = (row, *plans.list_companions(view, row))
@@ -114,10 +114,10 @@ class Drill(Work):
         """Remove the task; the node then removes the copies."""
         await self._store.update(lambda tx: tasks.remove_helper(tx, self.job.id))
 
-    async def _refresh_labels(self, row: BackupSet) -> None:
+    async def _refresh_labels(self, row: BackupSet, wait_seconds: float) -> None:
         """Ask the volume's node, so that a check that was just deployed counts."""
         clock, node = self._context.clock, self._store.view().nodes.get(row.node_id)
-        deadline = clock.monotonic() + (0 if self.job.is_manual else _NODE_SECONDS_MAX)
+        deadline = clock.monotonic() + wait_seconds
         while node is not None:
             if is_up(self._store.view(), node.id):
                 await self._ask_node(node)

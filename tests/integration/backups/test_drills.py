@@ -2,6 +2,7 @@
 
 import json
 import socket
+import time
 
 import pytest
 
@@ -159,6 +160,7 @@ def test_interrupted_drill_leaves_nothing(site, fault):
         cluster.swarm("m1", "backup-target", "cancel", "--all")
     else:
         cluster.lab.kill_daemon(fault)
+        time.sleep(10)  # Longer than the pause before the next attempt.
         cluster.lab.start(fault)
     wait_for(lambda: not is_busy(cluster), "the drill ends", 120)
     wait_for(lambda: list_objects(cluster) == before, "the copy is removed")
