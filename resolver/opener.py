@@ -13,16 +13,14 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import os
-import resource
 import select
 import socket
 
 from resolver.inside import KINDS
+from resolver.startup import prepare_process
 
 IDLE_SECONDS = 30.0
 _CLONE_NEWNET = 0x40000000
-# Standard input, output and errors.
-_INHERITED = 3
 _PASSED = 2
 
 
@@ -92,8 +90,5 @@ def main() -> None:
     """Run the process; its standard input is the daemon's connection."""
     if os.fork():
         return  # The daemon waits for this one, and need not collect the other's status.
-    os.closerange(_INHERITED, os.sysconf("SC_OPEN_MAX"))
-    os.chdir("/")
-    _, descriptors_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors_max, descriptors_max))
+    prepare_process()
     _Opener(socket.socket(fileno=0)).run()

@@ -8,7 +8,6 @@ from containers and from name servers. It ends by itself when it has had no cont
 from __future__ import annotations
 
 import os
-import resource
 import signal
 import socket
 
@@ -16,12 +15,11 @@ from resolver import requests
 from resolver.inside import InsideSockets
 from resolver.loop import Loop
 from resolver.server import DnsServer
+from resolver.startup import prepare_process
 from resolver.upstream import Upstream
 
 NOBODY = 65534
 IDLE_SECONDS = 30.0
-# Standard input, output and errors.
-_INHERITED = 3
 _RECEIVED_BYTES = 1 << 16
 _DESCRIPTORS_EACH_MAX = 4
 
@@ -147,14 +145,10 @@ class ControlChannel:
 
 def main() -> None:
     """Run the process. `running.spawn` says which sockets it inherits."""
-    os.closerange(_INHERITED, os.sysconf("SC_OPEN_MAX"))
-    os.chdir("/")
+    prepare_process()
     listener, channel = socket.socket(fileno=0), socket.socket(fileno=1)
     listener.listen()
     listener.setblocking(False)
-    # Each query that is forwarded to a name server needs a socket.
-    _, descriptors_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (descriptors_max, descriptors_max))
     if os.geteuid() == 0:
         os.setgroups([])
         os.setresgid(NOBODY, NOBODY, NOBODY)
