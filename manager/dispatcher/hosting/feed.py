@@ -211,6 +211,9 @@ class Feed:
         )
 
     def _note_sent(self, message: Numbered, view: View) -> None:
+        if not self._has_sent_tasks:
+            # The first message leaves out what the node has already, such as a draining task.
+            self._unsent.update(i for i in self._sent if self._is_held_back(i, view))
         self._has_sent_tasks = True
         content = message.content
         if isinstance(content, CompleteAssignments):

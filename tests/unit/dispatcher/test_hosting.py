@@ -137,6 +137,15 @@ def test_a_node_resumes_with_the_tasks_that_it_has():
     assert host.messages(is_complete=True)[-1].content == AssignmentChanges()
 
 
+def test_a_task_that_drains_when_its_node_resumes_is_stopped_by_the_next_leader():
+    """No message of this session has named the task before."""
+    (known,) = complete_assignments(view_of(RUNNING), "n1").assignments
+    host = Host(STOPPED, tasks={"t": fingerprint(known)})
+    assert host.desired(is_complete=True) == {}
+    host.feed.uplink_lost()
+    assert host.desired(is_complete=True, stops=("t",)) == {"t": TaskState.SHUTDOWN}
+
+
 def test_confirmations_are_translated_to_the_leaders_versions():
     """Each is passed on once, and only after the node has applied the update of that ticket."""
     host = Host(RUNNING)
