@@ -98,6 +98,7 @@ class Story:
             await self.rng.choice(self.kinds)(group[self.rng.choice("abc")])
         self.is_over = True
         group.heal()
+        await asyncio.sleep(5.0)  # A leader that was cut off has yet to learn of its successor.
         await group.commit(b"end")
         entries = await group.agree(within=60.0)
         for caller in callers:
