@@ -50,8 +50,12 @@ class Outages:
             for name, host in cluster.hosts.items()
             if (not host.program or host in isolated) and name not in planned | self._drained
         }
+        # When a node returns, its services get their time to recover anew.
+        is_returning = any(0 <= cluster.loop.time() - fault.ended < 1 for fault in cluster.faults)
         for name in self._list_dark_services(view):
-            if not drained and planned.isdisjoint(h.name for f in faults for h in f.hosts):
+            if not (drained or is_returning) and planned.isdisjoint(
+                h.name for f in faults for h in f.hosts
+            ):
                 out[f"service/{name}"] = SERVICE_SECONDS
         self._out = Counter({key: min(self._out[key] + 1, self.steady_seconds) for key in out})
         return [key for key, seconds in out.items() if self._out[key] > seconds]
