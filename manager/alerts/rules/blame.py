@@ -42,11 +42,11 @@ class Blame:
         )
 
     def _find_twin(self, key: ServiceID) -> Incident | None:
-        """Return the service that the same deployment took down, if its message names this one."""
+        """Return the service that the same deployment took down, if its alert stands for this one."""
         other = self._suspects.get(self.deployments.get(key, ServiceID("")))
         if other is None or not other.is_down:
             return None
-        return other if other.outage_alert is None or key in other.outage_alert.items else None
+        return other if list_effects(other.outage_alert, {key}, self._situation.now) else None
 
     def _is_silenced(self, incident: Incident) -> bool:
         service = incident.service

@@ -60,6 +60,9 @@ def _choose_covers(
         yield problem, Cover.OTHER if is_covered else problem.cover
         if not is_covered and _reports_outage(incident, problem):
             coming.append(problem)
+        # Another service's alert for the same deployment has not told of this outage.
+        if is_covered and incident.is_down and key in blame.deployments:
+            continue
         if not problem.happened_at or situation.now - problem.happened_at < aftermath_seconds:
             earlier.append(problem)
     if reported is not None and all(row.rule != reported.rule for row in incident.problems):

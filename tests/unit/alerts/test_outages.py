@@ -223,6 +223,18 @@ def test_deployment_that_breaks_two_services_is_one_alert(shop, effects):
     assert shop.alerts[0].affects.endswith(f"Not updated: web.{effects}")
 
 
+@pytest.mark.parametrize(
+    ("seconds", "messages"), [(5, []), (200, ["firing crash-loop service/web"])]
+)
+def test_twin_that_crashes_later_joins_a_new_alert_only(shop, seconds, messages):
+    """Its own alert must not wait for `route-down`, which each restart delays."""
+    for name in ("db", "web"):
+        pause(shop, name)
+    shop.report("db", state=TaskState.FAILED)
+    assert shop.wait(seconds) == ["firing update-paused service/db"]
+    assert crash(shop, "web", 5) == messages
+
+
 def test_proxy_that_does_not_run_is_reported_again_for_another_node(shop):
     """All tasks run."""
     (settings,) = shop.view.table(ProxySettings)
