@@ -24,6 +24,7 @@ from node.workloads.containers import Containers
 from pki.credentials import NodeCredentials
 from pki.identity import Credentials
 from proto.clock import Clock
+from proto.errors import UnavailableError
 from proto.system.paths import path_exists
 from worker.files import tree
 
@@ -75,12 +76,20 @@ class Steps:
         """Whether this node can use another manager: it has a certificate and knows a manager."""
         return self._certificate.credentials is not None and bool(self._link.remotes.peers())
 
-    async def carry_out(self, instruction: on.Instruction) -> on.Event | None:  # noqa: C901, PLR0911, PLR0912, PLR0915 -- a table
+    async def carry_out(self, instruction: on.Instruction) -> on.Event | None:
         """Carry out one instruction; return the event with its result, if it has one.
 
         Raises:
             SwarmError: the instruction failed.
         """
+        try:
+            return await self._dispatch(instruction)
+        except OSError as error:
+            # An unreadable key or snapshot must not end the daemon, which also runs the tasks.
+            place = error.filename or self._config.state_dir
+            raise UnavailableError(f"cannot use {place}: {error.strerror or error}") from error
+
+    async def _dispatch(self, instruction: on.Instruction) -> on.Event | None:  # noqa: C901, PLR0911, PLR0912, PLR0915 -- a table
         match instruction:
             case on.WriteIdentity(identity=identity):
                 write_identity(self._config.identity_file, identity)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from functools import partial
 
 _CALLBACK_SECONDS = 0.002
 
@@ -46,9 +47,10 @@ async def unplug(_cluster, seconds, host):
 
 
 async def black_out(cluster, seconds):
-    """Cut the power of all hosts, which return one after the other."""
-    hosts = cluster.hosts.values()
-    await asyncio.gather(*(unplug(cluster, seconds + i, host) for i, host in enumerate(hosts)))
+    """Cut the power of all hosts, which return one by one. The last may be slow to boot."""
+    hosts = list(cluster.hosts.values())
+    delays = [*range(len(hosts) - 1), hosts[-1].machine.rng.choice((len(hosts) - 1, 24))]
+    await asyncio.gather(*map(partial(unplug, cluster), (seconds + d for d in delays), hosts))
 
 
 async def restart(cluster, seconds, host, *, is_shutdown=False):
@@ -98,13 +100,14 @@ async def fill_disk(_cluster, seconds, host):
 
 
 async def fail_disk(cluster, seconds, host):
-    """Let some syncs of the Raft log and the certificates fail."""
+    """Let some syncs of the Raft log and the certificates fail, and perhaps reads too."""
     rng, files, end = host.machine.rng, host.disk.files, cluster.loop.time() + seconds
-    share = rng.choice((0.2, 0.5, 1))
+    share, read_share = rng.choice((0.2, 0.5, 1)), rng.choice((0, 0.5, 1))
     while cluster.loop.time() < end:
         files.fail_sync, files.fail_directory_sync = (rng.random() < share for _ in range(2))
+        files.fail_read = rng.random() < read_share
         await asyncio.sleep(rng.uniform(0, 0.03))
-    files.fail_sync = files.fail_directory_sync = False
+    files.fail_sync = files.fail_directory_sync = files.fail_read = False
 
 
 async def rough(_cluster, seconds, host):
