@@ -44,7 +44,12 @@ class Fault:
 
 
 class Cluster(Trace):
-    """Time passes only inside its methods. `committed` is the state after the last write."""
+    """Time passes only inside its methods.
+
+    Attributes:
+        committed: the state after the last write.
+        on_change: functions that get the old and the new row of each change that is committed.
+    """
 
     def __init__(self, seed, root):
         super().__init__(ClusterLoop(random.Random(f"{seed}/network")), root)
@@ -52,6 +57,7 @@ class Cluster(Trace):
         self.hosts, self.features, self.reached = {}, {}, set()
         self.faults, self.ledger, self.data = [], Ledger(), None
         self._inspected, self._unlocked_at, self.committed = {}, {}, None
+        self.on_change = []
         self.installed = contextlib.ExitStack()
         self.loop.set_exception_handler(self._report_exception)
 
@@ -142,17 +148,24 @@ class Cluster(Trace):
 
     def is_calm(self):
         """Tell whether all faults are long past, and no node is locked or has left."""
-        now = self.loop.time()
-        is_past = all(now > 2 * fault.ended - fault.began + CALM_SECONDS for fault in self.faults)
-        is_past &= all(now > at + CALM_SECONDS for at in self._unlocked_at.values())
+        is_past = not self.list_recent_faults() and not self.was_locked()
         return is_past and all(host.node and host.node.agent for host in self.hosts.values())
+
+    def list_recent_faults(self):
+        """Return the faults from which the cluster may still be recovering."""
+        now = self.loop.time()
+        return [f for f in self.faults if now <= 2 * f.ended - f.began + CALM_SECONDS]
+
+    def was_locked(self):
+        """Tell whether a manager is locked, or has been of late."""
+        return any(self.loop.time() <= at + CALM_SECONDS for at in self._unlocked_at.values())
 
     def repeat(self, seconds, function):
         """Call a function at this interval from now on."""
         self.loop.after(seconds, self.repeat, seconds, function)
         function()
 
-    def settle(self, *wanted):
+    def settle(self, *wanted, seconds_max=SETTLE_SECONDS_MAX):
         """Wait until the checks, which get the cluster and the leader's name, find nothing."""
         began = self.loop.time()
         while True:
@@ -165,7 +178,7 @@ class Cluster(Trace):
             if not finding:
                 return
             self.note("not settled", finding=finding)
-            if self.loop.time() - began > SETTLE_SECONDS_MAX:
+            if self.loop.time() - began > seconds_max:
                 self._describe(manager)
                 raise SimulationError(finding)
             self.wait(4 + (self.loop.time() - began) / 3)

@@ -43,14 +43,25 @@ def check_addresses(cluster, manager):
         for port in service["Endpoint"].get("Ports", ())
         if port["PublishMode"] == "ingress"
     )
+    paused = {
+        service["ID"]: service["Spec"]["Name"]
+        for service in services
+        if "paused" in service.get("UpdateStatus", {}).get("State", "")
+    }
     for host in cluster.hosts.values():
-        yield from _check_node(host, vips, ports, used)
-        yield from _check_backends(cluster, host, services)
+        yield from _check_node(host, vips, ports, used, paused)
+        yield from _check_backends(cluster, host, services, paused.values())
 
 
-def _check_backends(cluster, host, services):
+def _check_backends(cluster, host, services, paused):
     network = host.machine.network
     ports = {service["Spec"]["Name"]: service["Endpoint"].get("Ports", ()) for service in services}
+    # Behind a paused update, old tasks keep their old ports, and get no new ones.
+    exempt = {
+        network.attachments[c.config.id].address
+        for c in cluster.list_running()
+        if c.host is host and c.service in paused and c.config.id in network.attachments
+    }
     wanted = {
         (port.get("PublishedPort"), port["TargetPort"], network.attachments[c.config.id].address)
         for c in cluster.list_running()
@@ -60,16 +71,17 @@ def _check_backends(cluster, host, services):
     found = {
         (p.published_port, p.target_port, a) for p in network.published[-1] for a in p.backends
     }
-    if found != wanted:
-        yield f"a port leads to the wrong containers: {host.name}: {sorted(found ^ wanted)}"
+    if wrong := sorted(row for row in found ^ wanted if row[2] not in exempt):
+        yield f"a port leads to the wrong containers: {host.name}: {wrong}"
 
 
-def _check_node(host, vips, ports, used):
+def _check_node(host, vips, ports, used, paused):
     state = host.machine.network.networks
     found = sorted(
         (port.published_port + i, port.protocol, port.target_port + i, port.service_id)
         for port in state.ports.values()
         for i in range(port.count)
+        if port.service_id.rpartition(".")[0] not in paused  # The ports of its old tasks.
     )
     if found != ports:
         yield f"a node publishes the wrong ports: {host.name} has {found}, not {ports}"

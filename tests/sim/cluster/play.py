@@ -1,6 +1,7 @@
 """Plays a story, ends its faults, and checks that the cluster settles."""
 
 import asyncio
+import itertools
 import json
 import shlex
 import traceback
@@ -16,6 +17,7 @@ from . import checks, conformance, records
 from .cluster import open_cluster
 from .faults import FAULTS
 from .feature import add_needs, load_feature
+from .oracles.stability import Stability
 
 QUIET_SECONDS = 20.0
 
@@ -74,6 +76,8 @@ class Player:
             commit(store, proposed)
             if get_world().host.name in cluster.hosts:
                 cluster.committed = store.view()
+                for see, change in itertools.product(cluster.on_change, proposed.changes):
+                    see(change.old, change.new)
             watch.see(store.view(), proposed.changes)
             self._spring_trap(get_world().host)
 
@@ -83,6 +87,7 @@ class Player:
             cluster.installed.enter_context(cluster.features[name].install())
         cluster.form(managers, workers)
         cluster.data = checks.DataWatch(cluster)
+        Stability(cluster)
         for feature in cluster.features.values():
             feature.set_up()
         self._cluster.ledger.assume(checks.read_facts(cluster, "n1"))

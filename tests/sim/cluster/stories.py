@@ -112,6 +112,8 @@ class _Author:
         )
         if command == "rm":
             self._created.remove(name)
+        elif rng.random() < 0.25:  # The user takes it back at once.
+            return f"service {command} {name}\n{self._managers[0]}$ service rollback -d {name}"
         return f"service {command} {name}"
 
     def _deploy(self):

@@ -33,6 +33,7 @@ _SETTINGS = (
     "--stall-timeout 10s",
     "--recipient second.key.pub",
 )
+_REHEARSALS = ("plain", "drained", "unrecorded", "takeover", "aged", "aged")
 _WRONG = (
     "volume backup missing",
     "volume restore missing",
@@ -100,7 +101,8 @@ class Backup(VolumeUser):
                 f"skip {rng.choice((1, 1, 25, 170))}": 1,
                 f"wrong {rng.choice(_WRONG)}": 2,
                 f"relocate {rng.choice(hosts)}": 1,
-                f"rehearse {rng.choice(('plain', 'drained', 'unrecorded', 'takeover'))}": 1,
+                f"rehearse {rng.choice(_REHEARSALS)}": 3,
+                f"redeploy {rng.choice(list(_METHODS))}": 1,
                 rng.choice(("look", "look", "reset")): 2,
             }
             yield f"backup {rng.choice(managers)} {rng.choices([*weights], weights.values())[0]}"
@@ -169,6 +171,11 @@ class Backup(VolumeUser):
             for name, own in labels.items()
         }
         return self.deploy("backup", volumes)
+
+    def do_redeploy(self, method):
+        """Give the service a new ID; its volumes and their backups stay."""
+        self.run("stack rm --detach=false backup")
+        return self.do_deploy(method)
 
     def do_hurry(self):
         """Allow a pause that is too short for a backup."""
@@ -325,8 +332,18 @@ class Backup(VolumeUser):
                 self.insist(self.run("backup-target drill --identity first.key"))
             case 3 if not self._is_relocated:
                 self._restore_removed()
+        if self._rehearsal == "aged":
+            self._outdate_state()
         if self._rehearsal:
             rehearse_recovery(self, self._rehearsal)
+
+    def _outdate_state(self):
+        """The volumes get backups that are newer than the last one of the cluster's state."""
+        deploy = self.rng.choice((self.do_deploy, self.do_redeploy, self.do_redeploy))
+        self.insist(deploy(self.rng.choice(("pause", "stop", "dump", "dump"))))
+        self.do_rest()
+        self.await_writer(_DATA)
+        self.insist(self.do_take(_DATA))
 
     def _restore_removed(self):
         """Backups outlive their stack and their volume."""

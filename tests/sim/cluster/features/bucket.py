@@ -4,6 +4,7 @@ import json
 from typing import ClassVar
 
 from tests.sim.cluster.feature import Feature
+from tests.sim.cluster.models.imagestore import list_images
 from tests.sim.cluster.models.s3 import ENDPOINT, get_s3
 from tests.sim.cluster.models.user import User, update_possible
 from tests.sim.cluster.outside import Outage
@@ -85,7 +86,7 @@ class Bucket(Feature):
             yield f"the store does not move: {kind}, {state}, {problems}, not {sorted(self._types)}"
         if not _FOREIGN.items() <= self._objects.items():
             yield "a foreign object of the bucket was changed"
-        copies = {row["Copies"] for row in self.cluster.list(manager, "image ls --cluster")}
+        copies = {row["Copies"] for row in list_images(self.cluster, manager)}
         if {text == "bucket" for text in copies} != {kind == "s3"}:
             yield f"images are in the wrong place: {sorted(copies)}, for {kind}"
         if kind == "local":

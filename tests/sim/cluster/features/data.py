@@ -16,7 +16,10 @@ def _draw_mount(rng):
 class Data(Feature):
     """Services that mount one volume see the same files, wherever the first has started."""
 
-    rare_states = ("a volume passes to another service",)
+    rare_states = (
+        "a volume passes to another service",
+        "the volumes of a service are on two nodes",
+    )
 
     @staticmethod
     def draw_lines(rng, managers, _hosts):
@@ -24,8 +27,8 @@ class Data(Feature):
         while True:
             name, image = rng.choice(_NAMES), rng.choice(("web:2", "crash:1"))
             if name not in created:
-                mount = _draw_mount(rng)
-                commands = [f"create -d --no-resolve-image --mount {mount} --name {name} web:1"]
+                mounts = " --mount ".join(sorted({_draw_mount(rng), _draw_mount(rng)}))
+                commands = [f"create -d --no-resolve-image --mount {mounts} --name {name} web:1"]
             else:
                 verbs = rng.choice(
                     (
@@ -33,6 +36,8 @@ class Data(Feature):
                         ["update -d --replicas 0", "update -d --replicas 1"],
                         [f"update -d --no-resolve-image --image {image}"],
                         ["update -d --force --update-order start-first"],
+                        [f"update -d --mount-add {_draw_mount(rng)}"],
+                        [f"update -d --mount-rm /{rng.choice(_VOLUMES)}"],
                     )
                 )
                 commands = [f"{verb} {name}" for verb in verbs]
@@ -57,6 +62,11 @@ class Data(Feature):
         self._names = sorted(set(names) & set(_NAMES))
         for name in self._names:
             options = "-d --no-resolve-image --force --replicas 1 --image web:3"
+            if "on one node" in self.cluster.require(manager, f"service ps --no-trunc {name}"):
+                self.cluster.reach("the volumes of a service are on two nodes")
+            template = self.cluster.inspect_service(manager, name)["Spec"]["TaskTemplate"]
+            for mount in template["ContainerSpec"].get("Mounts", [])[1:]:
+                options += f" --mount-rm {mount['Target']}"
             self.cluster.require(manager, f"service update {options} {name}")
 
     def check(self, manager):

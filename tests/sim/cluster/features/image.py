@@ -9,7 +9,7 @@ from typing import ClassVar
 from aiohttp import web
 
 from tests.sim.cluster.feature import Feature
-from tests.sim.cluster.models.imagestore import RegistryError, StoreUser, install_store
+from tests.sim.cluster.models.imagestore import RegistryError, StoreUser, install_store, list_images
 from tests.sim.cluster.models.s3 import get_s3
 from tests.sim.cluster.models.user import agree, check_commands, has_clock_jumped, update_possible
 from tests.sim.cluster.models.web import serve_http
@@ -245,7 +245,7 @@ class Image(Feature):
     def check(self, manager):
         cluster, rows = self.cluster, self._list_rows(manager)
         count = sum(bool(host.store) for host in cluster.hosts.values())
-        for row in rows:
+        for row in list_images(cluster, manager, "image*"):
             if row["Copies"] not in {"bucket", f"{count}/{count}"}:
                 yield f"an image lacks copies: {row}"
             if row["Tag"] == "<none>" and "image" in row["Users"].partition(" (")[0].split(", "):

@@ -39,7 +39,10 @@ class Policy(Feature):
                     f"service update -d --{rng.choice(('pause', 'resume', 'cancel'))}",
                     f"service rollback -d --to {rng.randint(1, 3)}",
                 )
-                yield f"{rng.choice(managers)}$ {rng.choice(commands)} policy"
+                chosen = rng.choices(commands, k=rng.choice((1, 1, 2)))
+                if rng.random() < 0.2:
+                    chosen = [f"{_UPDATE} --replicas {count}" for count in rng.sample(range(4), 3)]
+                yield "\n".join(f"{rng.choice(managers)}$ {line} policy" for line in chosen)
             yield f"{rng.choice(managers)}$ service rm policy"
 
     def set_up(self):

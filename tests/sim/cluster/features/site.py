@@ -8,12 +8,15 @@ from tests.sim.cluster.feature import Feature
 
 _PORT = 8100
 _FAIL_OVER_SECONDS = 30.0
+_RECOVERY_SECONDS = 150.0
+"""More than two restart delays at their longest."""
 _IMAGES = ("web:1", "web:2", "web:3", "web:2", "crash:1", "sick:1", "nowhere.test/web:1")
 _UPDATE = "service update -d --no-resolve-image"
 _OPTIONS = (
     *("--update-failure-action rollback", "--update-failure-action pause", "--update-delay 2s"),
     *("--update-parallelism 2", "--update-parallelism 0", "--update-steps 1,pause,50%,3s"),
     *("--update-steps ''", "--drain-delay 2s", "--update-timeout 20s", "--update-canary=false"),
+    *("--reserve-cpu 64", "--reserve-cpu 0"),  # No node has so many.
 )
 _STOPS = {"kill", "unplug", "restart", "reboot"}
 
@@ -123,8 +126,14 @@ class Site(Feature):
         return []
 
     def repair_services(self, manager):
-        options = "--update-steps '' --update-delay 0s --force --image web:1"
+        self.cluster.settle(self._check_recovery, seconds_max=_RECOVERY_SECONDS)
+        options = "--update-steps '' --update-delay 0s --reserve-cpu 0 --force --image web:1"
         self.cluster.require(manager, f"{_UPDATE} {options} site")
+
+    def _check_recovery(self, cluster, _manager):
+        """Whatever has become of its updates, a version that has served returns by itself."""
+        if failure := self._find_failure(list(cluster.hosts.values())):
+            yield f"a site does not serve again by itself: {failure}"
 
     def check(self, manager):
         cluster = self.cluster

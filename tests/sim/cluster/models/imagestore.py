@@ -62,6 +62,14 @@ def install_store(cluster):
     return contextlib.nullcontext()
 
 
+def list_images(cluster, manager, pattern=""):
+    """Leave out the rest of an upload that may have failed while the leader's clock was ahead."""
+    rows = cluster.list(manager, f"image ls --cluster --no-trunc {pattern}")
+    if all(fault.kind != "advance-clock" for fault in cluster.faults):
+        return rows
+    return [row for row in rows if (row["Tag"], row["Users"]) != ("<none>", "")]
+
+
 class RegistryError(Exception):
     """A request has failed, or has returned the wrong data."""
 

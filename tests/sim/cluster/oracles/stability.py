@@ -1,0 +1,154 @@
+"""Nothing is disturbed without a reason: no node marked down, no task replaced or restarted."""
+
+import posixpath
+from typing import Any, NamedTuple
+
+from msgspec.structs import asdict
+
+from proto.objects import (
+    Node,
+    NodeAvailability,
+    NodeState,
+    ReplicatedMode,
+    Task,
+    file_version_id,
+    spec_version_id,
+)
+from proto.states import TaskState
+from tests.sim.node.machine import TASK_LABEL
+
+_HARMLESS = frozenset({"advance-clock", "rewind-clock", "reform", "rough"})
+"""These faults silence no node."""
+_STOPS = frozenset({"kill", "unplug", "restart", "reboot"})
+_OUTAGE_NODES_MIN = 3
+_OUTAGE_WAIT_SECONDS = 30.0
+_DELAY_SHARE_MIN = 0.85
+
+
+class _Exit(NamedTuple):
+    task: str
+    time: float
+    request: Any
+    leadership: Any
+
+
+class Stability:
+    """Watches all services and nodes of every story."""
+
+    def __init__(self, cluster):
+        self._cluster, self._exits = cluster, {}
+        cluster.on_change.append(self._see_change)
+        for host in cluster.hosts.values():
+            host.on_start.append(self._see_start)
+            host.on_exit.append(self._see_exit)
+
+    def _see_change(self, old, new):
+        if isinstance(old, Node) and new and old.status.state is not NodeState.DOWN:
+            if new.status.state is NodeState.DOWN and not self._may_be_down(new):
+                self._cluster.violate(f"a healthy node is marked down: {new.name}")
+        elif isinstance(old, Task) and new and is_stopped(old, new) and self._is_needless(new):
+            self._cluster.violate(f"an update replaces a task with its like: {new.id}")
+
+    def _may_be_down(self, node):
+        cluster, host = self._cluster, self._cluster.hosts.get(node.name)
+        faults = [f for f in cluster.list_recent_faults() if f.kind not in _HARMLESS]
+        if "member" in cluster.features or cluster.was_locked():
+            return True
+        if [f.kind for f in faults] == ["black-out"] and len(cluster.hosts) >= _OUTAGE_NODES_MIN:
+            return cluster.loop.time() > faults[0].began + _OUTAGE_WAIT_SECONDS
+        return any(fault.kind not in _STOPS or host in fault.hosts for fault in faults)
+
+    def _is_needless(self, task):
+        """Tell whether an update has stopped a task for another that will be the same."""
+        view = self._cluster.committed
+        service = view.services.get(task.service_id)
+        if not (service and service.update_status and service.update_status.state.is_active):
+            return False
+        spec = _find_spec(view, task)
+        if task.spec_version == service.spec_version or _has_swapped_files(task, spec):
+            return False
+        # After a real change in between, the tasks get the grants of the last author.
+        is_direct = service.previous_spec and service.previous_spec.task == spec.task
+        is_same = is_direct or spec.task.ownership == service.spec.task.ownership
+        is_same = is_same and _describe_tasks(view, spec) == _describe_tasks(view, service.spec)
+        # A later version may have gone back to this one, after its successor was started.
+        is_replaced_by_present = any(
+            other.spec_version == service.spec_version and other.desired_state <= TaskState.RUNNING
+            for other in view.tasks.find("slot", (service.id, task.slot))
+        )
+        return is_same and is_replaced_by_present and is_usable(view.nodes.get(task.node_id))
+
+    def _read_task(self, config):
+        """Return a container's task, its slot, and what stands for the user's last request."""
+        view = self._cluster.committed
+        task = view.tasks.get(config.labels.get(TASK_LABEL))
+        service = task and view.services.get(task.service_id)
+        if not service or not isinstance(service.spec.mode, ReplicatedMode):
+            return None, None, None
+        return task, (service.id, task.slot), (task.spec_version, service.asked_version)
+
+    def _identify_leadership(self):
+        leader = self._cluster.find_leader()
+        return leader.program, leader.store and leader.store.term
+
+    def _see_exit(self, config, _code):
+        task, slot, request = self._read_task(config)
+        if task:
+            now = self._cluster.loop.time()
+            self._exits[slot] = _Exit(task.id, now, request, self._identify_leadership())
+
+    def _see_start(self, config):
+        """A restart waits for its delay. Only a new leader has to trust the time of day."""
+        cluster, view = self._cluster, self._cluster.committed
+        task, slot, request = self._read_task(config)
+        last = self._exits.pop(slot, None)
+        if not last or (last.request, last.leadership) != (request, self._identify_leadership()):
+            return
+        former = view.tasks.get(last.task)
+        if former and former.status.state is TaskState.FAILED and task.not_before:
+            delay = _find_spec(view, task).task.restart.delay_ns / 1e9
+            if cluster.loop.time() - last.time < _DELAY_SHARE_MIN * delay:
+                cluster.violate(f"a restart does not wait for its delay: {config.name}")
+
+
+def is_stopped(old, new):
+    """Tell whether a change tells a running task to shut down."""
+    was_wanted = old.desired_state is new.status.state is TaskState.RUNNING
+    return was_wanted and new.desired_state is TaskState.SHUTDOWN
+
+
+def is_usable(node):
+    """Tell whether a node gives no reason to move its tasks."""
+    is_ready = node and node.status.state is NodeState.READY and not node.absence
+    return is_ready and node.spec.availability is not NodeAvailability.DRAIN
+
+
+def _find_spec(view, task):
+    return view.spec_versions.get(spec_version_id(task.service_id, task.spec_version)).spec
+
+
+def _has_swapped_files(task, spec):
+    container = spec.task.container
+    named = {file_version_id(row.secret_id, row.version) for row in container.secrets}
+    named |= {file_version_id(row.config_id, row.version) for row in container.configs}
+    return task.status.is_outdated or named != set(task.status.files or ())
+
+
+def _describe_tasks(view, spec):
+    """Return what a spec's containers get, without its spelling and its author."""
+    template = asdict(spec.task)
+    container = template["container"] = asdict(spec.task.container)
+    template["ownership"] = spec.task.ownership and spec.task.ownership.collection
+    for kind, folder in (("secret", "/run/secrets"), ("config", "/")):
+        container[f"{kind}s"] = [
+            (
+                posixpath.join(folder, row.file.name),
+                (row.file.uid, row.file.gid, row.file.mode, key := getattr(row, f"{kind}_id")),
+                view.file_versions.get(file_version_id(key, row.version)).data,
+            )
+            for row in getattr(spec.task.container, f"{kind}s")
+        ]
+    for key in ("env", "mounts", "secrets", "configs", "capability_add", "capability_drop"):
+        container[key] = sorted(container[key], key=repr)
+    ports = spec.endpoint.ports if spec.endpoint else ()
+    return template, [port for port in ports if port.publish_mode.value == "host"]
