@@ -251,7 +251,8 @@ def _keeps_exiting(service: Service, tasks: Sequence[Task], now: float) -> bool:
     newest, delay_seconds = tasks[-1], service.spec.task.restart.delay_ns / NANOSECONDS
     if is_job(service.spec.mode) or delay_seconds >= STABLE_SECONDS or not is_wanted(newest):
         return False
-    earlier = tasks[:-1][-QUICK_FAILURES_MIN:]
+    # A task on a node that is down stays in the history, and has not ended.
+    earlier = [task for task in tasks[:-1] if task.status.state.is_terminal][-QUICK_FAILURES_MIN:]
     return (
         newest.attempts is not None
         and newest.attempts.restarts >= QUICK_FAILURES_MIN

@@ -240,6 +240,15 @@ def test_failed_task_that_is_not_replaced_is_told_and_a_completed_one_is_not(sto
     assert story.wait(900) == ["firing crash-loop service/worker"]
 
 
+def test_lost_task_does_not_hide_that_a_service_keeps_exiting(story):
+    """A task on a dead node remains in the history as running."""
+    story.deploy("web", labels={})
+    for state in (*[TaskState.COMPLETE] * 3, TaskState.RUNNING, TaskState.COMPLETE):
+        story.report("web", state=state)
+        story.follow("web", TaskState.READY, "m1")
+    assert story.wait(5) == ["firing crash-loop service/web"]
+
+
 def respecify(story, name, restart, **fields):
     """Change a service's restart policy, and other fields of its spec."""
     spec = story.view.services.get(name).spec
