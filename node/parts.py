@@ -500,6 +500,7 @@ class Parts:
             standalone.networks.cluster.heard(session.node)
         if session.roots_pem:
             self.certificate.trust(session.roots_pem)
+        self.managing.note_session()
         self.driver.note(
             on.SessionHeard(
                 role="manager" if session.node.role is NodeRole.MANAGER else "worker",

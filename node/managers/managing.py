@@ -40,6 +40,7 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 # How long a manager that leaves waits until the others have removed it from the group.
 LEAVE_SECONDS_MAX = 5.0
 ADDRESS_RETRY_SECONDS = 1.0
+_CONFIRM_RETRY_SECONDS_MAX = 30.0
 
 
 class TlsListener(Protocol):
@@ -112,6 +113,7 @@ class Managing:
         self._expelled = expelled
         # Whether the group has given this node another number, as it had removed the former member.
         self._is_replaced = False
+        self._session_heard = asyncio.Event()
         self._default_address = default_address
         self._clock = clock
         self._rng = rng
@@ -273,6 +275,7 @@ class Managing:
         self._supervisor.start("store watch", lambda: self._watch(manager))
         if self.serve_tls is not None:
             self._supervisor.start("address", lambda: self._tell_address(identity, manager))
+            self._supervisor.start("membership", lambda: self._watch_member(identity, manager))
             self._start_controllers(manager)
         if (web := self.web) is not None:
             store = manager.store
@@ -318,18 +321,49 @@ class Managing:
             if manager.store.term:
                 await manager.admit(identity.node_id, address, identity.advertise_addr)
                 return ADDRESS_RETRY_SECONDS
-            admission = await self._link.ask_to_be_admitted(identity)
-            if admission.member_id == manager.raft.member_id:
-                return ADDRESS_RETRY_SECONDS
-            # It was demoted and promoted again before the group had sent it anything.
-            log.warning("membership_replaced", member_id=admission.member_id)
-            self._is_replaced = True
-            self._expelled()
-            return DONE
+            is_member = await self._confirm_member(identity, manager)
+            return ADDRESS_RETRY_SECONDS if is_member else DONE
 
         loop = Reconciler(report, Retry("address_not_told", ADDRESS_RETRY_SECONDS))
         # The leader's row may not have arrived here since the join.
         await loop.run(delay_seconds=ADDRESS_RETRY_SECONDS)
+
+    def note_session(self) -> None:
+        """Note a message of the leader to this node's agent, which shows that there is one."""
+        self._session_heard.set()
+
+    async def _watch_member(self, identity: Identity, manager: Manager) -> None:
+        """Ask for this manager's place in the group if only its agent hears from a leader.
+
+        The log of a manager that was away while it was demoted and promoted again still lists it,
+        and the group sends it nothing that would say otherwise.
+        """
+        from manager.reconciler.loop import Reconciler, Retry  # noqa: PLC0415 -- not on workers
+        from manager.reconciler.schedule import DONE, Result  # noqa: PLC0415 -- not on workers
+
+        async def confirm() -> Result:
+            if not manager.leader_node_id():
+                await self._confirm_member(identity, manager)
+            return DONE
+
+        retry = Retry(
+            "membership_not_confirmed", ADDRESS_RETRY_SECONDS, _CONFIRM_RETRY_SECONDS_MAX, "info"
+        )
+        while await self._session_heard.wait():
+            self._session_heard.clear()
+            # By then a member has heard the leader, or has given up a former one.
+            await Reconciler(confirm, retry).run(delay_seconds=3 * manager.raft.election_seconds)
+
+    async def _confirm_member(self, identity: Identity, manager: Manager) -> bool:
+        """Tell whether the leader knows this member; if not, have the node join the group again."""
+        admission = await self._link.ask_to_be_admitted(identity)
+        if admission.member_id == manager.raft.member_id:
+            return True
+        # It was demoted and promoted again before the group had told it.
+        log.warning("membership_replaced", member_id=admission.member_id)
+        self._is_replaced = True
+        self._expelled()
+        return False
 
     async def serve_locked(self, identity: Identity) -> None:
         """Answer nodes that want to join that this manager is locked.
