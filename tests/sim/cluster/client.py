@@ -68,7 +68,10 @@ def _create_tls_context(daemon):
 
 def run_command(loop, host, line, bundle=None, text=""):
     """Run `swarm LINE` on a host, or with a client's bundle against its API port."""
-    deadline = loop.time() + TIMEOUT_SECONDS
+    seconds, rng = TIMEOUT_SECONDS, host.machine.rng
+    if host.is_user_impatient:
+        seconds = rng.choice((0.003, 0.02, 0.3, 4, seconds)) * rng.random()
+    deadline = loop.time() + seconds
 
     async def limit(awaitable):
         async with asyncio.timeout_at(deadline):

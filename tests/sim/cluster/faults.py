@@ -29,6 +29,41 @@ async def isolate(cluster, seconds, *hosts):
         await asyncio.sleep(seconds)
 
 
+async def disconnect(cluster, seconds):
+    """Cut all hosts from each other, as a switch that restarts. The last port may be slow."""
+    hosts = list(cluster.hosts.values())
+    delays = _draw_delays(hosts)
+    await asyncio.gather(*map(partial(isolate, cluster), (seconds + d for d in delays), hosts))
+
+
+def _draw_delays(hosts):
+    return [*range(len(hosts) - 1), hosts[-1].machine.rng.choice((len(hosts) - 1, 24))]
+
+
+async def lag(cluster, seconds, host):
+    """Delay a host's packets, so that its connections overtake each other."""
+    delays = cluster.loop.network.delays
+    delays[host.address] = host.machine.rng.choice((0.05, 0.3, 1.2))
+    await asyncio.sleep(seconds)
+    delays.pop(host.address, None)
+
+
+async def reset(cluster, seconds, host):
+    """Reset a host's connections again and again."""
+    rng, end = host.machine.rng, cluster.loop.time() + seconds
+    pause_max = rng.choice((0.05, 0.5, 3))
+    while cluster.loop.time() < end:
+        cluster.loop.network.reset(host.address)
+        await asyncio.sleep(rng.uniform(0, pause_max * max(1, seconds / 5)))
+
+
+async def interrupt(_cluster, seconds, host):
+    """Let the user on a host press Ctrl-C during most commands."""
+    host.is_user_impatient = True
+    await asyncio.sleep(seconds)
+    host.is_user_impatient = False
+
+
 async def _start_later(host, seconds):
     await asyncio.sleep(seconds)
     host.start()
@@ -49,7 +84,7 @@ async def unplug(_cluster, seconds, host):
 async def black_out(cluster, seconds):
     """Cut the power of all hosts, which return one by one. The last may be slow to boot."""
     hosts = list(cluster.hosts.values())
-    delays = [*range(len(hosts) - 1), hosts[-1].machine.rng.choice((len(hosts) - 1, 24))]
+    delays = _draw_delays(hosts)
     await asyncio.gather(*map(partial(unplug, cluster), (seconds + d for d in delays), hosts))
 
 
@@ -137,6 +172,9 @@ FAULTS = {
     fault.__name__.replace("_", "-"): fault
     for fault in (
         *(cut, isolate, kill, unplug, black_out, restart, reboot, pause),
+        *(disconnect, lag, reset, interrupt),
         *(slow_cpu, slow_disk, fill_disk, fail_disk, rough, advance_clock, rewind_clock),
     )
 }
+OF_ALL_HOSTS = frozenset({"black-out", "disconnect"})
+"""These name no host."""

@@ -9,6 +9,7 @@ import socket
 import ssl
 import sys
 import traceback
+from concurrent.futures import Executor, Future
 from types import SimpleNamespace
 from unittest import mock
 from wsgiref.handlers import format_date_time
@@ -46,6 +47,16 @@ async def do_nothing(*_arguments):
 
 async def _check_node(*_arguments, **_options):
     return []
+
+
+class _InlineExecutor(Executor):
+    def __init__(self, *_arguments, **_options):
+        """Start no thread."""
+
+    def submit(self, function, /, *arguments):
+        future = Future()
+        future.set_result(function(*arguments))
+        return future
 
 
 def _close_at_exit(create):
@@ -103,6 +114,7 @@ def replace_kernel():
         "node.steps._clear_log": _clear_log,
         "worker.agent.WorkerDB": _close_at_exit(WorkerDB),
         "disk.files.RealFiles.lock": _close_at_exit(RealFiles.lock),
+        "worker.build.files.pack.ThreadPoolExecutor": _InlineExecutor,
         "worker.execution.db.BUSY_SECONDS": 0.0,
         "aiohttp.connector.monotonic": _read_monotonic,
         "aiohttp.web_response.rfc822_formatted_time": lambda: format_date_time(

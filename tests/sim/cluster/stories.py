@@ -4,7 +4,7 @@ import json
 import random
 from functools import partial
 
-from .faults import FAULTS
+from .faults import FAULTS, OF_ALL_HOSTS
 from .feature import NAMES, add_needs, load_feature
 
 _SHAPES = ((1, 0), (1, 1), (1, 2), (2, 1), (3, 0), (3, 1), (3, 2))
@@ -64,7 +64,7 @@ class _Author:
         rng, name = self._rng, self._choose(self._faults)
         if name in {"kill", "unplug"} and rng.random() < 0.4:
             return f"at write {rng.randint(1, 8)} {name} for {rng.choice((0.3, 5))}"
-        count = {"cut": 2, "isolate": rng.randint(1, 2), "black-out": 0}.get(name, 1)
+        count = {"cut": 2, "isolate": rng.randint(1, 2)}.get(name, int(name not in OF_ALL_HOSTS))
         hosts = rng.sample([*self._hosts, "leader"], count)
         if count == 1 and rng.random() < 0.5:  # Faults of one host overlap more often.
             hosts = [self._victim]

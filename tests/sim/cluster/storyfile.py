@@ -3,7 +3,7 @@
 import json
 import re
 
-from .faults import FAULTS
+from .faults import FAULTS, OF_ALL_HOSTS
 from .feature import NAMES
 
 _NUMBER = r"[0-9.e-]+"
@@ -11,10 +11,13 @@ _NUMBER = r"[0-9.e-]+"
 
 def _list_forms(managers, workers, *features):
     host = f"n[1-{int(managers) + int(workers)}]"
-    counts = {"cut": "{2}", "isolate": "+", "black-out": "{0}"}
+    counts = {
+        "cut": "{2}",
+        "isolate": "+",
+    } | dict.fromkeys(OF_ALL_HOSTS, "{0}")
     for kind in FAULTS:
         yield rf"after {_NUMBER} {kind}( {host}| leader){counts.get(kind, '')} for {_NUMBER}"
-    yield rf"at write \d+ ({'|'.join(FAULTS.keys() - {'cut', 'black-out'})}) for {_NUMBER}"
+    yield rf"at write \d+ ({'|'.join(FAULTS.keys() - {'cut', *OF_ALL_HOSTS})}) for {_NUMBER}"
     yield from (f"wait {_NUMBER}", rf"{host}\$ (?!.* -c .*<<<).+", *(f"{f} .+" for f in features))
 
 

@@ -31,6 +31,7 @@ class Network:
     Attributes:
         hosts: the address of each program's host.
         cuts: how many faults cut each direction, by its source and target.
+        delays: by how many seconds at most the packets from and to a host are late.
         off: the hosts without power.
         names: the addresses in the DNS.
         readable: the sockets that the loop has to look at.
@@ -39,7 +40,7 @@ class Network:
     def __init__(self, loop, rng):
         self.loop, self.rng = loop, rng
         self.hosts = {0: "127.0.0.1"}
-        self.cuts = Counter()
+        self.cuts, self.delays = Counter(), {}
         self.off, self.names = set(), {}
         self.sockets, self.readable, self.listeners = {}, {}, {}
         self.numbers = itertools.count(1 << 20)
@@ -62,6 +63,21 @@ class Network:
         """Tell whether packets pass in both directions."""
         return self.passes(first, second) and self.passes(second, first)
 
+    def draw_delay(self, source, target):
+        """Return how long a packet takes."""
+        seconds = self.rng.uniform(*LINK_SECONDS)
+        if self.delays and source != target:
+            most = max(self.delays.get(source, 0), self.delays.get(target, 0))
+            seconds += most * self.rng.random()
+        return seconds
+
+    def reset(self, host):
+        """Reset a host's connections to others, as a firewall does that has lost its state."""
+        for sock in list(self.sockets.values()):
+            if sock.peer and sock.host != sock.peer.host and host in {sock.host, sock.peer.host}:
+                sock.unsent.clear()
+                sock.fail(errno.ECONNRESET)
+
     async def connect(self, sock, address):
         """Connect a socket, or close it."""
         try:
@@ -75,7 +91,7 @@ class Network:
 
     async def _reach(self, source, target):
         for seconds in _SYN_PAUSES:
-            await asyncio.sleep(self.rng.uniform(*LINK_SECONDS))
+            await asyncio.sleep(self.draw_delay(source, target))
             if self.is_open(source, target):
                 return
             await asyncio.sleep(seconds)
@@ -235,7 +251,8 @@ class Socket:
         self.unsent.append(segment)
         if not self._is_moving:
             self._is_moving = True
-            self._network.loop.after(self._network.rng.uniform(*LINK_SECONDS), self._deliver)
+            delay = self._network.draw_delay(self.host, self.peer.host)
+            self._network.loop.after(delay, self._deliver)
 
     def _deliver(self):
         network, now = self._network, self._network.loop.time()
@@ -247,7 +264,7 @@ class Socket:
         elif now - since >= self.timeout_seconds:
             self.unsent.clear()
             self._unacknowledged_since, self._is_moving = None, False
-            self._fail(errno.ETIMEDOUT)
+            self.fail(errno.ETIMEDOUT)
         else:
             self._unacknowledged_since = since
             pause = min(now - since + RETRANSMIT_SECONDS, since + self.timeout_seconds - now, 120)
@@ -255,7 +272,7 @@ class Socket:
 
     def _take(self, segment):
         if segment is _RESET:
-            self._fail(errno.ECONNRESET)
+            self.fail(errno.ECONNRESET)
         elif self._descriptor < 0 or self._error:
             if segment is not _END:
                 self._transmit(_RESET)
@@ -266,7 +283,8 @@ class Socket:
                 self._received += segment
             self.wake()
 
-    def _fail(self, number):
+    def fail(self, number):
+        """Let all further calls fail with an error."""
         self._error = self._error or number
         if self._descriptor >= 0:
             self.wake()

@@ -17,11 +17,12 @@ from proto.objects import (
 from proto.states import TaskState
 from tests.sim.node.machine import TASK_LABEL
 
-_HARMLESS = frozenset({"advance-clock", "rewind-clock", "reform", "rough"})
+_HARMLESS = frozenset({"advance-clock", "rewind-clock", "reform", "rough", "interrupt"})
 """These faults silence no node."""
 _STOPS = frozenset({"kill", "unplug", "restart", "reboot"})
 _OUTAGE_NODES_MIN = 3
-_OUTAGE_WAIT_SECONDS = 30.0
+_OUTAGE_WAIT_SECONDS = {"black-out": 16.0, "disconnect": 30.0}
+"""For so long the manual promises to wait for nodes that go silent together."""
 _DELAY_SHARE_MIN = 0.85
 
 
@@ -54,8 +55,9 @@ class Stability:
         faults = [f for f in cluster.list_recent_faults() if f.kind not in _HARMLESS]
         if "member" in cluster.features or cluster.was_locked():
             return True
-        if [f.kind for f in faults] == ["black-out"] and len(cluster.hosts) >= _OUTAGE_NODES_MIN:
-            return cluster.loop.time() > faults[0].began + _OUTAGE_WAIT_SECONDS
+        wait = len(faults) == 1 and _OUTAGE_WAIT_SECONDS.get(faults[0].kind)
+        if wait and len(cluster.hosts) >= _OUTAGE_NODES_MIN:
+            return cluster.loop.time() > faults[0].began + wait
         return any(fault.kind not in _STOPS or host in fault.hosts for fault in faults)
 
     def _is_needless(self, task):
