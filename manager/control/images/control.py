@@ -20,7 +20,7 @@ from manager.control.registry.deliveries import update_followers
 from manager.store import Store, Transaction, View
 from manager.store.imagecopies import REPORTED_MAX, copies_of, is_durable, managers_of
 from manager.store.imagehistory import find_by_digest, forget_image
-from manager.store.repositories import with_collection
+from manager.store.repositories import members, with_collection
 from proto.access.collections import ROOT
 from proto.errors import (
     DeniedError,
@@ -289,11 +289,20 @@ def _move_name(tx: Transaction, change: MoveName) -> None:
         )
     note_use(tx, change.collection)
     tx.update(replace(tag, collection=change.collection, is_set_by_user=False))
-    named = {
-        other.collection for other in tx.image_tags.find("image", image.id) if other.id != tag.id
-    }
-    kept = set(collections_of(image)) - {tag.collection}
-    tx.update(_in_collections(image, {*kept, *named, change.collection}))
+    for member in list(members(tx, image)):
+        paths = set(collections_of(member))
+        # An index takes along only the images that it has given access to.
+        if member is image or tag.collection in paths:
+            if not _is_named_in(tx, member, tag.collection):
+                paths.discard(tag.collection)
+            tx.update(_in_collections(member, {*paths, change.collection}))
+
+
+def _is_named_in(view: View, image: ClusterImage, collection: str) -> bool:
+    """Tell whether a collection has a name for an image, or for an index that lists it."""
+    digests = (image.id, *view.images.find_ids("image", image.id))
+    tags = (tag for digest in digests for tag in view.image_tags.find("image", digest))
+    return any(tag.collection == collection for tag in tags)
 
 
 def _in_collections(image: ClusterImage, paths: set[str]) -> ClusterImage:
