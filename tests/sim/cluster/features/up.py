@@ -67,7 +67,7 @@ class Up(Feature):
     def summarize(self, _manager):
         return sorted(
             (container.service, container.variables["EDITION"], _read_archive(file))
-            for container in self.cluster.list_running()
+            for container in self.cluster.list_running("up")
             for file in container.host.machine.runtime.files[container.config.id]
             if file.target == "/page"
         )
