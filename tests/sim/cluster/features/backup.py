@@ -332,7 +332,7 @@ class Backup(VolumeUser):
                 self.insist(self.run("backup-target drill --identity first.key"))
             case 3 if not self._is_relocated:
                 self._restore_removed()
-        if self._rehearsal == "aged":
+        if self._rehearsal == "aged" and not self._is_relocated:
             self._outdate_state()
         if self._rehearsal:
             rehearse_recovery(self, self._rehearsal)
