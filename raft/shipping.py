@@ -103,10 +103,11 @@ class Shipping(Shell):
             return
         storage.snapshot = writer.snapshot
         kept = 0 if storage.is_rotating else self._kept(index)
+        # Before anything can fail: a peer cannot be sent a snapshot that the storage has replaced.
+        self._guarded(lambda: self._core.compact(index, self._kept(index)))
         paths = await self._wal_thread.run(lambda: storage.take_droppable(kept))
         await thread.run(lambda: storage.remove_older(paths))
         await self._wal_thread.run(storage.drop_keys)
-        self._guarded(lambda: self._core.compact(index, self._kept(index)))
 
     def _kept(self, index: int) -> int:
         """Return how many entries up to a snapshot's index are kept for slow followers.

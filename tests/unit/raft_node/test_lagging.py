@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import itertools
 
 import pytest
 
-from proto.errors import UnavailableError
+from proto.errors import ResourceExhaustedError, UnavailableError
 from raft.core import Entries, encode
 from raft.core.messages import Append
 from raft.node import Settings
@@ -197,6 +198,28 @@ def test_what_a_peer_needs_is_kept_within_bounds(play, is_stuck):
             await leader.propose(b"on")
             await leader.snapshot()
             assert leader.node.snapshot_index - log.start == 5
+
+    play(story)
+
+
+def test_snapshot_is_sent_although_older_files_could_not_be_removed(play, monkeypatch):
+    """The core offered the replaced snapshot for ever, so that no peer could catch up."""
+
+    def fail(_segments):
+        raise OSError(errno.EIO, "Input/output error")
+
+    async def story(group):
+        group.settings = Settings(entries_kept=0)
+        leader = await group.form("abc")
+        group["c"].kill()
+        await leader.propose(b"first")
+        await leader.snapshot()
+        await leader.propose(b"second")
+        monkeypatch.setattr(leader.node._storage, "remove_older", fail)
+        with pytest.raises(ResourceExhaustedError):
+            await leader.snapshot()
+        await group["c"].restart()
+        assert (await group.agree())[-2:] == [b"first", b"second"]
 
     play(story)
 
