@@ -1,6 +1,7 @@
 """Nothing is disturbed without a reason: no node marked down, no task replaced or restarted."""
 
 import posixpath
+from functools import partial
 from typing import Any, NamedTuple
 
 from msgspec.structs import asdict
@@ -41,7 +42,7 @@ class Stability:
         cluster.on_change.append(self._see_change)
         for host in cluster.hosts.values():
             host.on_start.append(self._see_start)
-            host.on_exit.append(self._see_exit)
+            host.on_exit.append(partial(self._see_exit, host))
 
     def _see_change(self, old, new):
         if isinstance(old, Node) and new and old.status.state is not NodeState.DOWN:
@@ -57,7 +58,8 @@ class Stability:
             return True
         wait = len(faults) == 1 and _OUTAGE_WAIT_SECONDS.get(faults[0].kind)
         if wait and len(cluster.hosts) >= _OUTAGE_NODES_MIN:
-            return cluster.loop.time() > faults[0].began + wait
+            is_drained = node.spec.availability is NodeAvailability.DRAIN
+            return is_drained or cluster.loop.time() > faults[0].began + wait
         return any(fault.kind not in _STOPS or host in fault.hosts for fault in faults)
 
     def _is_needless(self, task):
@@ -93,9 +95,10 @@ class Stability:
         leader = self._cluster.find_leader()
         return leader.program, leader.store and leader.store.term
 
-    def _see_exit(self, config, _code):
+    def _see_exit(self, host, config, _code):
+        """A delay counts from the exit, by its node's clock."""
         task, slot, request = self._read_task(config)
-        if task:
+        if task and host.clock.offset >= self._cluster.find_leader().clock.offset:
             now = self._cluster.loop.time()
             self._exits[slot] = _Exit(task.id, now, request, self._identify_leadership())
 
