@@ -212,6 +212,7 @@ def test_snapshot_is_sent_although_older_files_could_not_be_removed(play, monkey
         group.settings = Settings(entries_kept=0)
         leader = await group.form("abc")
         group["c"].kill()
+        await asyncio.sleep(5.0)  # No entries are kept for a silent peer.
         await leader.propose(b"first")
         await leader.snapshot()
         await leader.propose(b"second")
