@@ -55,7 +55,7 @@ class Site(Feature):
         )
         cluster.wait(4)
         self._served_at, self._withdrawn, self._is_open = None, set(), True
-        self._is_rebalanced = False
+        self._is_rebalanced, self._replicas_min = False, 2
         for host in cluster.hosts.values():
             host.on_signal.append(partial(self._see_stop, host))
         cluster.repeat(0.25, self._visit)
@@ -64,6 +64,8 @@ class Site(Feature):
         if words[0] == "node" and {"drain", "pause"} & set(words):
             self._withdrawn.add(words[-1])
         self._is_rebalanced |= "--rebalance-joined" in words or "--all" in words
+        if words[-3:] == ["--replicas", "1", "site"]:
+            self._replicas_min = 1
 
     def _see_stop(self, host, config):
         service = config.name.partition(".")[0]
@@ -134,6 +136,8 @@ class Site(Feature):
         """Whatever has become of its updates, a version that has served returns by itself."""
         if failure := self._find_failure(list(cluster.hosts.values())):
             yield f"a site does not serve again by itself: {failure}"
+        if (count := sum(c.is_serving for c in cluster.list_running("site."))) < self._replicas_min:
+            yield f"a site does not get its replicas back by itself: it has {count}"
 
     def check(self, manager):
         cluster = self.cluster

@@ -24,6 +24,8 @@ _STOPS = frozenset({"kill", "unplug", "restart", "reboot"})
 _OUTAGE_NODES_MIN = 3
 _OUTAGE_WAIT_SECONDS = {"black-out": 16.0, "disconnect": 30.0}
 """For so long the manual promises to wait for nodes that go silent together."""
+_YOUNG_SECONDS = 10.0
+"""For so long after its start, a manager takes any outage for one of the power."""
 _DELAY_SHARE_MIN = 0.85
 
 
@@ -38,7 +40,7 @@ class Stability:
     """Watches all services and nodes of every story."""
 
     def __init__(self, cluster):
-        self._cluster, self._exits = cluster, {}
+        self._cluster, self._exits, self._began = cluster, {}, cluster.loop.time()
         cluster.on_change.append(self._see_change)
         for host in cluster.hosts.values():
             host.on_start.append(self._see_start)
@@ -58,6 +60,8 @@ class Stability:
             return True
         wait = len(faults) == 1 and _OUTAGE_WAIT_SECONDS.get(faults[0].kind)
         if wait and len(cluster.hosts) >= _OUTAGE_NODES_MIN:
+            if faults[0].began < self._began + _YOUNG_SECONDS:
+                wait = _OUTAGE_WAIT_SECONDS["black-out"]
             is_drained = node.spec.availability is NodeAvailability.DRAIN
             return is_drained or cluster.loop.time() > faults[0].began + wait
         return any(fault.kind not in _STOPS or host in fault.hosts for fault in faults)
