@@ -17,6 +17,7 @@ from manager.orchestrator.serving import (
     find_incumbent,
     find_predecessor,
     is_preflight,
+    needs_tentative_successor,
     outlasts_attempt,
 )
 from manager.orchestrator.update import config_of, is_dirty, is_paused, is_start_first
@@ -47,6 +48,7 @@ def mark_failed_attempts(draft: Draft) -> None:
 def review_tentative(draft: Draft) -> None:
     """Withdraw the tentative tasks of a paused or former update, and accept proven ones."""
     assert draft.service is not None
+    _mark_overtaken(draft)
     for task in _list_tentative(draft):
         is_alone = find_predecessor(draft, task) is None
         if _must_withdraw(draft, task, is_alone=is_alone):
@@ -59,6 +61,23 @@ def review_tentative(draft: Draft) -> None:
                 draft.set_tentative(task, is_tentative=False)
             else:
                 draft.wake(proven_at)
+
+
+def _mark_overtaken(draft: Draft) -> None:
+    """Mark the start-first successors of tasks that have begun to serve since they were created."""
+    assert draft.service is not None
+    status = draft.service.update_status
+    if not draft.keeps_serving or status is None or not status.state.is_active:
+        return
+    for task in list(draft.tasks()):
+        is_starting = task.status.state < task.desired_state is TaskState.RUNNING
+        if task.is_tentative or task.moved_from or not is_starting:
+            continue
+        old = find_predecessor(draft, task)
+        if old is None or old.status.state is not TaskState.RUNNING or not is_dirty(draft, old):
+            continue
+        if number_of(old) < number_of(task) and needs_tentative_successor(draft, old):
+            draft.set_tentative(task, is_tentative=True)
 
 
 def _list_tentative(draft: Draft) -> list[Task]:
