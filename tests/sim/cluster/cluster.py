@@ -34,12 +34,13 @@ CALM_SECONDS = 30.0
 
 @dataclass
 class Fault:
-    """A fault that has begun; `managers` are the hosts that were managers then."""
+    """A fault that has begun; `managers` are those of that time, `seconds` its story's."""
 
     kind: str
     hosts: list
     managers: list
     began: float
+    seconds: float
     ended: float = math.inf
 
 
@@ -136,10 +137,10 @@ class Cluster(Trace):
         ]
 
     @contextlib.contextmanager
-    def disturb(self, kind, hosts=()):
+    def disturb(self, kind, hosts=(), seconds=0.0):
         """Record a fault that lasts as long as the block; without hosts, it concerns all."""
         managers = [host for host in self.hosts.values() if host.store]
-        fault = Fault(kind, list(hosts or self.hosts.values()), managers, self.loop.time())
+        fault = Fault(kind, list(hosts or self.hosts.values()), managers, self.loop.time(), seconds)
         self.faults.append(fault)
         self.note(f"{kind} begins", on=[host.name for host in hosts])
         yield

@@ -123,7 +123,12 @@ class _Runtime(machine.Runtime):
 class _Network(machine.Network):
     def __init__(self, owner, address):
         super().__init__(owner)
-        self._address = address
+        self._address, self.paused_until = address, 0.0
+
+    def check(self, when):
+        """A daemon that wakes up first completes the change of ports that it had begun."""
+        if asyncio.get_running_loop().time() > self.paused_until + 1:
+            super().check(when)
 
     def confine(self, _container, _collection):
         """Filter nothing: there are no packets."""

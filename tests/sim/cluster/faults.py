@@ -109,6 +109,7 @@ async def pause(cluster, seconds, host):
     """Send the daemon SIGSTOP."""
     if host.program:
         cluster.loop.pause(host.program, seconds)
+        host.machine.network.paused_until = cluster.loop.time() + seconds
         await asyncio.sleep(seconds)
 
 

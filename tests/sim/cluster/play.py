@@ -131,7 +131,7 @@ class Player:
         cluster = self._cluster
         await asyncio.sleep(delay)
         hosts = [cluster.find_leader() if n == "leader" else cluster.hosts[n] for n in names]
-        with cluster.disturb(kind, hosts):
+        with cluster.disturb(kind, hosts, seconds):
             await FAULTS[kind](cluster, seconds, *hosts)
 
     def finish(self):

@@ -294,6 +294,8 @@ class Backup(VolumeUser):
     def repair_services(self, manager):
         self.host, schedules = manager, "--schedule '0 0 1 7 *' --drill-schedule off"
         self.insist(self.do_set(schedules, "--recipient first.key.pub --stall-timeout 30m"))
+        if self.run("service inspect -f {{.ID}} backup_db").code:
+            self.insist(self.do_deploy("pause"))
 
     def check(self, manager):
         self.host = manager

@@ -1,5 +1,6 @@
 """Nothing is disturbed without a reason: no node marked down, no task replaced or restarted."""
 
+import math
 import posixpath
 from functools import partial
 from typing import Any, NamedTuple
@@ -22,10 +23,14 @@ _HARMLESS = frozenset({"advance-clock", "rewind-clock", "reform", "rough", "inte
 """These faults silence no node."""
 _STOPS = frozenset({"kill", "unplug", "restart", "reboot"})
 _OUTAGE_NODES_MIN = 3
+_OUTAGE_SECONDS_MIN = 5.0
+"""After a shorter one, the nodes that return in time have not been silent."""
 _OUTAGE_WAIT_SECONDS = {"black-out": 16.0, "disconnect": 30.0}
 """For so long the manual promises to wait for nodes that go silent together."""
 _YOUNG_SECONDS = 10.0
 """For so long after its start, a manager takes any outage for one of the power."""
+_EVICTION_SECONDS = 5.0
+"""So long after a change of a node, tasks may still leave the nodes that they must not use."""
 _DELAY_SHARE_MIN = 0.85
 
 
@@ -41,12 +46,15 @@ class Stability:
 
     def __init__(self, cluster):
         self._cluster, self._exits, self._began = cluster, {}, cluster.loop.time()
+        self._node_changed_at = -math.inf
         cluster.on_change.append(self._see_change)
         for host in cluster.hosts.values():
             host.on_start.append(self._see_start)
             host.on_exit.append(partial(self._see_exit, host))
 
     def _see_change(self, old, new):
+        if isinstance(old, Node) and new and (old.spec, old.role) != (new.spec, new.role):
+            self._node_changed_at = self._cluster.loop.time()
         if isinstance(old, Node) and new and old.status.state is not NodeState.DOWN:
             if new.status.state is NodeState.DOWN and not self._may_be_down(new):
                 self._cluster.violate(f"a healthy node is marked down: {new.name}")
@@ -60,6 +68,8 @@ class Stability:
             return True
         wait = len(faults) == 1 and _OUTAGE_WAIT_SECONDS.get(faults[0].kind)
         if wait and len(cluster.hosts) >= _OUTAGE_NODES_MIN:
+            if faults[0].kind == "disconnect" and faults[0].seconds < _OUTAGE_SECONDS_MIN:
+                return True
             if faults[0].began < self._began + _YOUNG_SECONDS:
                 wait = _OUTAGE_WAIT_SECONDS["black-out"]
             is_drained = node.spec.availability is NodeAvailability.DRAIN
@@ -71,6 +81,8 @@ class Stability:
         view = self._cluster.committed
         service = view.services.get(task.service_id)
         if not (service and service.update_status and service.update_status.state.is_active):
+            return False
+        if self._cluster.loop.time() < self._node_changed_at + _EVICTION_SECONDS:
             return False
         spec = _find_spec(view, task)
         if task.spec_version == service.spec_version or _has_swapped_files(task, spec):
