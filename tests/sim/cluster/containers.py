@@ -123,7 +123,12 @@ class _Runtime(machine.Runtime):
 class _Network(machine.Network):
     def __init__(self, owner, address):
         super().__init__(owner)
-        self._address, self.paused_until = address, 0.0
+        self._address, self.paused_until, self.update_seconds = address, 0.0, 0.0
+
+    async def update(self, update):
+        if self.update_seconds:
+            await asyncio.sleep(self.update_seconds)
+        await super().update(update)
 
     def check(self, when):
         """A daemon that wakes up first completes the change of ports that it had begun."""

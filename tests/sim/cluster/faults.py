@@ -128,6 +128,13 @@ async def slow_disk(_cluster, seconds, host):
     host.disk.slow_seconds = 0.0
 
 
+async def slow_kernel(_cluster, seconds, host):
+    """Let each change of the networks take seconds, as with a huge ruleset."""
+    host.machine.network.update_seconds = host.machine.rng.choice((1, 7))
+    await asyncio.sleep(seconds)
+    host.machine.network.update_seconds = 0.0
+
+
 async def fill_disk(_cluster, seconds, host):
     """Leave no room for the Raft log and the certificates."""
     host.disk.limit(0)
@@ -173,7 +180,7 @@ FAULTS = {
     fault.__name__.replace("_", "-"): fault
     for fault in (
         *(cut, isolate, kill, unplug, black_out, restart, reboot, pause),
-        *(disconnect, lag, reset, interrupt),
+        *(disconnect, lag, reset, interrupt, slow_kernel),
         *(slow_cpu, slow_disk, fill_disk, fail_disk, rough, advance_clock, rewind_clock),
     )
 }

@@ -352,7 +352,7 @@ class Backup(VolumeUser):
         self.await_writer(_LOG)
         node = self.databases.writers[_LOG]
         self.insist(self.run("stack rm --detach=false backup"))
-        self.cluster.wait(2)
+        self.cluster.wait(5)  # The removal of the container may need three attempts.
         self.insist(self.run(f"volume rm --node {node} {_LOG}"))
         self.insist(self.do_restore(_LOG, "last"))
         self.insist(self.do_deploy("pause"))

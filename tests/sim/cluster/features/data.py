@@ -49,6 +49,10 @@ class Data(Feature):
         for host in self.cluster.hosts.values():
             host.on_start.append(partial(self._see_start, host))
 
+    def record(self, _words, outcome):
+        if "on one node" in outcome.errors:
+            self.cluster.reach("the volumes of a service are on two nodes")
+
     def _see_start(self, host, config):
         service = config.name.partition(".")[0]
         for mount in config.mounts if service in _NAMES else ():
@@ -62,8 +66,6 @@ class Data(Feature):
         self._names = sorted(set(names) & set(_NAMES))
         for name in self._names:
             options = "-d --no-resolve-image --force --replicas 1 --image web:3"
-            if "on one node" in self.cluster.require(manager, f"service ps --no-trunc {name}"):
-                self.cluster.reach("the volumes of a service are on two nodes")
             template = self.cluster.inspect_service(manager, name)["Spec"]["TaskTemplate"]
             for mount in template["ContainerSpec"].get("Mounts", [])[1:]:
                 options += f" --mount-rm {mount['Target']}"

@@ -19,7 +19,9 @@ from proto.objects import (
 from proto.states import TaskState
 from tests.sim.node.machine import TASK_LABEL
 
-_HARMLESS = frozenset({"advance-clock", "rewind-clock", "reform", "rough", "interrupt"})
+_HARMLESS = frozenset(
+    {"advance-clock", "rewind-clock", "reform", "rough", "interrupt", "slow-kernel"}
+)
 """These faults silence no node."""
 _STOPS = frozenset({"kill", "unplug", "restart", "reboot"})
 _OUTAGE_NODES_MIN = 3
