@@ -130,7 +130,7 @@ async def slow_disk(_cluster, seconds, host):
 
 async def slow_kernel(_cluster, seconds, host):
     """Let each change of the networks take seconds, as with a huge ruleset."""
-    host.machine.network.update_seconds = host.machine.rng.choice((1, 7))
+    host.machine.network.update_seconds = host.machine.rng.choice((1, 7, 7))
     await asyncio.sleep(seconds)
     host.machine.network.update_seconds = 0.0
 

@@ -38,6 +38,8 @@ class Site(Feature):
                 *(f"service update -d {steer}", f"{_UPDATE} --replicas {rng.randint(1, 4)}"),
                 f"service {rng.choice(('rollback', 'restart', 'rebalance'))} -d",
             )
+            if rng.random() < 0.1:
+                yield f"after 0 slow-kernel {rng.choice(hosts)} for 20"
             yield f"{rng.choice(managers)}$ {rng.choice((update, update, *others))} site"
             if rng.random() < 0.15:
                 kind = rng.choice(("unplug", "isolate", "reboot"))
