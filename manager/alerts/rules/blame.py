@@ -42,7 +42,7 @@ class Blame:
         )
 
     def _find_twin(self, key: ServiceID) -> Incident | None:
-        """Return the service that the same deployment took down, if its alert stands for this one."""
+        """Return the service that the same deployment took down, if its alert covers this one."""
         other = self._suspects.get(self.deployments.get(key, ServiceID("")))
         if other is None or not other.is_down:
             return None
