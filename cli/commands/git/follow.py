@@ -18,6 +18,7 @@ from cli.output.views import Listing, inspect
 from cli.parsing.flags import Flag, Flags, unsigned
 from cli.program import Console, Spec
 from cli.signin.prompts import secrets_from_stdin
+from proto.deployments import gitwire
 from proto.deployments.gitwire import DEPLOYED, SOURCES_PATH, UNCHANGED
 from proto.units.durations import parse_positive_duration
 
@@ -79,12 +80,17 @@ def _redeploy(console: Console, flags: Flags, arguments: list[str]) -> None:
     query = {"force": "1" if flags.is_on("force") else None}
     source = console.engine.post(stack_path(checked_name(arguments[0]), "redeploy"), query=query)
     if not flags.is_on("detach"):
-        _await_deployment(console, source)
+        _await_deployment(console, source, is_due=True)
 
 
-def _await_deployment(console: Console, source: Any) -> None:
-    """Show the deployment that a request has asked for, if it has."""
-    stack, is_due = source["Stack"], source["Pending"]
+def _await_deployment(console: Console, source: Any, *, is_due: bool = False) -> None:
+    """Show the deployment that a request has asked for, if it has.
+
+    The leader may have begun it before it has answered the request; it is then no longer pending.
+    """
+    stack, last = source["Stack"], source["LastDeployment"]
+    is_begun = last and (last["Cause"], last["State"]) == (gitwire.FOLLOW, gitwire.RUNNING)
+    is_due = is_due or source["Pending"] or is_begun
     while source["Pending"]:
         if source["State"] == "awaiting-takeover":
             raise CommandError("this restored cluster deploys nothing until it has taken over")
