@@ -153,6 +153,7 @@ class Host:
             system.create_socket: loop.network.create_socket,
             system.create_socket_pair: loop.network.create_pair,
             system.duplicate_socket: lambda original: original.dup(),
+            system.pause_thread: lambda _seconds: None,
             system.read_hostname: lambda: self.name,
         }
 

@@ -84,7 +84,9 @@ class Member(Feature):
             cluster.require(lost[0].name, f"backup --recipient {key}.pub {file}")
         for host in lost:
             self._give_up(host.name)
-            cluster.require(host.name, "leave --force")
+            # A container from a time of faults may resist two attempts to remove it.
+            if all(cluster.run(host.name, "leave --force").code for _ in range(2)):
+                cluster.require(host.name, "leave --force")
         if self._disaster == "forces":
             cluster.require(leader.name, "init --force-new-cluster")
             cluster.reach("a new cluster is forced")
