@@ -17,7 +17,7 @@ from manager.orchestrator.plan import is_wanted, slot_of
 from manager.proxy.overlap import starts_first
 from manager.store.history import has_served
 from proto.objects import Task, UpdateState
-from proto.services.restarts import is_ended_by_itself, is_replaced
+from proto.services.restarts import has_crashed_again, is_ended_by_itself, is_replaced
 from proto.services.updates import UPDATE_FAILED
 from proto.states import TaskState
 from scheduler import Difference, difference_of
@@ -45,15 +45,14 @@ def needs_tentative_successor(draft: Draft, task: Task) -> bool:
     assert service is not None
     if not draft.keeps_serving or draft.rules.is_job or service.is_one_off:
         return False
-    return (
-        task.is_tentative
-        or task.status.state is TaskState.RUNNING
-        or task.spec_version == service.served_version
-        or any(
-            row.spec_version == task.spec_version and has_served(service, row, draft.now)
-            for row in draft.rows(slot_of(task))
-        )
-    )
+    is_running = task.status.state is TaskState.RUNNING
+    if task.is_tentative or is_running or task.spec_version == service.served_version:
+        return True
+    rows = (row for row in draft.rows(slot_of(task)) if row.spec_version == task.spec_version)
+    started = [row for row in rows if row.status.running_at]
+    if started and not has_crashed_again(started[-1]):
+        return True  # One early end, as in a reboot, does not show that the version is broken.
+    return any(has_served(service, row, draft.now) for row in started)
 
 
 def has_replicated_data(draft: Draft, task: Task) -> bool:

@@ -43,6 +43,12 @@ def is_ended_by_itself(task: Task) -> bool:
     return task.status.state in _BY_ITSELF
 
 
+def has_crashed_again(task: Task) -> bool:
+    """Tell whether a task has ended by itself, not with its node, and its predecessor failed."""
+    has_crashed = is_ended_by_itself(task) and NOT_MONITORED not in task.status.err
+    return has_crashed and task.attempts is not None and task.attempts.failures > 0
+
+
 def is_replaced(newest: Task, policy: RestartPolicy) -> bool:
     """Tell whether a slot's newest task, which is not to run any more, is followed by another.
 

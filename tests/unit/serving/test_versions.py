@@ -7,6 +7,7 @@ from manager.control.update_orders import UpdateOrder
 from manager.store.history import history_of
 from proto.errors import PreconditionError
 from proto.objects import (
+    NANOSECONDS,
     EndpointSpec,
     GlobalMode,
     NetworkAttachmentConfig,
@@ -18,6 +19,7 @@ from proto.objects import (
     ReplicatedVolume,
     UpdateConfig,
 )
+from proto.states import TaskState
 from tests.unit.serving.conftest import app, reserve
 
 FIRST = UpdateConfig(order="start-first")
@@ -111,6 +113,33 @@ async def test_successor_counts_on_what_the_old_task_frees(world, update):
     assert world.events == []
     await world.lose_tasks()
     assert world.list_running("db") == ["2"]
+
+
+@pytest.mark.parametrize("how", ["crash", "stop", "down"])
+@pytest.mark.parametrize("order", ["stop-first", "start-first"])
+async def test_version_lost_within_its_monitoring_time_returns(world, order, how):
+    """The next version fits on no node, before and after its update pauses."""
+    update = UpdateConfig(order=order, monitor_ns=86_400 * NANOSECONDS)
+    await world.deploy(app("web", "1", update=update))
+    await world.deploy(app("web", "2", update=update, resources=reserve(5)))
+    await world.lose_tasks(how)
+    assert world.list_running("web") == ["1"]
+    world.now += 600
+    await world.settle()
+    assert world.read_status("web").startswith("update paused")
+    await world.lose_tasks(how)
+    assert world.list_running("web") == ["1"]
+
+
+async def test_version_that_keeps_crashing_does_not_return(world):
+    """Its fix is restarted instead, and serves once its own trouble is over."""
+    await world.deploy(app("web", "crashes", update=FIRST))
+    world.ends["fixed"] = TaskState.FAILED
+    await world.deploy(app("web", "fixed", update=FIRST))
+    del world.ends["fixed"]
+    world.now += 120
+    await world.settle()
+    assert world.list_running("web") == ["fixed"]
 
 
 async def test_fixed_address_is_handed_over_and_given_back(world):

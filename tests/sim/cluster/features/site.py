@@ -139,8 +139,7 @@ class Site(Feature):
         if failure := self._find_failure(list(cluster.hosts.values())):
             yield f"a site does not serve again by itself: {failure}"
         count = sum(container.is_serving for container in cluster.list_running("site."))
-        # A second fault can hit a slot whose new version has not run for the monitoring time.
-        if count < self._replicas_min and sum(f.kind != "reform" for f in cluster.faults) <= 1:
+        if count < self._replicas_min:
             yield f"a site does not get its replicas back by itself: it has {count}"
 
     def check(self, manager):
