@@ -189,7 +189,11 @@ class PeerProgress:
 
     def lost(self) -> None:
         """Note that the connection broke; the peer gets only heartbeats until it answers."""
-        self.to_probe()
+        if self.stance is Stance.PROBE:
+            # `match` is still 0 at a new leader. Going back to it would send a needless snapshot.
+            self._is_waiting = False
+        else:
+            self.to_probe()
         self.is_lost = True
 
     def to_probe(self) -> None:

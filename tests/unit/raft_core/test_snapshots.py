@@ -37,6 +37,23 @@ def offering(group):
     return leader
 
 
+def test_a_new_leader_sends_no_snapshot_to_a_peer_that_was_only_unreachable(group):
+    """The peer has all that the leader has compacted, but has not said so in this term."""
+    cores = group(3)
+    cores.elect(1).propose([b"x"] * 4)
+    cores.settle()
+    cores.tick(2)
+    cores.isolate(3)
+    cores.cores[1].transfer_leader(RaftID(2))
+    cores.settle()
+    leader = cores.cores[2]
+    assert leader.is_leader
+    leader.compact(6, 0)
+    leader.unreachable(THREE)
+    leader.step(HeartbeatReply(THREE, RaftID(2), leader.term, leader._round))
+    assert [type(message) for message in sent_to(leader, THREE)] == [Append]
+
+
 def test_the_newest_snapshot_stays(group):
     """An older one, or the same again, drops nothing and takes nobody's place."""
     leader = group(1).elect(1)
