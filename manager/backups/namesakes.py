@@ -77,13 +77,20 @@ def _bind_user(tx: Transaction, row: BackupSet, user: VolumeUser) -> None:
 
 def list_lost(view: View, sets: Sequence[BackupSet], own: Sequence[BackupSet]) -> list[BackupSet]:
     """Return the sets of lost nodes that a restore onto the node of `own` may mean instead."""
-    is_own_used = any(row.is_present and is_bound_set(view, row) for row in own)
+    used = [row for row in own if row.is_present and is_bound_set(view, row)]
     return [
         row
         for row in sets
         if not is_up(view, row.node_id) and list_services(view, row)
-        if any(user.slot for user in row.users) and (is_bound_set(view, row) or not is_own_used)
+        if any(user.slot for user in row.users)
+        if is_bound_set(view, row) or all(_has_replaced(view, other, row) for other in used)
     ]
+
+
+def _has_replaced(view: View, new: BackupSet, old: BackupSet) -> bool:
+    """Tell whether a volume may be the empty one that a service got when a node was removed."""
+    is_later = all(entry.taken_at <= new.volume_created_at for entry in old.entries)
+    return old.node_id not in view.nodes and is_later
 
 
 def list_existing(view: View, name: str, collection: str) -> list[LocalVolume]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Sequence
+from typing import NoReturn
 
 from msgspec.structs import replace
 
@@ -219,7 +220,10 @@ def _choose_backup(
     if choice.backup_id:
         return _find_entry(rows, choice)
     if on_node and node is not None and is_up(view, node.id):
-        _refuse_lost_namesakes(list_lost(view, rows, on_node), on_node)
+        if lost := list_lost(view, rows, on_node):
+            _refuse_namesakes([*lost, *on_node])
+    elif not on_node and len({row.node_id for row in rows}) > 1 and node is not None:
+        _refuse_namesakes(rows)
     missing = _describe_missing(choice)
     row = _choose_one(on_node or rows, choice.name, missing)
     entry = find_last_good(row.entries, choice.before)
@@ -233,15 +237,14 @@ def _choose_backup(
     return row, entry
 
 
-def _refuse_lost_namesakes(lost: Sequence[BackupSet], own: Sequence[BackupSet]) -> None:
-    """`--node` names the source or the destination, and here it could be either."""
-    if lost:
-        choices = "; ".join(
-            f"--id {entry.id[:12]} for that of {row.node_name}, from {rfc3339(int(entry.taken_at))}"
-            for row in (*lost, *own)
-            for entry in [find_last_good(row.entries) or row.entries[-1]]
-        )
-        raise InvalidError(f"several volumes named {own[0].name} have backups: add {choices}")
+def _refuse_namesakes(rows: Sequence[BackupSet]) -> NoReturn:
+    """Ask for the source, where `--node` may name the destination."""
+    choices = "; ".join(
+        f"--id {entry.id[:12]} for that of {row.node_name}, from {rfc3339(int(entry.taken_at))}"
+        for row in rows
+        for entry in [find_last_good(row.entries) or row.entries[-1]]
+    )
+    raise InvalidError(f"several volumes named {rows[0].name} have backups: add {choices}")
 
 
 def _choose_destination(view: View, row: BackupSet) -> Node:

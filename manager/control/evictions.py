@@ -126,7 +126,7 @@ def warn_of_removal(view: View, node: Node) -> list[str]:
     if emptied:
         warnings.append(
             f"node {node.name} has the local volumes of {_name(view, emptied)}: the tasks start "
-            "elsewhere with empty volumes"
+            "elsewhere with empty volumes; swarm volume backups lists what you can restore"
         )
     return warnings
 

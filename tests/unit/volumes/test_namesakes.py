@@ -12,28 +12,29 @@ from manager.backups.requests import plan_restore
 from manager.backups.sets import find_set, record_volume
 from manager.replication.local import find_source
 from proto.errors import ConflictError, InvalidError
-from proto.objects import BackupEntry, BackupSet, NodeState, VolumeUser
+from proto.objects import BackupEntry, BackupSet, Node, NodeState, VolumeUser
 from proto.volumes.backupwire import VolumeChoice
 from tests.unit.backups.conftest import KEYS, TARGET
 from tests.unit.volumes.conftest import VolumeWorld, service
 from worker.copying.messages import VolumeFacts
 
 
-def describe(world, name="rows"):
+def describe(world, name="rows", created_at=1.0):
     """Return what a node reports that has a task of db in its history."""
     users = (VolumeUser(world.service("db").id, 1, "/data0"),)
-    return VolumeFacts(name=name, created_at=1.0, collection="/", users=users)
+    return VolumeFacts(name=name, created_at=created_at, collection="/", users=users)
 
 
-async def back_up(world, node, name="rows"):
+async def back_up(world, node, name="rows", created_at=1.0):
     """Record a backup whose ID is the node's."""
+    facts = describe(world, name, created_at)
 
     def store(tx):
         if not len(tx.table(BackupSet)):
             settings.store_target(tx, TARGET, KEYS, world.rng)
             tx.update(replace(tx.table(BackupSet).get("cluster"), entries=(BackupEntry("state"),)))
-        record_volume(tx, tx.nodes.get(node), describe(world, name), world.rng)
-        row = find_set(tx, node, describe(world, name))
+        record_volume(tx, tx.nodes.get(node), facts, world.rng)
+        row = find_set(tx, node, facts)
         tx.update(replace(row, entries=(BackupEntry(node, tx.now, "pause"),), foreign=()))
 
     await world.store.update(store)
@@ -107,6 +108,27 @@ async def test_restore_after_node_rm_goes_to_the_service(world):
     with pytest.raises(ConflictError, match="have a new volume on m1"):
         await restore(world, node="w1")
     assert await restore(world) == ("w2", "m1")
+
+
+@pytest.mark.parametrize("node", ["m1", "w1"])
+async def test_restore_after_node_rm_does_not_take_the_backup_of_the_empty_volume(world, node):
+    """The user means `--node` as the destination, as before the removal."""
+    for place in ("w2", ""):
+        await world.deploy(service("db", "rows", on=place))
+    await back_up(world, "w2")
+    await world.control.nodes.remove("w2", force=True)
+    await world.settle()
+    await back_up(world, "m1", created_at=world.now)
+    with pytest.raises(InvalidError, match="--id w2 for that of w2"):
+        await restore(world, node=node)
+    assert await restore(world, backup_id="w2") == ("w2", "m1")
+
+
+async def test_restore_needs_no_id_beside_the_leftover_of_a_removed_node(world):
+    """The service had left that volume before."""
+    await leave_namesake(world)
+    await world.store.update(lambda tx: tx.delete(Node, "m1"))
+    assert await restore(world, node="w1") == ("w1", "w1")
 
 
 async def test_restore_to_an_existing_name_fills_that_volume(world):
