@@ -17,7 +17,7 @@ from engine.requests import backend_of
 from manager.store import View
 from manager.store.replicated import find_volume
 from manager.store.volumes.rows import get_volume, list_volume_users
-from manager.store.volumes.usage import describe_use
+from manager.store.volumes.usage import LEFT_BEHIND, VolumeUse, describe_use, is_left_copy
 from proto.objects import LocalVolume, ReplicatedVolume, VolumeContent
 from proto.objects.replication import REPLICATED_DRIVER
 from worker.options.mounts import ANONYMOUS_LABEL
@@ -42,6 +42,8 @@ async def add_use(request: web.Request, listed: list[Json], silent: Sequence[str
         shared = find_volume(view, name) if volume.get("Driver") == REPLICATED_DRIVER else None
         row = shared or get_volume(view, volume["NodeID"], name)
         use = describe_use(view, row, partial(rights.knows, "service"))
+        if shared is not None and is_left_copy(view, shared, volume["NodeID"]):
+            use = VolumeUse(state=LEFT_BEHIND)
         return volume | {"Use": msgspec.to_builtins(use)}
 
     return await asyncio.to_thread(lambda: list(map(describe, (*listed, *list_silent()))))

@@ -13,6 +13,8 @@ from manager.store.volumes import rows
 from proto.objects import LocalVolume, ReplicatedVolume, Service, VolumeContent, ownership_of
 from proto.volumes.volumereports import derive_volume_id
 
+LEFT_BEHIND = "left behind"
+
 
 class VolumeUse(msgspec.Struct, frozen=True, rename="pascal"):
     """The member `Use` of a volume in the list of all nodes.
@@ -39,9 +41,16 @@ def describe_use(
         use = msgspec.structs.replace(use, origin=row.origin, used_at=format_last_use(row))
         if not users and row.bindings:
             users = [(b.service_name, b.collection or row.collection) for b in row.bindings]
-            use = msgspec.structs.replace(use, state="left behind")
+            use = msgspec.structs.replace(use, state=LEFT_BEHIND)
     names = {name for name, collection in users if is_known(collection)}
     return msgspec.structs.replace(use, services=tuple(sorted(names)))
+
+
+def is_left_copy(view: View, row: ReplicatedVolume, node_id: str) -> bool:
+    """Tell whether what a node has under a volume's name is a copy from a former cluster."""
+    node = view.nodes.get(node_id)
+    is_reported = node is not None and row.name in node.description.left_copies
+    return is_reported and node_id not in row.members
 
 
 def _list_users(view: View, row: LocalVolume | ReplicatedVolume) -> list[Service]:

@@ -11,6 +11,7 @@ from manager.replication.observations import Observations
 from manager.replication.operations import add_standby
 from manager.replication.problems import check_volumes
 from manager.store.replicated import find_pin, store_volume
+from manager.store.volumes.usage import is_left_copy
 from proto.errors import InUseError, InvalidError, PreconditionError
 from proto.objects import (
     Mount,
@@ -321,6 +322,16 @@ def test_removal_of_the_node_with_the_last_copy_warns(story):
     story.run(lambda tx: tx.delete(Node, "w1"))
     warnings = warn_of_removal(story.view, story.view.nodes.get("w2"))
     assert "the replicated volume db has no other copy, and is lost" in warnings
+
+
+def test_copy_from_a_former_cluster_is_not_the_volume_of_its_name(story):
+    """`volume ls --all-nodes` must not show it as in use."""
+    start(story)
+    for node in story.view.nodes:
+        changed = replace(node, description=replace(node.description, left_copies=("db",)))
+        story.run(lambda tx, changed=changed: tx.update(changed))
+    found = [is_left_copy(story.view, story.find("db"), key) for key in ("w1", "w2", "w3")]
+    assert found == [False, False, True]
 
 
 def test_doctor_and_a_removal_name_the_writes_that_a_failover_left(story):
