@@ -166,7 +166,8 @@ class RemovedError(DeniedError):
         """Name the node and the remedy; `is_known` says that its removal is on record."""
         what = "was removed from" if is_known else "is not in"
         super().__init__(
-            f"node {node_id} {what} this cluster: run swarm leave on it, then join again"
+            f"node {node_id} {what} this cluster: run swarm leave on it (on a manager, with "
+            "--force), then join again"
         )
         self.node_id = node_id
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from cli.errors import CommandError, DaemonError
@@ -42,7 +43,8 @@ class JobFollower:
         deadline = self._console.monotonic + OUTAGE_SECONDS_MAX
         while True:
             try:
-                return self._console.engine.get(path)
+                with self._report_interruption():
+                    return self._console.engine.get(path)
             except (CommandError, DaemonError) as error:
                 is_final = isinstance(error, DaemonError) and error.status < 500  # noqa: PLR2004 -- HTTP
                 if is_final or self._console.monotonic > deadline:
@@ -67,7 +69,16 @@ class JobFollower:
     def wait(self) -> None:
         """Pause until the next look, for longer as the jobs take longer."""
         seconds = (self._console.monotonic - self._started) / 100
-        time.sleep(min(max(seconds, _POLL_SECONDS_MIN), _POLL_SECONDS_MAX))
+        with self._report_interruption():
+            time.sleep(min(max(seconds, _POLL_SECONDS_MIN), _POLL_SECONDS_MAX))
+
+    @contextlib.contextmanager
+    def _report_interruption(self) -> Iterator[None]:
+        try:
+            yield
+        except KeyboardInterrupt:
+            self._console.warn("Operation continuing in background.")
+            raise
 
 
 def follow_jobs(console: Console, jobs: Sequence[Any], *, is_detached: bool) -> None:

@@ -168,7 +168,7 @@ def _warn_of_former(console: Console, former: StoredContext, host: str, user: st
     if (former.host, description) != (host, _description(user)):
         console.warn(
             f"WARNING! This has replaced a context for another user or host ({former.host}), "
-            "whose certificate was not revoked. Its user or an administrator can do that with: "
+            "whose certificate may still be valid. Its user or an administrator can revoke it: "
             f"swarm client revoke {_client_of(former)}"
         )
 

@@ -162,6 +162,19 @@ def test_command_says_what_its_job_waits_for():
     assert lines == ["db: b", "db: d"]
 
 
+def test_interrupted_command_says_that_the_work_goes_on():
+    """It still ends as an interrupted one."""
+
+    def interrupt(_path):
+        raise KeyboardInterrupt
+
+    lines = []
+    console = SimpleNamespace(monotonic=0, warn=lines.append, engine=SimpleNamespace(get=interrupt))
+    with pytest.raises(KeyboardInterrupt):
+        JobFollower(console).fetch("/jobs")
+    assert lines == ["Operation continuing in background."]
+
+
 @pytest.mark.parametrize(("folder", "signs"), [("locks", 0), ("data", 1)])
 async def test_requests_for_locks_are_no_progress(folder, signs):
     """Restic renews its lock while a dump hangs."""
