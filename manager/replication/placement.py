@@ -73,6 +73,9 @@ def place_standbys(
         for node_id in (key for key in common if key not in (*row.members, *row.former)):
             if not seen.is_refused(row, node_id):
                 return add_standby(row, node_id)
+    present = (standby.node_id for standby in good if is_up(view, standby.node_id))
+    if len(good) > wanted and not all(_is_known(row, key, seen) for key in present):
+        return row  # Otherwise the standby that reports last would be the one to stay.
     good.sort(
         key=lambda standby: (
             standby.node_id not in common,
@@ -142,3 +145,8 @@ def _is_irreplaceable(row: ReplicatedVolume, node_id: NodeID, seen: Observations
     if report is None or owner is None or not report.is_settled:
         return True
     return not set(report.snapshots) <= set(owner.snapshots)
+
+
+def _is_known(row: ReplicatedVolume, node_id: NodeID, seen: Observations) -> bool:
+    report = seen.find_report(row, node_id, row.serial)
+    return report is not None and report.is_settled

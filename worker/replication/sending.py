@@ -70,6 +70,7 @@ class Link:
         self._clock = copy.host.clock
         self._is_due, self._is_lease_due = asyncio.Event(), asyncio.Event()
         self._error, self._failing_since = "", 0.0
+        self._has_broken = self._keeps_error = False
         self._hurried_rounds, self._is_ahead = 0, False
         self._sent_bytes = 0
         self._refused_parents: set[str] = set()
@@ -77,7 +78,7 @@ class Link:
 
     @property
     def is_failing(self) -> bool:
-        """Whether the last attempt to send has failed."""
+        """Whether the last attempt to send has failed, and no promising one is under way."""
         return bool(self._error)
 
     def report(self) -> LinkReport:
@@ -145,6 +146,8 @@ class Link:
             try:
                 async with self._connect(is_for_leases=False) as peer:
                     is_connected = True
+                    if not self._keeps_error:  # A first copy may take hours, and is no failure.
+                        self._error = ""
                     with self._groups.register_link(self._copy, self.node_id, self._is_due):
                         while True:
                             began = self._clock.monotonic()
@@ -154,6 +157,9 @@ class Link:
             except (SwarmError, OSError) as error:
                 self._note_failure(reason_of(error))
                 is_rejected = is_connected and not isinstance(error, UnavailableError)
+                # A transfer that is rejected or breaks twice counts as failing until one succeeds.
+                self._keeps_error |= is_rejected or (is_connected and self._has_broken)
+                self._has_broken |= is_connected
             pause = backoff.next_seconds()
             await _wait(self._is_due, FAILED_TRANSFER_SECONDS if is_rejected else pause)
 
@@ -168,6 +174,7 @@ class Link:
 
     async def _end_round(self, seconds: float) -> None:
         row, self._error = self._copy.row, ""
+        self._has_broken = self._keeps_error = False
         is_hurried = row.successor == self.node_id and not row.is_closed
         self._hurried_rounds = self._hurried_rounds + 1 if is_hurried else 0
         is_short = seconds < AHEAD_SECONDS or self._hurried_rounds >= AHEAD_ROUNDS_MAX

@@ -122,6 +122,18 @@ def test_absent_standby_is_replaced_and_keeps_its_data_until_it_returns(story):
     assert story.find("db").members == ("w1", "w3")
 
 
+def test_late_report_of_a_surplus_standby_does_not_cost_the_older_one_its_copy(story):
+    """A failed move has left it, and it may still lack snapshots."""
+    start(story)
+    story.reports["w3", "db"] = {"is_settled": False}
+    story.run(lambda tx: store_volume(tx, add_standby(story.find("db"), "w3")))
+    story.settle()
+    assert story.find("db").members == ("w1", "w2", "w3")
+    del story.reports["w3", "db"]
+    story.settle()
+    assert story.find("db").members == ("w1", "w2")
+
+
 def test_standby_with_unsent_writes_is_never_dropped(story):
     """Not even if fewer copies are wanted."""
     start(story)

@@ -1,5 +1,6 @@
 """A database on replicated volumes moves, fails over, and returns to snapshots."""
 
+import asyncio
 import contextlib
 import itertools
 import json
@@ -85,6 +86,7 @@ class Replica(VolumeUser):
                 f"forget {number}": 1,
                 f"clone {rng.choice((number, 'now'))} {rng.choice(('keep', 'rm'))}": 2,
                 "convert": 1,
+                f"grow {rng.choice((20, 70))}": 2,
                 f"fill {node} {rng.choice((5, 40))}": 1,
                 f"wrong {rng.choice(_WRONG)}": 2,
                 rng.choice(("look", "adopt")): 2,
@@ -120,7 +122,12 @@ class Replica(VolumeUser):
         return self._btrfs.models | self._kernels.list_models(host)
 
     def list_programs(self, host):
-        return self.databases.equip(host) | {"btrfs": self._btrfs.run, "tar": run_tar}
+        return self.databases.equip(host) | {"btrfs": self._btrfs.run, "tar": self._run_tar}
+
+    async def _run_tar(self, process):
+        if "--create" not in process.command:
+            await asyncio.sleep(self._btrfs.whole_seconds)
+        return await run_tar(process)
 
     def _note_state(self, view):
         """See what the API would show: the IDs of snapshots, and the loss of each promotion."""
@@ -227,6 +234,10 @@ class Replica(VolumeUser):
         if (name, option, has_failed) == (_DATA, "max-loss=none", 0):
             self._is_automatic = False
 
+    def do_grow(self, seconds):
+        """Until the faults end, the volumes are so large that a first copy takes this long."""
+        self._btrfs.whole_seconds = float(seconds)
+
     def do_look(self):
         for line in ("volume ls", f"volume snapshot ls {_DATA}", "doctor"):
             self.cluster.run(self.host, line)
@@ -332,7 +343,7 @@ class Replica(VolumeUser):
         return outcome
 
     def repair_services(self, manager):
-        self.host = manager
+        self.host, self._btrfs.whole_seconds = manager, 0.0
         if "!=none" not in str(self.cluster.inspect_service(manager, "replica_db")["Spec"]):
             self.insist(self.do_deploy())
 

@@ -54,6 +54,7 @@ class Btrfs:
 
     Attributes:
         full: the directories below which they have no room for another snapshot's data.
+        whole_seconds: how much longer a snapshot without a parent takes to arrive.
         models: for `Feature.list_models`.
     """
 
@@ -63,7 +64,7 @@ class Btrfs:
             itertools.count(),
             {},
         )
-        self.full = []
+        self.full, self.whole_seconds = [], 0.0
         self.models = {Image._format: lambda image, size: space.extend_file(image._file, size)}
 
     @contextlib.contextmanager
@@ -153,7 +154,7 @@ class Btrfs:
         if parent and not any(parent in {f.uuid, f.received_uuid} for f in present):
             raise OSError("cannot find parent subvolume")
         facts = self._create_subvolume(root / name)
-        await asyncio.sleep(self._transfer_seconds)
+        await asyncio.sleep(self._transfer_seconds + (0 if parent else self.whole_seconds))
         if not self._measure(root)[1]:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         for folder in folders:
