@@ -73,6 +73,17 @@ def place_standbys(
         for node_id in (key for key in common if key not in (*row.members, *row.former)):
             if not seen.is_refused(row, node_id):
                 return add_standby(row, node_id)
+    return _drop_surplus(view, row, good, common, seen)
+
+
+def _drop_surplus(
+    view: View,
+    row: ReplicatedVolume,
+    good: list[VolumeStandby],
+    common: list[NodeID],
+    seen: Observations,
+) -> ReplicatedVolume:
+    wanted = row.settings.copies - 1
     present = (standby.node_id for standby in good if is_up(view, standby.node_id))
     if len(good) > wanted and not all(_is_known(row, key, seen) for key in present):
         return row  # Otherwise the standby that reports last would be the one to stay.
