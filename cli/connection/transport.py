@@ -311,7 +311,8 @@ class Engine:
         if self.host.startswith("ssh://") and isinstance(error, (ClosedError, ConnectionError)):
             return CommandError(
                 f"Cannot connect to the swarm daemon at {self.host}. Check that you can log in "
-                "with ssh, and that `swarm version` works for that user."
+                "with ssh, and that `swarm version` works for that user (with Docker, `docker "
+                "version`)."
             )
         if isinstance(error, PermissionError):
             return CommandError(

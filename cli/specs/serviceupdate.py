@@ -8,6 +8,7 @@ is replaced.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -149,9 +150,17 @@ def _lists(new: Spec, container: Spec, flags: Flags) -> None:
             _sorted_list(at(container, "DNSConfig"), field, name, flags)
     if flags.has_any("constraint-add", "constraint-rm"):
         placement = at(new, "TaskTemplate", "Placement")
+        removed = set(map(_strip_constraint, flags.many("constraint-rm")))
+        present = placement.get("Constraints") or []
+        placement["Constraints"] = [c for c in present if _strip_constraint(c) not in removed]
         _sorted_list(placement, "Constraints", "constraint", flags)
     if flags.has_any("placement-pref-add", "placement-pref-rm"):
         _preferences(at(new, "TaskTemplate", "Placement"), flags)
+
+
+def _strip_constraint(text: str) -> str:
+    """Return a constraint without the spaces around its operator, which mean nothing."""
+    return "".join(part.strip() for part in re.split("([=!]=)", text, maxsplit=1))
 
 
 def _sorted_list(owner: Spec, field: str, name: str, flags: Flags) -> None:

@@ -32,6 +32,21 @@ def test_a_port_is_removed_by_its_target(present: object, value: str, left: obje
     assert new["EndpointSpec"]["Ports"] == left
 
 
+@pytest.mark.parametrize(
+    ("words", "left"),
+    [
+        (["--constraint-rm=a==b c"], ["a != b c"]),
+        (["--constraint-rm=a==bc"], ["a != b c", "a == b c"]),
+        (["--constraint-rm=a == b c", "--constraint-add=a==b c"], ["a != b c", "a==b c"]),
+    ],
+)
+def test_a_constraint_is_removed_with_any_spaces_around_its_operator(words, left):
+    """Those in its value count."""
+    spec = {"TaskTemplate": {"Placement": {"Constraints": ["a == b c", "a != b c"]}}}
+    new = update_spec(spec, parse(words, UPDATE)[0], References())
+    assert new["TaskTemplate"]["Placement"]["Constraints"] == left
+
+
 def test_the_choice_of_a_canary_is_a_label() -> None:
     """Other labels stay."""
     flags, _ = parse(["--update-canary=false"], UPDATE)
