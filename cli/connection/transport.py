@@ -16,10 +16,13 @@ from typing import IO, Any, Self, TypeAlias
 from cli.connection.endpoint import DaemonAddress, connection_with, endpoint_of
 from cli.connection.http import ClosedError, Connection, HttpError, Response
 from cli.errors import CommandError, DaemonError
+from proto.clock import SystemClock
 
 API_VERSION = "1.56"
 CHUNK_BYTES = 1 << 16
 CONNECT_SECONDS_MAX = 20.0
+_IDLE_SECONDS_MAX = 30.0
+"""For how long a connection is reused. The daemon closes it after 75 s, and many proxies sooner."""
 ERROR_BYTES_MAX = 1 << 20
 BAD_REQUEST = 400
 # Source: RFC 7234, 5.5.1.
@@ -102,6 +105,7 @@ class Engine:
         self.unreachable_nodes = ""
         self._warn = warn
         self._connection: Connection | None = None
+        self._clock, self._used_at = SystemClock(), 0.0
         version = os.environ.get("SWARM_API_VERSION") or os.environ.get("DOCKER_API_VERSION")
         self._prefix = f"/v{(version or API_VERSION).removeprefix('v')}" if is_versioned else ""
 
@@ -152,6 +156,7 @@ class Engine:
         try:
             response = self._send(method, path, query, data, sent)
             text = response.read()
+            self._used_at = self._clock.wall()
             self.unreachable_nodes = response.header("swarm-unreachable-nodes")
             self._note_staleness(response)
             if response.is_last:
@@ -270,6 +275,9 @@ class Engine:
         self, method: str, path: str, query: Query, body: bytes | None, headers: dict[str, str]
     ) -> Response:
         address = self._address(path, query)
+        # The time of day also passes while a laptop sleeps.
+        if abs(self._clock.wall() - self._used_at) > _IDLE_SECONDS_MAX:
+            self.close()
         if self._connection is not None:
             try:
                 self._connection.send(method, address, body, headers)

@@ -99,6 +99,7 @@ def run_command(loop, host, line, bundle=None, text=""):
         mock.patch("cli.connection.endpoint._tls_context", _create_tls_context),
         mock.patch("cli.connection.endpoint._connect_unix", connect),
         mock.patch("cli.program.SystemClock", return_value=host.clock),
+        mock.patch("cli.connection.transport.SystemClock", return_value=host.clock),
         mock.patch("time.sleep", lambda seconds: wait(asyncio.sleep(seconds))),
         # It would run git, and sleep for as long as that takes.
         mock.patch("proto.version._CHECKOUT", host.config.state_dir / "no checkout"),

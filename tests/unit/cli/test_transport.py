@@ -19,7 +19,9 @@ from cli import main
 from cli.connection.endpoint import DaemonAddress
 from cli.connection.transport import Engine, decoded, filters, quoted
 from cli.errors import CommandError, DaemonError
+from engine.server import KEEPALIVE_SECONDS_MAX
 from manager.authority.root import create_root
+from proto.clock import SystemClock
 
 Answer = Callable[[socket.socket], None]
 
@@ -104,6 +106,16 @@ def test_a_write_is_not_repeated(serve: Callable[..., str]) -> None:
     engine.get("/a")
     with pytest.raises(CommandError, match="lost the connection"):
         engine.post("/b", {})
+    engine.close()
+
+
+def test_a_write_after_a_long_build_takes_a_new_connection(serve, monkeypatch):
+    """The daemon has closed the idle one by then."""
+    engine = Engine(serve(replying(b"[1]"), replying(b"[2]")))
+    monkeypatch.setattr(SystemClock, "wall", lambda _: 1000.0)
+    engine.get("/a")
+    monkeypatch.setattr(SystemClock, "wall", lambda _: 1000.0 + KEEPALIVE_SECONDS_MAX / 2)
+    assert engine.post("/b", {}) == [2]
     engine.close()
 
 
