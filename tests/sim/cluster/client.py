@@ -6,11 +6,15 @@ import io
 import os
 import shlex
 import socket
+import sys
+import time
 from typing import NamedTuple
 from unittest import mock
 
-from cli import main
+from cli import main, program
+from cli.connection import endpoint, transport
 from cli.connection.endpoint import _tls_context
+from proto import version
 
 from .loop import NO_CHECK_TIME
 
@@ -66,6 +70,19 @@ def _create_tls_context(daemon):
     return context
 
 
+@contextlib.contextmanager
+def _set_variables(variables):
+    """`mock.patch.dict` would write the whole environment again, for each command."""
+    former = {name: os.environ[name] for name in variables if name in os.environ}
+    os.environ.update(variables)
+    try:
+        yield
+    finally:
+        for name in variables:
+            del os.environ[name]
+        os.environ.update(former)
+
+
 def run_command(loop, host, line, bundle=None, text=""):
     """Run `swarm LINE` on a host, or with a client's bundle against its API port."""
     seconds, rng = TIMEOUT_SECONDS, host.machine.rng
@@ -95,16 +112,16 @@ def run_command(loop, host, line, bundle=None, text=""):
         return _BlockingSocket(loop, target, wait)
 
     with (
-        mock.patch("socket.create_connection", connect),
-        mock.patch("cli.connection.endpoint._tls_context", _create_tls_context),
-        mock.patch("cli.connection.endpoint._connect_unix", connect),
-        mock.patch("cli.program.SystemClock", return_value=host.clock),
-        mock.patch("cli.connection.transport.SystemClock", return_value=host.clock),
-        mock.patch("time.sleep", lambda seconds: wait(asyncio.sleep(seconds))),
+        mock.patch.object(socket, "create_connection", connect),
+        mock.patch.object(endpoint, "_tls_context", _create_tls_context),
+        mock.patch.object(endpoint, "_connect_unix", connect),
+        mock.patch.object(program, "SystemClock", lambda: host.clock),
+        mock.patch.object(transport, "SystemClock", lambda: host.clock),
+        mock.patch.object(time, "sleep", lambda seconds: wait(asyncio.sleep(seconds))),
         # It would run git, and sleep for as long as that takes.
-        mock.patch("proto.version._CHECKOUT", host.config.state_dir / "no checkout"),
-        mock.patch("sys.stdin", io.TextIOWrapper(io.BytesIO(text.encode()))),
-        mock.patch.dict(os.environ, variables),
+        mock.patch.object(version, "_CHECKOUT", host.config.state_dir / "no checkout"),
+        mock.patch.object(sys, "stdin", io.TextIOWrapper(io.BytesIO(text.encode()))),
+        _set_variables(variables),
         contextlib.redirect_stdout(_Output()) as output,
         contextlib.redirect_stderr(_Output()) as errors,
     ):

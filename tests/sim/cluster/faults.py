@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from collections import Counter
 from functools import partial
 
 _CALLBACK_SECONDS = 0.002
@@ -13,7 +14,7 @@ def _cut_links(cluster, links):
     directions = [(source.address, target.address) for source, target in links if source != target]
     cuts.update(directions)
     yield
-    cuts.subtract(directions)
+    cuts -= Counter(directions)
 
 
 async def cut(cluster, seconds, source, target):

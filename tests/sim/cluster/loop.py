@@ -5,6 +5,7 @@ asyncio's own transports, TLS and servers run on it unchanged, and so does aioht
 
 import asyncio
 import contextvars
+import functools
 import heapq
 import itertools
 import socket
@@ -71,6 +72,7 @@ class ClusterLoop(VirtualLoop):
         self._substitutes = {}
         self._numbers = itertools.count()
         self._turns_at_once = 0
+        self.create_future = functools.partial(asyncio.Future, loop=self)
 
     get_debug = bool
 
@@ -98,7 +100,9 @@ class ClusterLoop(VirtualLoop):
 
     def after(self, seconds, callback, *arguments):
         """Call a function later, whatever becomes of the present program."""
-        return self.call_later(seconds, callback, *arguments, context=self.outside)
+        handle = _Handle(callback, arguments, self.outside, self._virtual.now + seconds)
+        heapq.heappush(self._scheduled, (handle.due, next(self._numbers), handle))
+        return handle
 
     def pause(self, program, seconds):
         """Hold a program's callbacks back, as SIGSTOP does."""
@@ -146,11 +150,10 @@ class ClusterLoop(VirtualLoop):
             clock.now, self._turns_at_once = timers[0][0], 0
 
     def _run_ready(self):
-        ready, held = self._ready, self._held
+        ready, held, dead, costs = self._ready, self._held, self._dead, self.costs
         for _ in range(len(ready)):
             handle = ready.popleft()
-            program = handle.context.get(PROGRAM, 0)
-            if handle.callback is None or program in self._dead:
+            if handle.callback is None or (program := handle.context.get(PROGRAM, 0)) in dead:
                 continue
             if program in held:
                 held[program][handle] = handle
@@ -159,8 +162,8 @@ class ClusterLoop(VirtualLoop):
                 handle.context.run(handle.callback, *handle.arguments)
             except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 -- fails the run
                 self.call_exception_handler({"message": "in a callback", "exception": error})
-            if program in self.costs:
-                self._debts[program] = self._debts.get(program, 0.0) + self.costs[program]
+            if program in costs:
+                self._debts[program] = self._debts.get(program, 0.0) + costs[program]
                 if self._debts[program] > _DEBT_SECONDS_MAX:
                     self.pause(program, self._debts.pop(program))
 

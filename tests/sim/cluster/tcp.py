@@ -61,7 +61,8 @@ class Network:
 
     def is_open(self, first, second):
         """Tell whether packets pass in both directions."""
-        return self.passes(first, second) and self.passes(second, first)
+        is_whole = not self.off and not self.cuts
+        return is_whole or (self.passes(first, second) and self.passes(second, first))
 
     def draw_delay(self, source, target):
         """Return how long a packet takes."""
@@ -198,7 +199,7 @@ class Socket:
         if not self._received and not self._has_ended:
             raise _create_error(self._error or errno.EAGAIN)
         data = bytes(self._received[:size])
-        if not flags & socket.MSG_PEEK:
+        if not (flags and flags & socket.MSG_PEEK):
             del self._received[:size]
         return data
 
