@@ -319,21 +319,31 @@ class _Client:
                 is_stuck = challenge.status == "processing" and not is_resumed
                 is_new = found.status == "pending" and (challenge.status == "pending" or is_stuck)
                 if kind == "dns-01":
-                    stack.enter_context(self._record(host, challenge.token, is_new=is_new))
+                    stack.callback(self._publish_record(host, challenge.token, is_new=is_new))
                 if is_new:
                     self._post(challenge.url, {})
-            for seconds in self._polls():
-                found = msgspec.json.decode(self._post(url).content, type=_Authorization)
-                if found.status != "pending" or (found.problem and seconds >= FAILING_SECONDS_MAX):
-                    break
+            try:
+                found = self._await_validation(url)
+            except (OSError, errors.Error):
+                # The server may still look for the record. The resumed order removes it.
+                if found.status == "pending" and not self._is_rejection():
+                    stack.pop_all()
+                raise
         if found.status == "valid":
             return ""
         # ZeroSSL leaves a failed validation pending, so resuming that order would never end.
         state = "still pending" if found.status == "pending" else found.status
         return f"the challenge {kind} was not passed: {found.problem or f'it is {state}'}"
 
-    @contextlib.contextmanager
-    def _record(self, host: str, token: str, *, is_new: bool) -> Iterator[None]:
+    def _await_validation(self, url: str) -> _Authorization:
+        for seconds in self._polls():
+            found = msgspec.json.decode(self._post(url).content, type=_Authorization)
+            if found.status != "pending" or (found.problem and seconds >= FAILING_SECONDS_MAX):
+                break
+        return found
+
+    def _publish_record(self, host: str, token: str, *, is_new: bool) -> Callable[[], None]:
+        """Publish a new challenge's record; return the function that removes it."""
         from manager.controllers.certificates.dns01 import change_record  # noqa: PLC0415 -- HTTP-01 does not need dnspython
 
         settings = self._job.settings.dns
@@ -342,13 +352,14 @@ class _Client:
         if is_new:
             change_record(settings, host, value, is_present=True)
             time.sleep(settings.wait_seconds)
-        try:
-            yield
-        finally:
+
+        def remove() -> None:
             try:
                 change_record(settings, host, value, is_present=False)
             except ProviderError as error:
                 self._report(Warned(error.message))
+
+        return remove
 
     def failure(self, error: Exception) -> Failed:
         """Explain an exception of `run`."""
