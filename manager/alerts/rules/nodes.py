@@ -26,7 +26,8 @@ def _describe_volumes(situation: Situation, node: Node) -> tuple[str, str]:
         return "", ""
     from manager.alerts.rules import replication  # noqa: PLC0415 -- only with such volumes
 
-    return replication.describe_stranded_volumes(situation.view, node)
+    stranded, remedy = replication.describe_stranded_volumes(situation.view, node)
+    return f"{stranded} {replication.describe_failovers(situation.view, node)}".strip(), remedy
 
 
 def _list_dependents(situation: Situation, hit: list[Health]) -> dict[str, str]:

@@ -36,7 +36,7 @@ def _find_volume_problems(situation: Situation) -> Iterable[Condition]:
         return ()
     from manager.alerts.rules import replication  # noqa: PLC0415 -- only with such volumes
 
-    return replication.find_volume_problems(situation)
+    return (*replication.find_volume_problems(situation), *replication.find_failovers(situation))
 
 
 def _find_following_problems(situation: Situation) -> Iterable[Condition]:

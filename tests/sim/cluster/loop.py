@@ -98,6 +98,12 @@ class ClusterLoop(VirtualLoop):
         self._graveyard += [task for task in self._tasks_of.pop(program, ()) if not task.done()]
         self._dead.add(program)
 
+    def close(self):
+        """Release the transports of killed programs, which would warn when they are collected."""
+        for transport in self._transports.values():
+            transport._sock = None
+        super().close()
+
     def after(self, seconds, callback, *arguments):
         """Call a function later, whatever becomes of the present program."""
         handle = _Handle(callback, arguments, self.outside, self._virtual.now + seconds)

@@ -1,0 +1,39 @@
+"""One alert tells of the writes that an automatic fail-over may have lost."""
+
+import pytest
+
+from .cluster import open_cluster
+from .play import Player
+
+
+@pytest.mark.parametrize(
+    ("fault", "command", "rules"),
+    [
+        ("unplug n2 for 18", "", ["volume-failed-over"]),
+        ("isolate n2 for 18", "", ["volume-failed-over"]),
+        ("unplug n2 for 900", "node rm n2", ["volume-failed-over"]),
+        ("unplug n2 for 60", "", ["node-down"]),
+        ("unplug n2 for 1", "", []),
+        ("reboot n2 for 18", "", []),
+    ],
+)
+def test_possible_loss_is_paged_once(fault, command, rules):
+    """A new leader does not repeat it, and a clean shutdown loses nothing."""
+    with open_cluster(1) as cluster:
+        tell = Player(cluster).perform
+        tell("cluster 1 2 replica pager")
+        tell("replica n1 convert")
+        cluster.require("n1", "volume migrate replica_data n2")
+        cluster.wait(10)
+        tell(f"after 0 {fault}")
+        cluster.wait(16)
+        if command:
+            cluster.require("n1", command)
+            del cluster.hosts["n2"]
+        tell("after 80 restart n1 for 0.3")
+        cluster.wait(110)
+        messages = cluster.features["pager"]._messages.values()
+        alerts = [message["Alert"] for message in messages if message["Status"] == "firing"]
+        assert [alert["Rule"] for alert in alerts] == rules
+        for alert in alerts:
+            assert "The fail-over of replica_data" in alert["Summary"] + alert["Affects"]
