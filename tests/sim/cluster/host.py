@@ -47,13 +47,14 @@ class Host:
         program: the running daemon's number in the loop; 0 while there is none.
         free_share: how much of the disk is free.
         is_user_impatient: whether commands are interrupted soon after their start.
+        is_firewalled: whether it cannot order certificates, as the manual advises for a trial.
         opened: what the daemon holds, and is closed when it ends.
         on_start: functions that get the configuration of each container that starts.
         on_signal: the same for each that is sent a signal.
         on_exit: the same for each that ends, with its exit code.
     """
 
-    free_share, is_user_impatient = 0.5, False
+    free_share, is_user_impatient, is_firewalled = 0.5, False, False
 
     def __init__(self, cluster, number):
         self._cluster, self._loop = cluster, cluster.loop

@@ -11,6 +11,8 @@ from .database import list_volumes, read_writes
 class _Spare(Host):
     """`found` has the content with which each volume's first task has started."""
 
+    is_firewalled = True
+
     def __init__(self, cluster, number):
         super().__init__(cluster, number)
         self.clock.offset, self.found = cluster.find_leader().clock.offset, {}

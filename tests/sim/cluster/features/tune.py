@@ -68,6 +68,8 @@ class Tune(Feature):
         faults = [fault for fault in cluster.list_recent_faults() if fault.kind != "rough"]
         if [fault.kind for fault in faults] != ["unplug"] or (fault := faults[0]).ended <= now:
             return
+        if fault.hosts[0].address not in cluster.loop.network.off:
+            return  # The end of another fault has started it.
         period = max(seconds for at, seconds in self._periods if at > fault.began - 2)
         has_quorum = 2 * len(set(fault.managers) - set(fault.hosts)) > len(fault.managers)
         if has_quorum and now > fault.began + 3 * period + _SPARE_SECONDS:

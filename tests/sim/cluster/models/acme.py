@@ -24,6 +24,7 @@ from josepy.b64 import b64decode, b64encode
 from manager.controllers.certificates import acmeclient, dns01, program
 from manager.controllers.certificates.messages import Job, Ordered
 from pki.chain import to_pem
+from proto.world import get_world
 from tests.sim.cluster.models import requesting
 from tests.sim.cluster.models.threads import run_blocking, wait_for
 from tests.sim.cluster.outside import Outage
@@ -136,7 +137,8 @@ class Authority:
             yield
 
     async def _handle(self, request):
-        if await self.outage.refuses():
+        host = getattr(get_world(), "host", None)
+        if (host and host.is_firewalled) or await self.outage.refuses():
             return 503, "Service Unavailable", {}
         kind, _, name = request.path_url[1:].partition("/")
         if request.method == "POST":

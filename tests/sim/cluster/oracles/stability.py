@@ -27,6 +27,8 @@ _STOPS = frozenset({"kill", "unplug", "restart", "reboot"})
 _OUTAGE_NODES_MIN = 3
 _OUTAGE_SECONDS_MIN = 5.0
 """After a shorter one, the nodes that return in time have not been silent."""
+_SLOW_OUTAGE_SECONDS_MIN = 20.0
+"""The same after an earlier fault, which may have lengthened the timeouts."""
 _OUTAGE_WAIT_SECONDS = {"black-out": 16.0, "disconnect": 30.0}
 """For so long the manual promises to wait for nodes that go silent together."""
 _YOUNG_SECONDS = 10.0
@@ -70,13 +72,17 @@ class Stability:
             return True
         wait = len(faults) == 1 and _OUTAGE_WAIT_SECONDS.get(faults[0].kind)
         if wait and len(cluster.hosts) >= _OUTAGE_NODES_MIN:
-            if faults[0].kind == "disconnect" and faults[0].seconds < _OUTAGE_SECONDS_MIN:
+            if faults[0].kind == "disconnect" and self._is_brief(faults[0]):
                 return True
             if faults[0].began < self._began + _YOUNG_SECONDS:
                 wait = _OUTAGE_WAIT_SECONDS["black-out"]
             is_drained = node.spec.availability is NodeAvailability.DRAIN
             return is_drained or cluster.loop.time() > faults[0].began + wait
         return any(fault.kind not in _STOPS or host in fault.hosts for fault in faults)
+
+    def _is_brief(self, outage):
+        is_first = all(f is outage or f.kind in _HARMLESS for f in self._cluster.faults)
+        return outage.seconds < (_OUTAGE_SECONDS_MIN if is_first else _SLOW_OUTAGE_SECONDS_MIN)
 
     def _is_needless(self, task):
         """Tell whether an update has stopped a task for another that will be the same."""
