@@ -69,7 +69,12 @@ def outlasts_attempt(draft: Draft, incumbent: Task) -> bool:
     """
     service, is_stale = draft.service, draft.versions.is_stale
     assert service is not None
-    is_open = service.update_status is None or service.update_status.state is UpdateState.UPDATING
+    status = service.update_status
+    is_open = status is None or status.state is UpdateState.UPDATING
+    # A rollback may lead to a version that cannot run, but must not revive the one that failed.
+    if status is not None and status.state is UpdateState.ROLLBACK_STARTED:
+        is_proven = incumbent.spec_version == service.served_version
+        is_open = is_proven or has_served(service, incumbent, draft.now)
     if not is_open or has_replicated_data(draft, incumbent) or not is_stale(incumbent.spec_version):
         return False
     is_broken = is_ended_by_itself(incumbent) and not incumbent.status.running_at
