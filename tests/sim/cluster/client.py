@@ -108,6 +108,9 @@ def run_command(loop, host, line, bundle=None, text=""):
         address = f"https://{host.address}:8443"
         variables["SWARM_TOKEN"] = (bundle / "token").read_text()
 
+    def get_clock():
+        return host.clock
+
     def connect(target):
         return _BlockingSocket(loop, target, wait)
 
@@ -115,8 +118,8 @@ def run_command(loop, host, line, bundle=None, text=""):
         mock.patch.object(socket, "create_connection", connect),
         mock.patch.object(endpoint, "_tls_context", _create_tls_context),
         mock.patch.object(endpoint, "_connect_unix", connect),
-        mock.patch.object(program, "SystemClock", lambda: host.clock),
-        mock.patch.object(transport, "SystemClock", lambda: host.clock),
+        mock.patch.object(program, "SystemClock", get_clock),
+        mock.patch.object(transport, "SystemClock", get_clock),
         mock.patch.object(time, "sleep", lambda seconds: wait(asyncio.sleep(seconds))),
         # It would run git, and sleep for as long as that takes.
         mock.patch.object(version, "_CHECKOUT", host.config.state_dir / "no checkout"),

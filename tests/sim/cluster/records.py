@@ -2,6 +2,7 @@
 
 from collections import Counter
 
+from proto.objects import VolumeOperation
 from tests.sim.node import checks
 
 
@@ -30,8 +31,13 @@ class TransactionWatch(checks.Spy):
         self.publish(changes)
 
     def _has_node(self, task):
-        """A restore on another node gives up the tasks of one that is down."""
-        return super()._has_node(task) and not self._view.nodes.get(task.node_id).is_lost
+        """A restore gives up the tasks of a node that is down, and a move those that have ended."""
+        if not super()._has_node(task) or self._view.nodes.get(task.node_id).is_lost:
+            return False
+        is_running = any(c.config.name.endswith(task.id) for c in self._cluster.list_running())
+        return is_running or all(
+            o.source != task.node_id for o in self._view.table(VolumeOperation)
+        )
 
     def _check_times(self, _task):
         """Accept any: clocks jump."""

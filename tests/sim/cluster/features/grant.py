@@ -316,8 +316,12 @@ class Grant(Feature):
         assert outcome.code != 125, outcome.errors
         return outcome, was_calm and faults == len(cluster.faults)
 
+    def _is_stale(self, outcome):
+        """A manager without a quorum answers reads by the grants that it knows."""
+        return self._rights.has_withdrawals and "may be stale" in outcome.errors
+
     def _check_text(self, caller, line, action, outcome):
-        for place, path in _PLACES.items():
+        for place, path in () if self._is_stale(outcome) else _PLACES.items():
             text = outcome.output + outcome.errors * (f"grant-{place}" not in line)
             text = text.replace(f"grant-{place}-data is taken", "")  # A user has guessed that name.
             if f"grant-{place}" in text and not self._rights.allows(any, caller, action, path):
@@ -328,7 +332,7 @@ class Grant(Feature):
         may, must = (
             all(self._rights.allows(j, caller, *need) for need in needs) for j in (any, all)
         )
-        if not outcome.code and not may:
+        if not outcome.code and not may and not self._is_stale(outcome):
             self.cluster.violate(f"a user exceeds her grants: {caller}: {line}")
         if outcome.code and is_exact:
             is_known = self._rights.allows(any, caller, "", "/")

@@ -17,9 +17,11 @@ class Rights:
 
     def __init__(self):
         self.facts = defaultdict(lambda: {False})
+        self.has_withdrawals = False
 
     def record(self, fact, value, *, has_succeeded=True):
         """Take the effect of a command."""
+        self.has_withdrawals |= not value and True in self.facts[fact]
         self.facts[fact] = {value} | (set() if has_succeeded else self.facts[fact])
 
     def allows(self, judge, caller, action, collection):
