@@ -120,6 +120,8 @@ UNITS_LEVEL = 17
 """From this level on labels and options may have any duration or size of `proto/units`."""
 COMPOSE_LEVEL = 18
 """From this level on a stack can have Compose's meaning, and secrets can be variables."""
+UNCONFIRMED_LEVEL = 19
+"""From this level on a restored cluster asks its nodes whether they still have their volumes."""
 
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
@@ -284,6 +286,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
         ),
         worker_level_min=1,
     ),
+    19: FeatureLevel(additions=("LocalVolume.is_unconfirmed",), worker_level_min=1),
 }
 
 FEATURE_LEVEL = max(LEVELS)

@@ -27,7 +27,7 @@ def check_local_volumes(view: View) -> Iterator[Check]:
         f"{row.name} on {node.name}"
         for row in view.table(LocalVolume)
         if row.content is VolumeContent.MISSING and rows.list_volume_users(view, row)
-        if (node := view.nodes.get(row.node_id)) is not None
+        if not row.is_unconfirmed and (node := view.nodes.get(row.node_id)) is not None
     )
     if missing:
         what = f"These volumes of services are gone from their nodes: {some_of(missing)}."

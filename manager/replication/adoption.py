@@ -18,6 +18,7 @@ from manager.replication.placement import is_awaited
 from manager.store import Transaction, View
 from manager.store.backups import move_backup_set
 from manager.store.replicated import find_volume
+from manager.store.volumes.unconfirmed import forget_converted
 from proto.access.collections import ROOT
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError
 from proto.ids import NodeID
@@ -91,11 +92,11 @@ def request_adoption(
     former = parse_settings(copy.options)
     settings = parse_settings(change.options, former if vacant is None else vacant.settings)
     settings = replace(settings, size_bytes=max(settings.size_bytes, former.size_bytes))
-    if vacant is None:
-        replicated.refuse_local_name(tx, name)
-    else:
+    if vacant is not None:
         move_backup_set(tx, name, copy.created_at, vacant.owner, node.id)
         operations.mark_removed(tx, vacant)
+    elif not forget_converted(tx, name, copy.created_at, node.id):
+        replicated.refuse_local_name(tx, name)
     ownership = (vacant and vacant.ownership) or requests.describe_ownership(rights, collection)
     row = replicated.create_volume(
         tx,

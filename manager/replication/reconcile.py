@@ -12,6 +12,7 @@ from manager.replication.groups import Group, choose_node
 from manager.replication.observations import Observations
 from manager.replication.problems import find_problems
 from manager.store import Transaction, View
+from manager.store.backups import move_backup_set
 from manager.store.interruptions.successors import find_unrestartable
 from manager.store.replicated import MOVE_RETRY_SECONDS, is_up, store_volume
 from proto.ids import NodeID
@@ -48,7 +49,9 @@ def _record_reports(tx: Transaction, row: ReplicatedVolume, seen: Observations) 
     elif operation is not None:
         operations.end_operation(tx, operation, "the cluster's state was restored", is_failed=True)
     elif not row.is_removed:
-        store_volume(tx, facts.adopt_report(row, later))
+        adopted = store_volume(tx, facts.adopt_report(row, later))
+        if adopted.owner != row.owner:
+            move_backup_set(tx, row.name, row.volume_created_at, row.owner, adopted.owner)
 
 
 def _advance_operation(

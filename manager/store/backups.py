@@ -75,6 +75,7 @@ def move_backup_set(
         ):
             continue
         for other in list(sets.find("volume", (destination, name))):
-            if other.volume_created_at == row.volume_created_at and not other.entries:
+            is_twin = other.id != row.id and other.volume_created_at == row.volume_created_at
+            if is_twin and not other.entries:
                 tx.delete(BackupSet, other.id)  # That node has reported its copy meanwhile.
         tx.update(replace(row, node_id=destination, node_name=node.name, is_present=True))

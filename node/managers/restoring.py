@@ -28,7 +28,7 @@ from proto.address import MANAGER_PORT, join_port
 from proto.clock import Clock
 from proto.errors import ConflictError, DeniedError
 from proto.levels import RESTORE_LEVEL
-from proto.objects import ApiToken, BackupKeys, ClientCertificate, JoinTokens, Node
+from proto.objects import ApiToken, BackupKeys, ClientCertificate, JoinTokens, LocalVolume, Node
 from proto.world import get_world
 
 PROBES_MAX = 256
@@ -119,6 +119,10 @@ async def restore(
         from manager.backups import settings  # noqa: PLC0415 -- only with a target
 
         await store.update(settings.mark_restored)
+    if volumes := [row.id for row in view.table(LocalVolume) if row.node_id in view.nodes]:
+        from manager.store.volumes.unconfirmed import mark_unconfirmed  # noqa: PLC0415 -- only with volumes
+
+        await store.batch(volumes, mark_unconfirmed)
     await store.batch(view.clients, lambda tx, client: tx.delete(ClientCertificate, client.id))
     await store.batch(view.tokens, lambda tx, token: tx.delete(ApiToken, token.id))
     services = store.view().services

@@ -54,6 +54,7 @@ class LocalVolume(Stored, frozen=True):
         used_at: when a task last started or ended on it, or it was restored or filled.
         origin: the backup or node that its content came from, in words.
         target: the path of an anonymous volume in its container; "" for a named one.
+        is_unconfirmed: whether only a restored state of the cluster says that it is here.
     """
 
     id: str
@@ -69,6 +70,7 @@ class LocalVolume(Stored, frozen=True):
     origin: str = ""
     target: str = ""
     bindings: tuple[VolumeBinding, ...] = ()
+    is_unconfirmed: bool = False
 
     @property
     def node_id(self) -> NodeID:

@@ -53,6 +53,8 @@ def note_status(tx: Transaction, old: Task, new: Task) -> None:
     service = replace(tx.services.get(new.service_id) or Service(id=new.service_id), spec=spec)
     if len(spec.task.container.mounts) > TRANSACTION_CHANGES_MAX:
         tx.allow_parts()
+    if is_first and new.desired_state > TaskState.RUNNING:
+        _join_sharers(tx, service, new)
     for bound in list_task_volumes(tx, spec, new):
         places = {row.id for row in _list_held(tx, service, bound)}
         if is_started and (places or _has_successor_elsewhere(tx, new)):
@@ -75,6 +77,19 @@ def _has_successor_elsewhere(tx: Transaction, task: Task) -> bool:
         and other.node_id != task.node_id
         for other in tx.tasks.find("slot", (task.service_id, task.slot))
     )
+
+
+def _join_sharers(tx: Transaction, service: Service, late: Task) -> None:
+    """Bind an unbound slot where it was replaced, if other services have its volume there."""
+    for other in tx.tasks.find("slot", (late.service_id, late.slot)) if late.slot else ():
+        is_elsewhere = other.node_id != late.node_id and other.node_id in tx.nodes
+        if not is_elsewhere or other.created_at <= late.created_at:
+            continue
+        volumes = list(list_task_volumes(tx, service.spec, other))
+        users = {user.id for bound in volumes for user in rows.list_volume_users(tx, bound.volume)}
+        if users - {service.id} and not any(_list_held(tx, service, bound) for bound in volumes):
+            for bound in volumes:
+                bind_slot(tx, service, bound)
 
 
 def _note_use(tx: Transaction, volume: LocalVolume) -> None:
@@ -126,7 +141,9 @@ def bind_slot(
         has_run=not is_planned or any(binding.has_run and binding.slots for binding in own),
     )
     if row.content is VolumeContent.MISSING:
-        row = replace(row, content=VolumeContent.UNKNOWN, volume_created_at=0.0)
+        row = replace(
+            row, content=VolumeContent.UNKNOWN, volume_created_at=0.0, is_unconfirmed=False
+        )
     if own != [binding]:
         others = [other for other in row.bindings if other not in own]
         removed = [other for other in others if not tx.services.count("name", other.service_name)]
@@ -206,4 +223,6 @@ def record_content(tx: Transaction, volume: LocalVolume, created_at: float, orig
     if tx.feature_level >= VOLUMES_LEVEL:
         bindings = tuple(binding for binding in volume.bindings if binding.slots)
         row = replace(volume, bindings=bindings, content=VolumeContent.DATA, used_at=tx.now)
-        put_volume(tx, replace(row, volume_created_at=created_at, origin=origin))
+        put_volume(
+            tx, replace(row, volume_created_at=created_at, origin=origin, is_unconfirmed=False)
+        )

@@ -10,6 +10,7 @@ from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volumes import rows
 from manager.store.volumes.bindings import put_volume
+from manager.store.volumes.unconfirmed import follow_moves
 from proto.ids import NodeID
 from proto.names import is_volume_name
 from proto.objects import BackupSet, LocalVolume, VolumeBinding, VolumeContent, ownership_of
@@ -25,12 +26,15 @@ def store_report(
     tx: Transaction, node_id: NodeID, report: VolumeReport, asked_at: int, *, is_wanted: bool
 ) -> None:
     """Update a volume's row; `asked_at` is the store's version before the node was asked."""
+    row = rows.get_volume(tx, node_id, report.name)
+    is_outdated = row.version > asked_at
+    if row.is_unconfirmed:
+        row, is_outdated = tx.update(replace(row, is_unconfirmed=False)), False
     if node_id not in tx.nodes or not _is_valid(report):
         return
-    row = rows.get_volume(tx, node_id, report.name)
     if not row.version and not is_wanted and len(tx.table(LocalVolume)) >= VOLUMES_MAX:
         return
-    if row.version > asked_at and row.origin:
+    if is_outdated and row.origin:
         return  # It may have been restored since.
     if row.volume_created_at not in {0.0, report.created_at}:
         # Another volume has the name now, and only the services that are on this node get it.
@@ -49,6 +53,8 @@ def store_report(
     elif not rows.list_volume_users(tx, row):
         row = replace(row, used_at=max(row.used_at, min(report.changed_at, tx.now)))
     put_volume(tx, row)
+    if not row.version:
+        follow_moves(tx, row.name)
 
 
 def _is_valid(report: VolumeReport) -> bool:
@@ -70,10 +76,11 @@ def _bind_anonymous(view: View, node_id: NodeID, report: VolumeReport) -> tuple[
 def store_absence(tx: Transaction, row_id: str, asked_at: int) -> None:
     """Forget a volume that its node does not have, unless a service is bound to it."""
     row = tx.table(LocalVolume).get(row_id)
-    if row is None or row.version > asked_at:
+    if row is None or (row.version > asked_at and not row.is_unconfirmed):
         return
     if not row.target and rows.list_volume_users(tx, row):
         tx.update(replace(row, content=VolumeContent.MISSING))
+        follow_moves(tx, row.name)
     else:
         tx.delete(LocalVolume, row.id)
 
@@ -89,3 +96,5 @@ def forget_orphan(tx: Transaction, row_id: str) -> None:
     is_needed = any(any(b.slots) and rows.find_user(tx, row, b) for b in row.bindings)
     if row.target or not (is_awaited or is_needed):
         tx.delete(LocalVolume, row.id)
+    elif row.is_unconfirmed:
+        follow_moves(tx, row.name)

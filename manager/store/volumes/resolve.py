@@ -11,7 +11,7 @@ from functools import cached_property
 from itertools import count, islice
 from typing import NamedTuple
 
-from manager.store.replicated import list_local_names, list_migrations
+from manager.store.replicated import is_up, list_local_names, list_migrations
 from manager.store.tables import View
 from manager.store.volume_homes import follow_constraints, homing_for, is_excluded, is_released
 from manager.store.volumes import rows
@@ -128,6 +128,8 @@ class ServiceVolumes:
         for mount in mounts:
             if mount.bound is None and (reason := self._find_work(spec.task, mount.name)):
                 return Location(wait=reason)
+            if (row := mount.bound) and row.is_unconfirmed and is_up(self.view, row.node_id):
+                return Location(row.node_id, self._describe_unconfirmed(spec.task, row))
         mounts.sort(key=lambda mount: (mount.bound is None, not mount.is_strict))
         nodes, first = list[NodeID](), ""
         for mount in mounts:
@@ -180,7 +182,8 @@ class ServiceVolumes:
     def _resolve_mount(self, slot: int, spec: ServiceSpec, source: str) -> _Mount:
         name = rows.expand_for_slot(source, spec, self.service.id, slot)
         bound = self.find_binding(slot, source, name)
-        if bound and bound.content is not VolumeContent.MISSING and self._is_kept(spec.task, bound):
+        is_gone = bound and bound.content is VolumeContent.MISSING and not bound.is_unconfirmed
+        if bound and not is_gone and self._is_kept(spec.task, bound):
             return _Mount(source, name, bound)
         starting = self._starting.get((slot, name or source))
         if starting is not None and not self._is_excluded(spec.task, starting):
@@ -294,6 +297,16 @@ class ServiceVolumes:
     def _restores(self) -> set[tuple[str, str]]:
         jobs = self.view.table(BackupJob)
         return {(job.name, job.collection) for job in jobs if job.kind == RESTORE and job.is_open}
+
+    def _describe_unconfirmed(self, task: TaskSpec, row: LocalVolume) -> str:
+        node = name_usable_node(self.view, task, row.node_id)
+        if row.content is not VolumeContent.MISSING:
+            return f"waiting for node {node} to confirm that it still has volume {row.name}"
+        return (
+            f"waiting for volume {row.name}, which has left node {node} since the cluster's "
+            "backup: bring back the node that has it, run swarm volume restore (or adopt, if it "
+            f"was converted), or start empty with swarm volume create --node {node} {row.name}"
+        )
 
     def _describe_conflict(self, task: TaskSpec, places: Iterable[tuple[str, NodeID]]) -> str:
         (first, here), (second, there) = (
