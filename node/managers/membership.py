@@ -11,6 +11,7 @@ the old unlock key opens the ring.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
 import random
 import threading
@@ -260,21 +261,24 @@ class ManagerMembership:
             except SwarmError as error:
                 # This does not prevent opening: the manager repeats it until it succeeds.
                 log.warning("keys_not_sealed", reason=error.message)
+            except BaseException:
+                await membership.close()
+                raise
         return membership
 
     @classmethod
     async def _take_up(
         cls, keys: KeyRing, opening: Coroutine[None, None, RaftNode], clock: Clock
     ) -> ManagerMembership:
-        try:
+        async with contextlib.AsyncExitStack() as undo:
+            undo.callback(keys.close)
             raft = await opening
+            undo.push_async_callback(raft.close)  # Its lock would fail every further attempt.
             store = Store.open(raft, clock)
             # The restored objects stay in memory; visiting them at every full collection would
             # stall the loop.
             gc.freeze()
-        except BaseException:
-            keys.close()
-            raise
+            undo.pop_all()
         return cls(keys, raft, store)
 
     def open_credentials(self, directory: Path, files: Files | None) -> NodeCredentials:
