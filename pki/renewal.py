@@ -82,7 +82,7 @@ class Renewer:
         self._renewing = asyncio.Lock()
         # The certificate is stored, but the authority was not told yet.
         self._is_unconfirmed = False
-        self._due = 0.0
+        self._due = self._pause_seconds = 0.0
         self._failing_since = 0.0
         self._reason = ""
 
@@ -148,7 +148,7 @@ class Renewer:
                 self._is_hurried |= is_hurried and self._credentials.source() is held
                 self._failing_since = self._failing_since or self._clock.wall()
                 self._reason = error.message
-                pause = self._pause(failures)
+                pause = self._pause_seconds = self._pause(failures)
                 self._due = self._clock.wall() + pause
                 # What was refused, unlike what did not arrive, would be refused again.
                 self._is_unconfirmed = self._is_unconfirmed and isinstance(error, UnavailableError)
@@ -186,7 +186,7 @@ class Renewer:
         while not self._woken.is_set():
             now = self._clock.wall()
             rest = (
-                find_due_time(self._due, RETRY_SECONDS_MAX, now) if self._reason else self._due
+                find_due_time(self._due, self._pause_seconds, now) if self._reason else self._due
             ) - now
             if rest <= 0 or (was_valid and now < self._credentials.valid_from):
                 return
