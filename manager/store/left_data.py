@@ -17,7 +17,7 @@ import msgspec
 
 from manager.store.tables import View
 from manager.store.transaction import Transaction
-from manager.store.volume_homes import homing_for, is_bound
+from manager.store.volume_homes import homing_for, is_bound, rank_use
 from proto.ids import NodeID, ServiceID
 from proto.levels import HOMING_LEVEL, LEFT_DATA_LEVEL, VOLUMES_LEVEL
 from proto.objects import (
@@ -58,7 +58,7 @@ def nodes_with_data(
     A slot that had only other volumes keeps their node, because a rollback needs them again.
     """
     wanted = volumes_on_nodes(spec.task)
-    last: dict[int, tuple[bool, float, NodeID]] = {}
+    last: dict[int, tuple[bool, tuple[float, float], NodeID]] = {}
     for task in tasks:
         used_at = task.status.running_at
         node_id = task.node_id if used_at else task.home
@@ -67,7 +67,7 @@ def nodes_with_data(
         template = specs[task.spec_version].task
         is_wanted = not wanted.isdisjoint(volumes_on_nodes(template))
         if is_wanted or is_bound(template):
-            found = (is_wanted, used_at, node_id)
+            found = (is_wanted, rank_use(task), node_id)
             last[task.slot] = max(last.get(task.slot, found), found)
     return {slot: node_id for slot, (_, _, node_id) in last.items()}
 

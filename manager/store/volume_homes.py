@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from proto.ids import NodeID
-from proto.objects import Homing, Mount, Node, TaskSpec
+from proto.objects import Homing, Mount, Node, Task, TaskSpec
 from proto.services.choices import VOLUME_STAY
 from scheduler import volumes_on_nodes
 from scheduler.constraints import parse_constraint
@@ -74,3 +74,11 @@ def _meaning(text: str) -> tuple[str, str, frozenset[str]]:
     constraint = parse_constraint(text)
     values = frozenset(value.lower() for value in constraint.values)
     return constraint.key, constraint.operator.value, values
+
+
+def rank_use(task: Task) -> tuple[float, float]:
+    """Order a slot's tasks by their use of volumes; those that never ran come first.
+
+    A node that was away may start a task long after its replacement, so the start does not decide.
+    """
+    return (task.created_at, task.status.running_at) if task.status.running_at else (0.0, 0.0)

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from manager.store.replicated import find_volume, list_users
 from manager.store.tables import View
+from manager.store.volume_homes import rank_use
 from manager.store.volumes import rows
 from proto.ids import NodeID, TaskID
 from proto.levels import VOLUMES_LEVEL
@@ -50,7 +51,7 @@ def list_implied(view: View, service: Service, *, has_waiting: bool = False) -> 
     places = {(slot, row.node_id) for row, binding in stored for slot in binding.slots}
     tasks = [task for task in view.tasks.find("service_id", service.id) if task.slot not in settled]
     # A running task decides, and otherwise the one that ran last.
-    tasks.sort(key=lambda task: (_is_serving(task), task.status.running_at, task.created_at))
+    tasks.sort(key=lambda task: (_is_serving(task), rank_use(task), task.created_at))
     homes = dict(service.homes)
     if has_waiting or view.feature_level < VOLUMES_LEVEL:
         homes |= {t.slot: t.home for t in tasks if t.home and not _has_rows(view, service, t.slot)}

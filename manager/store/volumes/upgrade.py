@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from manager.store.tables import View
 from manager.store.transaction import Transaction
+from manager.store.volume_homes import rank_use
 from manager.store.volumes import rows
 from manager.store.volumes.bindings import bind_slot, put_volume
 from manager.store.volumes.slots import has_run, list_implied, list_task_volumes
@@ -33,7 +34,7 @@ def convert_homes(tx: Transaction, before: View) -> None:
 def _convert_history(tx: Transaction, service: Service) -> None:
     """Bind the tasks in their order, which marks the volumes that slots have left."""
     tasks = filter(has_run, tx.tasks.find("service_id", service.id))
-    for task in sorted(tasks, key=lambda task: (task.status.running_at, task.id)):
+    for task in sorted(tasks, key=lambda task: (rank_use(task), task.id)):
         if (spec := rows.find_spec(tx, task)) is not None:
             for bound in list_task_volumes(tx, spec, task):
                 bind_slot(tx, service, bound)
