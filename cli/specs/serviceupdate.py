@@ -199,9 +199,10 @@ def _mounts(mounts: list[Spec], flags: Flags) -> list[Spec]:
         if mount["Target"] in added:
             raise InvalidError("duplicate mount target")
         added[mount["Target"]] = mount
-    by_target = {mount["Target"]: mount for mount in mounts} | added
+    by_target = {mount["Target"]: mount for mount in mounts}
     for target in flags.many("mount-rm"):
         by_target.pop(target, None)
+    by_target |= added
     return sorted(by_target.values(), key=lambda m: (m.get("Source", ""), m["Target"]))
 
 

@@ -47,6 +47,14 @@ def test_a_constraint_is_removed_with_any_spaces_around_its_operator(words, left
     assert new["TaskTemplate"]["Placement"]["Constraints"] == left
 
 
+def test_a_mount_that_is_removed_and_added_is_replaced():
+    """Docker's client drops both, which leaves a database without a volume."""
+    spec = {"TaskTemplate": {"ContainerSpec": {"Mounts": [{"Source": "old", "Target": "/data"}]}}}
+    flags, _ = parse(["--mount-rm=/data", "--mount-add=source=new,target=/data"], UPDATE)
+    mounts = update_spec(spec, flags, References())["TaskTemplate"]["ContainerSpec"]["Mounts"]
+    assert [mount["Source"] for mount in mounts] == ["new"]
+
+
 def test_the_choice_of_a_canary_is_a_label() -> None:
     """Other labels stay."""
     flags, _ = parse(["--update-canary=false"], UPDATE)
