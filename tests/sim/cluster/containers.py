@@ -84,6 +84,14 @@ class _Runtime(machine.Runtime):
     def __init__(self, owner):
         super().__init__(owner)
         self.on_signal, self.on_exit, self.cpu_seconds = [], [], Counter()
+        self._ended_at = {}
+
+    def ended_for(self, container):
+        """Measure by the monotonic clock, since the time of day jumps."""
+        seconds = super().ended_for(container)
+        if seconds is None or container not in self._ended_at.keys() & self._containers.keys():
+            return seconds
+        return self._machine.clock.monotonic() - self._ended_at[container]
 
     async def usage(self, container):
         return ResourceUsage(cpu_ns=round(self.cpu_seconds[container] * 1e9), memory_bytes=64 << 20)
@@ -97,6 +105,7 @@ class _Runtime(machine.Runtime):
     def _end(self, container, exit_code):
         has_run = container.pid and container.exit is None
         super()._end(container, exit_code)
+        self._ended_at.setdefault(container.config.id, self._machine.clock.monotonic())
         for see in self.on_exit if has_run else ():
             see(container.config, exit_code)
 

@@ -66,6 +66,9 @@ class Doctor(Feature):
         is_exact = was_calm and count == len(cluster.faults)
         if is_exact and outcome.code not in {0, 2}:
             cluster.violate(f"a valid command failed: {line}: {outcome.errors}")
+        # In a large cluster, sessions move between managers without a fault.
+        if "small" in cluster.features and "has lost its connection" in outcome.output:
+            is_exact = False
         return list(map(json.loads, outcome.output.splitlines())), is_exact
 
     def perform(self, words):

@@ -2,6 +2,7 @@
 
 import json
 
+from node.stored.identity import read_identity
 from tests.sim.cluster.feature import Feature
 
 
@@ -58,6 +59,10 @@ class Member(Feature):
 
     def _gather(self, cluster, manager):
         """Remove the nodes that no host is, and join the hosts that are no node."""
+        for name, host in cluster.hosts.items():
+            identity = read_identity(host.config.identity_file)
+            if identity and identity.is_leaving:  # Its error has asked for a repetition.
+                cluster.require(name, "leave --force")
         nodes = {node["ID"]: node for node in cluster.inspect(manager, "node")}
         states = {
             n: json.loads(cluster.require(n, "info -f '{{json .Swarm}}'")) for n in cluster.hosts

@@ -74,6 +74,8 @@ class Stability:
         if wait and len(cluster.hosts) >= _OUTAGE_NODES_MIN:
             if faults[0].kind == "disconnect" and self._is_brief(faults[0]):
                 return True
+            if any(f.kind == "reform" and f.ended > faults[0].began for f in cluster.faults):
+                return True  # Only the first leader after an outage knows of it.
             if faults[0].began < self._began + _YOUNG_SECONDS:
                 wait = _OUTAGE_WAIT_SECONDS["black-out"]
             is_drained = node.spec.availability is NodeAvailability.DRAIN
