@@ -336,6 +336,7 @@ class _Client:
         return f"the challenge {kind} was not passed: {found.problem or f'it is {state}'}"
 
     def _await_validation(self, url: str) -> _Authorization:
+        found = _Authorization("pending")
         for seconds in self._polls():
             found = msgspec.json.decode(self._post(url).content, type=_Authorization)
             if found.status != "pending" or (found.problem and seconds >= FAILING_SECONDS_MAX):
