@@ -37,6 +37,8 @@ Former nodes ({", ".join(answer["FormerNodes"])}):
   you allow it: swarm access update --schedule-on-managers
 Jobs:
   Unfinished jobs run again; scheduled runs that were missed since the backup are skipped.
+Backups and alerts:
+  If the cluster has a backup target, both are paused until you run swarm backup-target takeover.
 Join tokens:
   The old tokens are no longer valid; swarm join-token shows the new ones.
 Clients ({clients}):

@@ -23,6 +23,7 @@ from proto.ids import NodeID
 from proto.levels import DEMOTION_TIME_LEVEL, check_node_level
 from proto.objects import (
     Cluster,
+    LocalVolume,
     ManagerStatus,
     Node,
     NodeRole,
@@ -138,6 +139,7 @@ class NodeControl:
                     f"node {node.id} is not down and can't be removed; stop it first, or use "
                     "--force"
                 )
+            _follow_moved_volumes(tx, node)
             warnings = warn_of_removal(tx, node)
             tx.delete(Node, node.id)
             cluster = tx.require_cluster()
@@ -228,3 +230,12 @@ def forget_states(tx: Transaction) -> None:
         if node.status.state is not NodeState.DOWN:
             status = msgspec.structs.replace(node.status, state=NodeState.UNKNOWN, message="")
             tx.update(msgspec.structs.replace(node, status=status, absence=None, delay=None))
+
+
+def _follow_moved_volumes(tx: Transaction, leaving: Node) -> None:
+    """Find the volumes that only a restored state has on a node, before they are given up."""
+    rows = tx.table(LocalVolume).find("node_id", leaving.id)
+    for name in sorted(row.name for row in rows if row.is_unconfirmed):
+        from manager.store.volumes.unconfirmed import follow_moves  # noqa: PLC0415 -- only then
+
+        follow_moves(tx, name, leaving.id)

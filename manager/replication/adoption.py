@@ -133,7 +133,9 @@ def _choose_leftover(
         raise NotFoundError("volume", name, message)
     if len(leftovers) > 1:
         choices = " and ".join(leftover.describe(tx.now) for leftover in leftovers)
-        raise InvalidError(f"the name {name} belongs to {choices}: choose with --from")
+        owners = [leftover.node.name for leftover in leftovers if not leftover.copy.head]
+        hint = f"; {owners[0]} was its owner" if len(owners) == 1 else ""
+        raise InvalidError(f"the name {name} belongs to {choices}: choose with --from{hint}")
     return leftovers[0]
 
 

@@ -16,7 +16,7 @@ from proto.monitoring.checks import Check, some_of
 from proto.names import is_volume_name
 from proto.objects import NodeRole, ReplicatedVolume, VolumeProblem, VolumeSettings
 from proto.replication.leases import LEASE_SECONDS
-from proto.replication.reports import NAME_TAKEN, NO_SPACE
+from proto.replication.reports import DATA_LOST, NAME_TAKEN, NO_SPACE
 from proto.replication.wire import REPLICATION_PORT
 
 UNAVAILABLE, DEGRADED = "volume-unavailable", "volume-degraded"
@@ -62,6 +62,11 @@ def find_problems(
         advice = (
             f"Fix this, or run swarm volume promote {row.name}." if can_promote else "Fix this."
         )
+        if owner.error == DATA_LOST and not can_promote:
+            advice = (
+                "Check that node's disk. If the cluster was restored, the volume may have moved: "
+                f"run swarm volume adopt {row.name} NEW-NAME, and mount that."
+            )
         yield VolumeProblem(
             UNAVAILABLE, f"node {name_node(view, row.owner)}: {owner.error}", advice
         )

@@ -8,6 +8,7 @@ import msgspec
 
 from proto.ids import NodeID
 
+DATA_LOST = "it has lost the volume's data"
 NAME_TAKEN = "it has another volume of this name"
 NO_SPACE = "No space left on device"
 """What the error of a program says if a copy is full."""

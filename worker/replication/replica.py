@@ -15,7 +15,7 @@ from proto.objects import ReplicatedVolume
 from proto.objects.replication import REMOVED, REPLICATED_DRIVER
 from proto.replication import roles
 from proto.replication.options import format_settings
-from proto.replication.reports import NAME_TAKEN, NO_SPACE, CopyReport
+from proto.replication.reports import DATA_LOST, NAME_TAKEN, NO_SPACE, CopyReport
 from proto.replication.snapshots import UNSENT
 from proto.system.waiting import cancel_tasks
 from worker.copying.volumes import UNSCHEDULED, find_volume
@@ -265,7 +265,7 @@ class Replica:
         start = row.start_from if origin is None else origin.snapshot
         is_from_snapshot = origin is None or bool(origin.left_copy)
         if copy.record.has_live or (is_from_snapshot and start not in copy.snapshots):
-            raise RuntimeFailedError("it has lost the volume's data")
+            raise RuntimeFailedError(DATA_LOST)
         if origin is None or origin.left_copy:
             await run_blocking(copy.image.begin_state, BUILDING, start)
         elif origin.former_name:

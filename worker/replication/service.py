@@ -323,7 +323,7 @@ class Replication:
             await run_blocking(image.write_record, record)
             # An empty volume must not take the place of data without a person's decision.
             if row.origin != VolumeOrigin():
-                await self._set_leftover_aside(row.name)
+                await self._set_leftover_aside(row.name, row.volume_created_at)
             self._add_replica(record)
         await self._replicas[row.id].take_row(row)
 
@@ -349,9 +349,13 @@ class Replication:
         known = self._replicas if self._listed is None else self._listed
         return next((key for key in copy_ids if key not in known), "")
 
-    async def _set_leftover_aside(self, name: str) -> None:
-        # One that names this node may be unlisted only because the leader is outdated.
-        if (copy_id := self._find_leftover(name)) and copy_id not in self._replicas:
+    async def _set_leftover_aside(self, name: str, created_at: float | None = None) -> None:
+        # One that names this node may be unlisted only because the leader is outdated. Not so a
+        # standby of a volume that was adopted since, which has kept its `created_at`.
+        former = self._replicas.get(copy_id := self._find_leftover(name))
+        if former and former.standby and former.copy.row.volume_created_at == created_at:
+            await self._close_replica(copy_id)
+        if copy_id and copy_id not in self._replicas:
             await run_blocking(self._leftovers.set_aside, copy_id)
 
     async def _run_step(self, channel: Channel[m.FromLeader], step: m.Step) -> Message:

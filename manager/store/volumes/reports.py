@@ -96,5 +96,3 @@ def forget_orphan(tx: Transaction, row_id: str) -> None:
     is_needed = any(any(b.slots) and rows.find_user(tx, row, b) for b in row.bindings)
     if row.target or not (is_awaited or is_needed):
         tx.delete(LocalVolume, row.id)
-    elif row.is_unconfirmed:
-        follow_moves(tx, row.name)

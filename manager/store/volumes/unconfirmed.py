@@ -31,10 +31,10 @@ def mark_unconfirmed(tx: Transaction, row_id: str) -> None:
         tx.update(replace(row, is_unconfirmed=True))
 
 
-def follow_moves(tx: Transaction, name: str) -> None:
+def follow_moves(tx: Transaction, name: str, leaving: NodeID | None = None) -> None:
     """Give the slots and backups of each such volume that is gone to the node that has it now."""
     named = rows.list_named(tx, name)
-    for old in (row for row in named if _is_gone(tx, row)):
+    for old in (row for row in named if _is_gone(tx, row, leaving)):
         found = [
             row.node_id
             for row in named
@@ -59,6 +59,6 @@ def forget_converted(tx: Transaction, name: str, created_at: float, owner: NodeI
     return True
 
 
-def _is_gone(tx: Transaction, row: LocalVolume) -> bool:
+def _is_gone(tx: Transaction, row: LocalVolume, leaving: NodeID | None = None) -> bool:
     is_missing = row.content is VolumeContent.MISSING or row.node_id not in tx.nodes
-    return row.is_unconfirmed and is_missing
+    return row.is_unconfirmed and (is_missing or row.node_id == leaving)

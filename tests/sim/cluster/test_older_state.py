@@ -3,6 +3,8 @@
 The features fail a story in which a database starts without its last writes.
 """
 
+import json
+
 import pytest
 
 from .cluster import open_cluster
@@ -86,7 +88,7 @@ def test_volume_is_found_when_its_former_node_is_gone(cluster, name):
     migrate(cluster, _REPLICATED, "n4")
     cluster.hosts["n2"].kill(is_power_lost=True)
     restore(cluster, "n3", "n4", "n5")
-    cluster.require("n1", "node rm n2")
+    assert cluster.run("n1", "node rm n2") == (0, "n2\n", "")
     cluster.wait(30)
     check_volume(cluster, name, "n4")
 
@@ -99,17 +101,29 @@ def test_copy_can_be_adopted_when_all_have_moved(cluster):
     cluster.wait(20)
     restore(cluster, "n2", "n3", "n4", "n5")
     assert not cluster.list_running("replica_db")
+    assert f"volume adopt {_REPLICATED} NEW-NAME" in cluster.run("n1", "doctor").output
     cluster.require("n1", f"volume adopt {_REPLICATED} rescue")
 
 
 def test_converted_volume_waits_for_its_adoption(cluster):
     """The state knows it as a local one."""
     cluster.require("n1", f"volume convert -o size=256M {_LOCAL}")
+    cluster.wait(10)
     restore(cluster, "n2", "n3", "n4", "n5")
     assert not cluster.list_running("backup_db")
+    assert "n2 was its owner" in cluster.run("n1", f"volume adopt {_LOCAL}").errors
     cluster.require("n1", f"volume adopt --from n2 {_LOCAL}")
     cluster.wait(20)
     check_volume(cluster, _LOCAL, "n2")
+    # The former standby sets its copy aside, also across a restart.
+    cluster.require("n1", f"volume update --opt copies=5 {_LOCAL}")
+    cluster.wait(10)
+    cluster.hosts["n3"].kill()
+    cluster.hosts["n3"].start()
+    cluster.wait(20)
+    (volume,) = json.loads(cluster.require("n1", f"volume inspect {_LOCAL}"))
+    assert [copy["State"] for copy in volume["Status"]["Copies"]] == ["ready"] * 5
+    assert f"{_LOCAL}-left-" in cluster.require("n3", "volume ls")
 
 
 @pytest.mark.parametrize("remedy", ["create --node n2", "restore"])
