@@ -101,7 +101,8 @@ class _TlsConnection(HandedOn):
 
     def abort(self) -> None:
         """Close the connection at once, without TLS's closing message."""
-        if self._transport is not None:
+        # asyncio cannot abort a TLS transport that was closed twice.
+        if self._transport is not None and not self._transport.is_closing():
             self._transport.abort()
             return
         with contextlib.suppress(OSError):  # The connection may be closed already.
