@@ -134,6 +134,10 @@ class _Network(machine.Network):
         super().__init__(owner)
         self._address, self.paused_until, self.update_seconds = address, 0.0, 0.0
 
+    def chosen_addresses(self, _container, _network):
+        """Return none: only the networks of a single node choose their own."""
+        return ()
+
     async def update(self, update):
         if self.update_seconds:
             await asyncio.sleep(self.update_seconds)

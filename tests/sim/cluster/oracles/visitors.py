@@ -52,6 +52,7 @@ class Visitors:
                 self._serving[host, site] = edge.list_reached(host, proxy.answer(site))
             if self._serving[host, SITE] and not views:
                 cluster.reach("a proxy serves without managers")
+        views.append(cluster.committed)  # Its leader may have died since.
         for (host, site), reached in former.items():
             self._given_up |= {r.config.id for r in reached if _is_given_up(views, r.config)}
             is_changing = cluster.loop.time() < self.changed_at + 10 or site not in self.sites
