@@ -13,6 +13,7 @@ from typing import ClassVar
 from aiohttp import web
 from msgspec.structs import replace
 
+from proto.objects import Service
 from tests.sim.cluster.feature import Feature
 from tests.sim.cluster.models import messengers
 from tests.sim.cluster.oracles.outages import SERVICE_SECONDS, Outages
@@ -113,6 +114,8 @@ class Pager(Feature):
         # Until when each object may be silenced, and in which period it surely is.
         self._silenced_until, self._silences = defaultdict(float), {}
         self._beats, self._beat_at, self._broken = {True}, cluster.loop.time(), {}
+        self._removed = set()
+        cluster.on_change.append(self._see_change)
         cluster.start_server(_ADDRESS, self._serve)
         key = cluster.require("n1", "alert channel add ops --url-stdin", f"http://{_ADDRESS}/")
         self._key = key.strip().encode()
@@ -120,6 +123,10 @@ class Pager(Feature):
         for host in cluster.hosts.values():
             host.on_start.append(partial(_leak_memory, host))
         cluster.repeat(1.0, self._watch)
+
+    def _see_change(self, old, new):
+        if isinstance(old, Service) and not new:
+            self._removed.add(f"service/{old.spec.name}")
 
     async def _serve(self):
         loop = self.cluster.loop
@@ -161,11 +168,13 @@ class Pager(Feature):
             return
         self._messages[message["ID"]] = message
         is_local = rule in _LOCAL_RULES
+        # A service that is created again has its own alerts, beside those of its namesake.
+        is_unique = not is_local and subject not in self._removed
         if message["Status"] == "resolved":
-            if self._firing.pop(key, None) is None and not is_local:
+            if self._firing.pop(key, None) is None and is_unique:
                 cluster.violate(f"an alert has ended before it began: {key}")
             return
-        if self._firing.get(key, alert)["ID"] != alert["ID"] and not is_local:
+        if self._firing.get(key, alert)["ID"] != alert["ID"] and is_unique:
             cluster.violate(f"one outage has two alerts: {key}")
         self._firing[key] = alert
         if rule == "quorum-lost":

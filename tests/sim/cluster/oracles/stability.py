@@ -175,7 +175,7 @@ def _describe_tasks(view, spec):
             (
                 posixpath.join(folder, row.file.name),
                 (row.file.uid, row.file.gid, row.file.mode, key := getattr(row, f"{kind}_id")),
-                view.file_versions.get(file_version_id(key, row.version)).data,
+                getattr(view.file_versions.get(file_version_id(key, row.version)), "data", None),
             )
             for row in getattr(spec.task.container, f"{kind}s")
         ]
