@@ -102,7 +102,7 @@ sim: setup
 
 ## Whole clusters in the simulator: COUNT stories from SEED on; COVERAGE=1 measures `manager`
 clusters: setup
-	PYTHONHASHSEED=0 $(PY) $(if $(COVERAGE),-m coverage run --source=manager) -m tests.sim.cluster.run --seed $(or $(SEED),0) --count $(or $(COUNT),200) --shrink $(if $(COVERAGE),,--jobs $$(nproc))
+	PYTHONHASHSEED=0 $(PY) $(if $(COVERAGE),-m coverage run --source=manager) -m tests.sim.cluster.run --seed $(or $(SEED),0) --count $(or $(COUNT),200) $(if $(DENSE),--dense) --shrink $(if $(COVERAGE),,--jobs $$(nproc))
 	$(if $(COVERAGE),$(PY) -m coverage report --skip-covered --fail-under=80)
 
 ## In the simulator, a crash after each write of the leader, and a change of each field of a spec

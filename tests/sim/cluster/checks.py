@@ -3,6 +3,7 @@
 Each yields its findings, whose text up to the first colon names the kind.
 """
 
+import os
 from collections import defaultdict
 from functools import partial
 from pathlib import Path
@@ -13,6 +14,7 @@ from tests.sim.node.machine import TASK_LABEL
 
 from .conformance import check_template
 from .containers import IMAGES
+from .kernel import DATA_FILE
 
 _SERVICE = "com.docker.swarm.service.name"
 
@@ -41,7 +43,7 @@ class DataWatch:
 
     def append(self, host, config, directory, name=""):
         """Let a container that starts read and write a volume."""
-        name, file = name or directory.parent.name, directory / "lines"
+        name, file = name or directory.parent.name, directory / DATA_FILE
         self._homes[name].add(host.name)
         if self._homes[name] & self._lost:
             return
@@ -54,6 +56,7 @@ class DataWatch:
         if len(writers := [c.name for c in running if _find_volume(c) == directory]) > 1:
             self._cluster.violate(f"a volume has two writers: {name}: {writers}")
         file.write_text(content := f"{found}{config.name}\n")
+        os.utime(file, (host.clock.wall(),) * 2)
         if self._written[name]:
             self._written[name] = content
         else:

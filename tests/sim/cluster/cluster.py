@@ -20,6 +20,7 @@ from worker.looperrors import is_from_shielded_work
 
 from .client import run_command
 from .containers import Container
+from .faults import INJECTED
 from .host import Host
 from .kernel import replace_kernel
 from .ledger import Ledger
@@ -71,7 +72,8 @@ class Cluster(Trace):
             text = (
                 "".join(traceback.format_exception(error)) if is_given else traceback.format_exc()
             )
-            self.violate(f"a daemon logged {event['event']}: {text}")
+            if INJECTED not in text.splitlines()[-1]:
+                self.violate(f"a daemon logged {event['event']}: {text}")
         if event["event"] == "node_state_changed" and "LOCKED" in event.values():
             is_locked = event["state"] == "LOCKED"
             self._unlocked_at[get_world().host] = math.inf if is_locked else self.loop.time()
@@ -110,7 +112,8 @@ class Cluster(Trace):
             else:
                 role = "manager" if number <= managers else "worker"
                 token = self.require("n1", f"join-token -q {role}").strip()
-                self.require(host.name, f"join --token {token} {self.hosts['n1'].address}")
+                options = " ".join(f.prepare_join(host) for f in self.features.values())
+                self.require(host.name, f"join {options} --token {token} {self.hosts['n1'].address}")
 
     def start_server(self, address, serve):
         """Run an outside service on a machine of its own."""

@@ -5,6 +5,8 @@ import contextlib
 from collections import Counter
 from functools import partial
 
+INJECTED = "injected by the simulator"
+"""The text of an error for which a daemon may log a traceback."""
 _CALLBACK_SECONDS = 0.002
 
 
@@ -177,13 +179,31 @@ async def rewind_clock(cluster, seconds, host):
     await advance_clock(cluster, seconds, host, -1800.0)
 
 
-FAULTS = {
-    fault.__name__.replace("_", "-"): fault
-    for fault in (
-        *(cut, isolate, kill, unplug, black_out, restart, reboot, pause),
-        *(disconnect, lag, reset, interrupt, slow_kernel),
-        *(slow_cpu, slow_disk, fill_disk, fail_disk, rough, advance_clock, rewind_clock),
-    )
-}
+async def fail_memory(_cluster, seconds, host):
+    """Let the next job of each thread that works on the Raft log run out of memory."""
+    host.disk.fail_next_jobs(MemoryError(INJECTED))
+    await asyncio.sleep(seconds)
+    host.disk.fail_next_jobs(None)
+
+
+async def fail_writes(cluster, seconds, host):
+    """Break some connections of a manager's gRPC server in the middle of a write."""
+    fragile = cluster.loop.network.fragile
+    fragile.add(host.address)
+    await asyncio.sleep(seconds)
+    fragile.discard(host.address)
+
+
+def _index_by_name(*faults):
+    return {fault.__name__.replace("_", "-"): fault for fault in faults}
+
+
+COMMON_FAULTS = _index_by_name(
+    *(cut, isolate, kill, unplug, black_out, restart, reboot, pause),
+    *(disconnect, lag, reset, interrupt, slow_kernel),
+    *(slow_cpu, slow_disk, fill_disk, fail_disk, rough, advance_clock, rewind_clock),
+)
+FAULTS = COMMON_FAULTS | _index_by_name(fail_memory, fail_writes)
+"""With those that need a busy manager, which only dense stories draw."""
 OF_ALL_HOSTS = frozenset({"black-out", "disconnect"})
 """These name no host."""

@@ -7,6 +7,8 @@ from pathlib import Path
 from typing import ClassVar
 
 NAMES = sorted(path.stem for path in Path(__file__).with_name("features").glob("*.py"))
+RECOVERY_SECONDS = 150.0
+"""More than two restart delays at their longest."""
 
 
 class Feature(ABC):
@@ -19,6 +21,7 @@ class Feature(ABC):
         needs: the features that a story with this one also has, and that are set up first.
         likes: those that it has half of the time.
         is_alone: whether it goes only with those that it likes, as it breaks what others expect.
+        is_dense_only: whether only dense stories draw it.
         init_options: for `swarm init`.
         rare_states: what a long run must pass to `Cluster.reach` at least once.
         procedures: for `search_crashes.py`, by name. The first line of each is `cluster …`, the
@@ -26,7 +29,7 @@ class Feature(ABC):
     """
 
     needs = likes = rare_states = ()
-    is_alone, init_options = False, ""
+    is_alone, is_dense_only, init_options = False, False, ""
     procedures: ClassVar = {}
 
     def __init__(self, cluster):
@@ -49,6 +52,10 @@ class Feature(ABC):
         """Return models of programs by their names; see `programs.py`."""
         return {}
 
+    def prepare_join(self, _host):
+        """Return options for a host's first `swarm join`."""
+        return ""
+
     def set_up(self):  # noqa: B027 -- optional
         """Prepare the new cluster, before any fault."""
 
@@ -61,6 +68,10 @@ class Feature(ABC):
 
     def record(self, words, outcome):  # noqa: B027 -- optional
         """See any command of the story."""
+
+    def check_recovery(self, _manager):
+        """Is called at each line `recover`, until it finds nothing. The user has repaired nothing."""
+        return ()
 
     def repair(self):  # noqa: B027 -- optional
         """Do what a user has to do after the faults, before the nodes can work."""

@@ -10,6 +10,7 @@ import ssl
 import sys
 import traceback
 from concurrent.futures import Executor, Future
+from pathlib import Path
 from types import SimpleNamespace
 from unittest import mock
 from wsgiref.handlers import format_date_time
@@ -21,7 +22,10 @@ from proto.world import get_world
 from tests.sim.node.loop import PROGRAM
 from worker.execution.db import WorkerDB
 from worker.images.distribution.endpoints import RegistryRules
+from worker.inventory.probing import _find_last_change
 
+DATA_FILE = "lines"
+"""What tasks write to their volumes. Its mtime is virtual."""
 _FORBIDDEN = frozenset(
     {"subprocess.Popen", "os.posix_spawn", "os.kill", "os.killpg", "_thread.start_new_thread"}
     | {"_thread.start_joinable_thread"}
@@ -94,6 +98,12 @@ def _read_monotonic():
     return get_world().clock.monotonic()
 
 
+def _find_virtual_change(volume, files_max):
+    """A ctime is real, and would make each volume look as if it had just been filled."""
+    file = Path(volume.path, DATA_FILE)
+    return file.stat().st_mtime if file.exists() else _find_last_change(volume, files_max)
+
+
 def _measure_disk(_path):
     blocks, host = 25 << 20, get_world().host
     free = int(blocks * host.free_share) if host.disk.files.room_bytes is None else 0
@@ -124,6 +134,7 @@ def replace_kernel():
         "worker.images.distribution.hostconfig.read_rules": lambda: RegistryRules([]),
         "worker.images.distribution.hostconfig.tls_context": lambda *_, **_options: tls,
         "worker.images.sources._has_policy": lambda _reference: False,
+        "worker.inventory.probing._find_last_change": _find_virtual_change,
         "nodeport.relay.line.is_closed": lambda own: own.peer.fileno() < 0,
         "proto.world.contextvars": SimpleNamespace(Context=_create_context),
         "os.statvfs": _measure_disk,

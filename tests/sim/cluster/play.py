@@ -5,6 +5,7 @@ import itertools
 import json
 import shlex
 import traceback
+from functools import partial
 from typing import NamedTuple
 from unittest import mock
 
@@ -16,7 +17,7 @@ from tests.sim.node.trace import SimulationError
 from . import checks, conformance, records
 from .cluster import open_cluster
 from .faults import FAULTS
-from .feature import add_needs, load_feature
+from .feature import RECOVERY_SECONDS, add_needs, load_feature
 from .oracles.stability import Stability
 
 QUIET_SECONDS = 20.0
@@ -41,12 +42,20 @@ class _Trap(NamedTuple):
     seconds: float
 
 
+class _AimedFault(NamedTuple):
+    event: str
+    kind: str
+    names: list[str]
+    seconds: float
+
+
 class Player:
     """Acts out the lines of a story."""
 
     def __init__(self, cluster):
         self._cluster, self._faults = cluster, []
         self.writes, self._trap = 0, None
+        self._aimed = []
 
     def perform(self, line):
         """Carry out one line; the README has their forms."""
@@ -59,6 +68,10 @@ class Player:
                 cluster.features[name].perform(words)
             case ["at", "write", number, kind, "for", seconds]:
                 self._trap = _Trap(self.writes + int(number), kind, float(seconds))
+            case ["at", event, kind, *names, "for", seconds]:
+                self._aimed.append(_AimedFault(event, kind, names, float(seconds)))
+            case ["recover"]:
+                self._recover()
             case ["wait", seconds]:
                 cluster.wait(float(seconds))
             case ["after", delay, kind, *names, "for", seconds]:
@@ -88,6 +101,10 @@ class Player:
         cluster.form(managers, workers)
         cluster.data = checks.DataWatch(cluster)
         Stability(cluster)
+        for host in cluster.hosts.values():
+            host.on_start.append(partial(self._see_container, "start", host))
+            host.on_signal.append(partial(self._see_container, "stop", host))
+            host.on_exit.append(partial(self._see_container, "exit", host))
         for feature in cluster.features.values():
             feature.set_up()
         self._cluster.ledger.assume(checks.read_facts(cluster, "n1"))
@@ -99,6 +116,35 @@ class Player:
             loop.pause(leader.program, 1e-6)  # It tells nobody of the write.
             fault = self._inject(0, trap.kind, [leader.name], trap.seconds)
             self._faults.append(loop.create_task(fault, context=loop.outside.copy()))
+
+    def _see_container(self, event, host, *_):
+        loop = self._cluster.loop
+        for aimed in list(self._aimed):
+            is_concerned = not aimed.names or host in self._find_hosts(aimed.names)
+            if aimed.event == event and is_concerned:
+                self._aimed.remove(aimed)
+                fault = self._inject(0, aimed.kind, aimed.names, aimed.seconds)
+                self._faults.append(loop.create_task(fault, context=loop.outside.copy()))
+
+    def _find_hosts(self, names):
+        cluster = self._cluster
+        return [cluster.find_leader() if n == "leader" else cluster.hosts[n] for n in names]
+
+    def _end_faults(self):
+        self._trap, self._aimed = None, []
+        for fault in self._faults:
+            self._cluster.loop.run_until_complete(fault)
+
+    def _recover(self):
+        cluster = self._cluster
+        self._end_faults()
+        while cluster.list_recent_faults():
+            cluster.wait(1)
+        cluster.settle(self._check_recovery, seconds_max=RECOVERY_SECONDS)
+
+    def _check_recovery(self, cluster, manager):
+        for feature in cluster.features.values() if cluster.is_calm() else ():
+            yield from feature.check_recovery(manager)
 
     def _run(self, name, line):
         command, _, file = line.partition(" <<< ")
@@ -130,15 +176,14 @@ class Player:
     async def _inject(self, delay, kind, names, seconds):
         cluster = self._cluster
         await asyncio.sleep(delay)
-        hosts = [cluster.find_leader() if n == "leader" else cluster.hosts[n] for n in names]
+        hosts = self._find_hosts(names)
         with cluster.disturb(kind, hosts, seconds):
             await FAULTS[kind](cluster, seconds, *hosts)
 
     def finish(self):
         """Wait for the faults to end, repair what the user has broken, and remove everything."""
-        cluster, self._trap = self._cluster, None
-        for fault in self._faults:
-            cluster.loop.run_until_complete(fault)
+        cluster = self._cluster
+        self._end_faults()
         cluster.wait(1)
         for feature in cluster.features.values():
             feature.repair()

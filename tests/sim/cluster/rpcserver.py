@@ -10,6 +10,9 @@ from grpc import aio
 
 from .rpcwire import Wire, is_trusted
 
+_BREAK_SHARE = 0.2
+_NOTICE_SECONDS = 0.001
+
 
 class Server:
     """Runs the real interceptors and handlers."""
@@ -70,6 +73,20 @@ class _Wire(Wire):
             limits.pause_seconds,
         )
         self.server, self.calls, self.chain = server, {}, b""
+        self._is_broken = False
+
+    def send(self, *frame):
+        if not self._is_broken:
+            super().send(*frame)
+
+    def check_writable(self):
+        """On a connection that breaks, gRPC may fail a write before it cancels the handler."""
+        network = self._loop.network
+        if self._socket.host in network.fragile and network.rng.random() < _BREAK_SHARE:
+            self._is_broken = True
+            self._loop.call_later(_NOTICE_SECONDS, self.transport.abort)
+        if self._is_broken:
+            raise aio.InternalError("the batch has failed")
 
     def connection_made(self, transport):
         super().connection_made(transport)
@@ -112,9 +129,9 @@ class _Context:
         try:
             if inspect.isasyncgen(result):
                 async for message in result:
-                    await self.write(message)
+                    self._send_message(message)
             elif (message := await result) is not None:
-                await self.write(message)
+                self._send_message(message)
         except aio.AbortError:
             return
         except Exception as error:  # noqa: BLE001 -- the simulation fails with it
@@ -146,12 +163,18 @@ class _Context:
         return self._handler.request_deserializer(data)
 
     async def write(self, message):
+        self._wire.check_writable()
+        self._send_message(message)
+
+    def _send_message(self, message):
         self._send("take_message", self._handler.response_serializer(message))
 
     async def send_initial_metadata(self, metadata):
+        self._wire.check_writable()
         self._send("take_metadata", tuple(metadata))
 
     async def abort(self, code, details="", trailing_metadata=()):
+        self._wire.check_writable()
         self._send("end", code.name, details, tuple(trailing_metadata))
         raise aio.AbortError
 

@@ -11,6 +11,7 @@ import warnings
 from collections import Counter
 from pathlib import Path
 
+from tests.sim.cluster.dense import draw_dense_story
 from tests.sim.cluster.feature import NAMES
 from tests.sim.cluster.play import play
 from tests.sim.cluster.rare import list_rare_states
@@ -76,6 +77,7 @@ def main():
     parser.add_argument("--minutes", type=float, default=math.inf, help="of CPU time, at most")
     parser.add_argument("--jobs", type=int, help="child processes, which limit a run's memory")
     parser.add_argument("--features", nargs="*", choices=NAMES, help="instead of drawing them")
+    parser.add_argument("--dense", action="store_true", help="draw dense stories")
     parser.add_argument("--shrink", action="store_true", help="print a short story for a failure")
     parser.add_argument("--trace", action="store_true", help="print the logs of all daemons")
     parser.add_argument("--keep", type=Path, help="a folder for the stories and traces that fail")
@@ -84,8 +86,9 @@ def main():
     seeds = range(options.seed, options.seed + options.count)
     # Killed daemons leave generators behind.
     warnings.filterwarnings("ignore", "coroutine .* was never awaited")
+    draw = draw_dense_story if options.dense else draw_story
     stories = list(map(read_story, options.files)) or (
-        (s, draw_story(s, options.features)) for s in seeds
+        (s, draw(s, options.features)) for s in seeds
     )
     results, cpu_seconds = [], 0
     for result, spent in _play_all(stories, options):
@@ -101,7 +104,7 @@ def main():
         *(f"{count:6} {state}" for state, count in reached.most_common()), sep="\n", file=sys.stderr
     )
     missed = [state for state in list_rare_states() if state not in reached]
-    if missed and len(results) >= _LONG_RUN_SEEDS and options.features is None:
+    if missed and len(results) >= _LONG_RUN_SEEDS and options.features is None and not options.dense:
         sys.exit(f"no story has reached: {'; '.join(missed)}")
     sys.exit(bool(failed))
 

@@ -4,7 +4,7 @@ import json
 import random
 from functools import partial
 
-from .faults import FAULTS, OF_ALL_HOSTS
+from .faults import COMMON_FAULTS, OF_ALL_HOSTS
 from .feature import NAMES, add_needs, load_feature
 
 _SHAPES = ((1, 0), (1, 1), (1, 2), (2, 1), (3, 0), (3, 1), (3, 2))
@@ -30,14 +30,16 @@ class _Author:
         weights[self._change_service] = rng.choice((0, 2, 6))
         self._commands = {partial(self._address, draw): weight for draw, weight in weights.items()}
         if features is None:
-            features = rng.sample(NAMES, rng.randint(1, 2))
+            names = [name for name in NAMES if not load_feature(name).is_dense_only]
+            features = rng.sample(names, rng.randint(1, 2))
             features = [name for name in features if load_feature(name).is_alone][:1] or features
             features += [n for f in features for n in load_feature(f).likes if rng.random() < 0.5]
         self._features = add_needs(sorted(features))
         for name in self._features:
             lines = load_feature(name).draw_lines(rng, self._managers, self._hosts)
             self._commands[lines.__next__] = 6
-        self._faults = {name: rng.random() for name in rng.sample(list(FAULTS), rng.randint(1, 6))}
+        kinds = rng.sample(list(COMMON_FAULTS), rng.randint(1, 6))
+        self._faults = {name: rng.random() for name in kinds}
 
     def write(self):
         rng = self._rng

@@ -15,8 +15,10 @@ def _list_forms(managers, workers, *features):
         "cut": "{2}",
         "isolate": "+",
     } | dict.fromkeys(OF_ALL_HOSTS, "{0}")
+    moment = rf"(after {_NUMBER}|at start|at stop|at exit)"
+    yield "recover"
     for kind in FAULTS:
-        yield rf"after {_NUMBER} {kind}( {host}| leader){counts.get(kind, '')} for {_NUMBER}"
+        yield rf"{moment} {kind}( {host}| leader){counts.get(kind, '')} for {_NUMBER}"
     yield rf"at write \d+ ({'|'.join(FAULTS.keys() - {'cut', *OF_ALL_HOSTS})}) for {_NUMBER}"
     yield from (f"wait {_NUMBER}", rf"{host}\$ (?!.* -c .*<<<).+", *(f"{f} .+" for f in features))
 

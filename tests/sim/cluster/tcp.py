@@ -33,6 +33,8 @@ class Network:
         cuts: how many faults cut each direction, by its source and target.
         delays: by how many seconds at most the packets from and to a host are late.
         off: the hosts without power.
+        fragile: the hosts whose gRPC servers lose connections during writes.
+        forwarded: the host that each public address leads to.
         names: the addresses in the DNS.
         readable: the sockets that the loop has to look at.
     """
@@ -42,6 +44,7 @@ class Network:
         self.hosts = {0: "127.0.0.1"}
         self.cuts, self.delays = Counter(), {}
         self.off, self.names = set(), {}
+        self.fragile, self.forwarded = set(), {}
         self.sockets, self.readable, self.listeners = {}, {}, {}
         self.numbers = itertools.count(1 << 20)
 
@@ -83,6 +86,7 @@ class Network:
         """Connect a socket, or close it."""
         try:
             if sock.family != socket.AF_UNIX:
+                address = (self.forwarded.get(address[0], address[0]), *address[1:])
                 await self._reach(sock.host, address[0])
                 sock.name = (sock.host, 32768 + sock.fileno() % 28000)
             self.enqueue(sock, address)

@@ -56,6 +56,11 @@ class Disk:
         """Let syncs fail from now on, or work again."""
         self.files.fail_sync = is_failing
 
+    def fail_next_jobs(self, error: BaseException | None) -> None:
+        """Let the next job of each lane raise an error before it begins; None takes that back."""
+        for lane in self._lanes:
+            lane.next_error = error
+
     def crash(self, *, is_power_lost: bool) -> None:
         """Stop in the middle of what is under way; then forget handles, or all that is unsynced."""
         room_bytes, is_failing = self.files.room_bytes, self.files.fail_sync
@@ -81,6 +86,7 @@ class SimLane(JobThread):
     def __init__(self, loop: asyncio.AbstractEventLoop, seconds: Callable[[], float]) -> None:
         self._loop = loop
         self._seconds = seconds
+        self.next_error: BaseException | None = None
         self._waiting: deque[tuple[Job, Report]] = deque()
 
     def under_way(self) -> list[Job]:
@@ -95,13 +101,15 @@ class SimLane(JobThread):
 
     async def close(self) -> None:
         """Do what is queued."""
+        self.next_error = None
         await self.run(lambda: None)
 
     def _work_one(self) -> None:
         job, report = self._waiting[0]
-        error: BaseException | None = None
+        error, self.next_error = self.next_error, None
         try:
-            job()
+            if error is None:
+                job()
         except BaseException as caught:  # noqa: BLE001 -- handed to the log, as the real lane does
             error = caught
         self._waiting.popleft()

@@ -4,12 +4,10 @@ from functools import partial
 from typing import ClassVar
 
 from tests.sim.cluster.conformance import check_template
-from tests.sim.cluster.feature import Feature
+from tests.sim.cluster.feature import RECOVERY_SECONDS, Feature
 
 _PORT = 8100
 _FAIL_OVER_SECONDS = 30.0
-_RECOVERY_SECONDS = 150.0
-"""More than two restart delays at their longest."""
 _IMAGES = ("web:1", "web:2", "web:3", "web:2", "crash:1", "sick:1", "nowhere.test/web:1")
 _UPDATE = "service update -d --no-resolve-image"
 _OPTIONS = (
@@ -130,9 +128,12 @@ class Site(Feature):
         return []
 
     def repair_services(self, manager):
-        self.cluster.settle(self._check_recovery, seconds_max=_RECOVERY_SECONDS)
+        self.cluster.settle(self._check_recovery, seconds_max=RECOVERY_SECONDS)
         options = "--update-steps '' --update-delay 0s --reserve-cpu 0 --force --image web:1"
         self.cluster.require(manager, f"{_UPDATE} {options} site")
+
+    def check_recovery(self, manager):
+        return () if self._withdrawn else self._check_recovery(self.cluster, manager)
 
     def _check_recovery(self, cluster, _manager):
         """Whatever has become of its updates, a version that has served returns by itself."""

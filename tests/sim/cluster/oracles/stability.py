@@ -3,10 +3,12 @@
 import math
 import posixpath
 from functools import partial
+from itertools import pairwise
 from typing import Any, NamedTuple
 
 from msgspec.structs import asdict
 
+from proto.levels import OUTAGES_LEVEL
 from proto.objects import (
     Node,
     NodeAvailability,
@@ -24,6 +26,8 @@ _HARMLESS = frozenset(
 )
 """These faults silence no node."""
 _STOPS = frozenset({"kill", "unplug", "restart", "reboot"})
+_BLIPS = frozenset({"kill", "restart", "reset", "isolate", "pause"})
+_BLIP_SECONDS_MAX = 0.2
 _OUTAGE_NODES_MIN = 3
 _OUTAGE_SECONDS_MIN = 5.0
 """After a shorter one, the nodes that return in time have not been silent."""
@@ -70,8 +74,11 @@ class Stability:
         faults = [f for f in cluster.list_recent_faults() if f.kind not in _HARMLESS]
         if "member" in cluster.features or cluster.was_locked():
             return True
+        if all(map(_is_blip, faults)) and _are_apart(faults):
+            return False
         wait = len(faults) == 1 and _OUTAGE_WAIT_SECONDS.get(faults[0].kind)
-        if wait and len(cluster.hosts) >= _OUTAGE_NODES_MIN:
+        can_wait = cluster.committed.feature_level >= OUTAGES_LEVEL
+        if wait and can_wait and len(cluster.hosts) >= _OUTAGE_NODES_MIN:
             if faults[0].kind == "disconnect" and self._is_brief(faults[0]):
                 return True
             if any(f.kind == "reform" and f.ended > faults[0].began for f in cluster.faults):
@@ -140,6 +147,16 @@ class Stability:
             delay = _find_spec(view, task).task.restart.delay_ns / 1e9
             if cluster.loop.time() - last.time < _DELAY_SHARE_MIN * delay:
                 cluster.violate(f"a restart does not wait for its delay: {config.name}")
+
+
+def _is_blip(fault):
+    """Tell whether a fault silences only a worker, and for far less than its timeout."""
+    is_brief = fault.kind in _BLIPS and fault.seconds <= _BLIP_SECONDS_MAX
+    return is_brief and set(fault.hosts).isdisjoint(fault.managers)
+
+
+def _are_apart(faults):
+    return all(later.began >= former.ended + 1 for former, later in pairwise(faults))
 
 
 def is_stopped(old, new):
