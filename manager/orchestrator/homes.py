@@ -15,7 +15,10 @@ from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 
+from manager.orchestrator.dependencies import HEARD_SECONDS
 from manager.orchestrator.draft import Draft
+from manager.orchestrator.update import has_lone_volume, is_start_first
+from manager.store import View
 from manager.store.left_data import HOMES_MAX, nodes_with_data
 from manager.store.volume_homes import follow_constraints, homing_for, is_released
 from manager.store.volume_homes import is_bound as is_bound  # noqa: PLC0414 -- exported
@@ -83,6 +86,34 @@ def _note_constraints(draft: Draft, service: Service) -> Service:
         draft.nodes.by_id.get,
     )
     return service if homing == service.homing else msgspec.structs.replace(service, homing=homing)
+
+
+def await_former_writers(draft: Draft, view: View) -> None:
+    """Hold back the tasks whose volumes a predecessor still uses; their homes must be known."""
+    if draft.service is None or draft.rules.is_bound_to_nodes:
+        return
+    if not any(spec.task.container.mounts for spec in draft.state.specs.values()):
+        return
+    for task in (*draft.tasks(), *draft.unplaced()):
+        if task.status.state < TaskState.ASSIGNED and _has_stopping_writer(draft, view, task):
+            reason = "waiting for the previous task to stop using its volume"
+            draft.volume_waits.setdefault(task.id, reason)
+            draft.wake(draft.now + HEARD_SECONDS)
+
+
+def _has_stopping_writer(draft: Draft, view: View, task: Task) -> bool:
+    """Tell whether a task was released while its predecessor's node was down, and that is back."""
+    service = draft.service
+    assert service is not None
+    if task.desired_state is not TaskState.RUNNING or not task.slot or is_start_first(service):
+        return False
+    return any(
+        other.desired_state > TaskState.RUNNING
+        and not draft.is_gone(other)
+        and other.node_id not in draft.nodes.departing
+        and (other.node_id == task.home or has_lone_volume(service))
+        for other in view.tasks.find("slot", (service.id, task.slot))
+    )
 
 
 def home_of(

@@ -25,7 +25,7 @@ from manager.orchestrator.handover import (
     discount_predecessors,
     stop_predecessor,
 )
-from manager.orchestrator.homes import home_of, is_bound, remember_homes, stay
+from manager.orchestrator.homes import await_former_writers, home_of, is_bound, remember_homes, stay
 from manager.orchestrator.kept import KeptSlots
 from manager.orchestrator.modes import mode_of
 from manager.orchestrator.moving import move
@@ -175,6 +175,8 @@ def step(
     reconcile(draft, mode, history_limit=history_limit)
     move(draft, usage)
     locate(draft)
+    if view is not None:
+        await_former_writers(draft, view)
     _allocate(draft, addresses, usage)
     _schedule(draft, nodes, usage, window)
     return draft.plan()

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from manager.orchestrator.dependencies import HEARD_SECONDS
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import is_wanted, slot_of
-from manager.orchestrator.update import has_lone_volume, is_start_first
 from manager.store import View
 from manager.store.replicated import list_local_names, list_mounted
 from manager.store.volumes import rows
@@ -54,9 +53,6 @@ def locate_tasks(draft: Draft, view: View) -> None:
     for task in (*draft.tasks(), *draft.unplaced()):
         if task.status.state >= TaskState.ASSIGNED or not is_wanted(task):
             continue
-        if _has_stopping_writer(draft, view, task):
-            draft.volume_waits[task.id] = "waiting for the previous task to stop using its volume"
-            draft.wake(draft.now + HEARD_SECONDS)
         spec = draft.state.specs.get(task.spec_version, service.spec)
         if not volumes_on_nodes(spec.task):
             continue
@@ -69,21 +65,6 @@ def locate_tasks(draft: Draft, view: View) -> None:
             draft.settle(task, location.node_id)
             if task.has_claim:
                 draft.give_up_claim(task)
-
-
-def _has_stopping_writer(draft: Draft, view: View, task: Task) -> bool:
-    """Tell whether a task was released while its predecessor's node was down, and that is back."""
-    service = draft.service
-    assert service is not None
-    if task.desired_state is not TaskState.RUNNING or not task.slot or is_start_first(service):
-        return False
-    return any(
-        other.desired_state > TaskState.RUNNING
-        and not draft.is_gone(other)
-        and other.node_id not in draft.nodes.departing
-        and (other.node_id == task.home or has_lone_volume(service))
-        for other in view.tasks.find("slot", (service.id, task.slot))
-    )
 
 
 def count_drawbacks(
