@@ -26,7 +26,19 @@ class Admits(Protocol):
 async def admit(context: Admits, spread_seconds: float | None = None) -> None:
     """Tell the client that the stream is accepted, and an agent also its cluster's spread."""
     spread = () if spread_seconds is None else ((_SPREAD, str(round(spread_seconds * 1000))),)
-    await context.send_initial_metadata(((_ADMITTED, "1"), *spread))
+    await send_metadata(context, ((_ADMITTED, "1"), *spread))
+
+
+async def send_metadata(context: Admits, metadata: tuple[tuple[str, str], ...]) -> None:
+    """Send the initial metadata of a stream that this node serves.
+
+    Raises:
+        UnavailableError: the stream has ended.
+    """
+    try:
+        await context.send_initial_metadata(metadata)
+    except aio.InternalError as error:
+        raise UnavailableError("the connection was lost") from error
 
 
 def read_spread(metadata: Iterable[tuple[str, object]]) -> float | None:

@@ -23,6 +23,7 @@ from typing_extensions import override
 from nodeport.peer import Calls
 from nodeport.raft.exclusive import CutError, ExclusiveStreams
 from nodeport.raft.link import ACCEPTED_BY_KEY, FROM_KEY, LANE_KEY, TO_KEY, SharedParts
+from nodeport.streams import send_metadata
 from pki.identity import CertificateIdentity, check_manager, read_identity
 from proto.errors import DeniedError, InvalidError, SwarmError, UnavailableError
 from proto.ids import ClusterID, NodeID
@@ -181,7 +182,7 @@ class Inbound(raft_pb2_grpc.RaftServicer):
             raise DeniedError(f"this is node {self._rules.me}, not {wanted or 'nobody'}")
 
     async def _accept(self, context: Context, peer: CertificateIdentity) -> None:
-        await context.send_initial_metadata(((ACCEPTED_BY_KEY, self._rules.me),))
+        await send_metadata(context, ((ACCEPTED_BY_KEY, self._rules.me),))
         self._on_contact(peer.node_id, _metadata(context, FROM_KEY))
 
     async def _next_chunk(
