@@ -18,6 +18,10 @@ _EXITS = (
     "its tasks exit with 0 and are restarted: for a one-off task, set the restart condition to "
     "on-failure"
 )
+_FORGOTTEN = (
+    "its tasks keep ending, and the history is too short to tell why: raise it with "
+    "`swarm update --task-history-limit 5`"
+)
 _ROLLED_BACK = frozenset({"rollback_started", "rollback_paused", "rollback_completed"})
 
 
@@ -28,6 +32,7 @@ class Failures:
         """Begin before the first look, which tells the failures of earlier times."""
         self._earlier: frozenset[str] | None = None
         self._seen: dict[tuple[int, str], set[str]] = {}
+        self._last: ServiceSnapshot | None = None
 
     def observe(self, view: ServiceSnapshot) -> str:
         """Return why the service counts as failed; "" if it does not.
@@ -44,6 +49,10 @@ class Failures:
         if reason := _given_up(view, failed):
             return reason
         limit = _limit(view)
+        forgotten = _list_forgotten(self._last or view, view)
+        self._last = view
+        for task in forgotten:
+            self._seen.setdefault(_slot(task), set()).add(task["ID"])
         for task in failed:
             if task["ID"] in self._earlier:
                 continue
@@ -51,7 +60,17 @@ class Failures:
             seen.add(task["ID"])
             if len(seen) >= limit:
                 return _reason(task)
-        return ""
+        is_failing = any(len(self._seen[_slot(task)]) >= FAILURES_MAX for task in forgotten)
+        return _FORGOTTEN if is_failing else ""
+
+
+def _list_forgotten(last: ServiceSnapshot, view: ServiceSnapshot) -> list[Mapping[str, Any]]:
+    """Return the tasks that were replaced and deleted at once, as with a history of one task."""
+    if last.service["Spec"] != view.service["Spec"]:
+        return []
+    ids, slots = {task["ID"] for task in view.tasks}, set(map(_slot, view.tasks))
+    wanted = (task for task in last.tasks if task.get("DesiredState") in {"ready", "running"})
+    return [task for task in wanted if task["ID"] not in ids and _slot(task) in slots]
 
 
 def _slot(task: Mapping[str, Any]) -> tuple[int, str]:

@@ -95,6 +95,7 @@ def await_stack(console: Console, stack: str, services: Mapping[str, str], *, qu
         if not quiet:
             console.line("Operation continuing in background.")
             console.line(f"Use `swarm stack ps {stack}` to check progress.")
+        raise
 
 
 def convergence_of(console: Console, stack: str, services: Mapping[str, str]) -> Callable[[], bool]:

@@ -1,5 +1,7 @@
 """Commands that cannot take full effect say so."""
 
+import json
+
 import pytest
 
 from .client import run_command
@@ -79,3 +81,26 @@ def test_removed_manager_that_returns_reports_no_lost_quorum(is_removed):
         errors = three.run("n3", "network create -d overlay back").errors
         assert ("--force-new-cluster" in errors) != is_removed
         assert ("leave --force" in errors) == is_removed
+
+
+def await_deployment(cluster, service):
+    """Return the outcome of `stack deploy --wait` for one service."""
+    (file := cluster.root / "stack.yml").write_text(json.dumps({"services": {"web": service}}))
+    return cluster.run("n1", f"stack deploy --wait -q --resolve-image never -c {file} shop")
+
+
+@pytest.mark.parametrize(
+    ("policy", "reason"), [({}, "--task-history-limit"), ({"max_attempts": 2}, "non-zero exit")]
+)
+def test_deployment_fails_although_the_history_keeps_no_failed_task(cluster, policy, reason):
+    """The last task of a slot is kept, and has the reason."""
+    cluster.require("n1", "update --task-history-limit 1")
+    outcome = await_deployment(cluster, {"image": "crash:1", "deploy": {"restart_policy": policy}})
+    assert (outcome.code, reason in outcome.errors) == (1, True)
+
+
+def test_interrupted_wait_for_a_deployment_is_no_success(cluster):
+    """No node can take the task, so the user gives up. The stack stays."""
+    deploy = {"placement": {"constraints": ["node.hostname==missing"]}}
+    assert await_deployment(cluster, {"image": "web:1", "deploy": deploy}).code == 130
+    assert "shop_web" in cluster.require("n1", "service ls")
