@@ -93,9 +93,9 @@ class Cluster(Trace):
             raise SimulationError(self.violations[0])
 
     def _report_exception(self, _loop, context):
-        if is_from_shielded_work(context):
-            return
         error = context.get("exception")
+        if is_from_shielded_work(context) or str(error) == INJECTED:
+            return
         text = "".join(traceback.format_exception(error)) if error else ""
         self.violate(f"an error reached the event loop: {context['message']}\n{text}")
 
@@ -113,7 +113,9 @@ class Cluster(Trace):
                 role = "manager" if number <= managers else "worker"
                 token = self.require("n1", f"join-token -q {role}").strip()
                 options = " ".join(f.prepare_join(host) for f in self.features.values())
-                self.require(host.name, f"join {options} --token {token} {self.hosts['n1'].address}")
+                self.require(
+                    host.name, f"join {options} --token {token} {self.hosts['n1'].address}"
+                )
 
     def start_server(self, address, serve):
         """Run an outside service on a machine of its own."""

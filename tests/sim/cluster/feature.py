@@ -70,7 +70,7 @@ class Feature(ABC):
         """See any command of the story."""
 
     def check_recovery(self, _manager):
-        """Is called at each line `recover`, until it finds nothing. The user has repaired nothing."""
+        """Is called at each line `recover`, until it finds nothing. Nothing is repaired before."""
         return ()
 
     def repair(self):  # noqa: B027 -- optional

@@ -104,7 +104,12 @@ def main():
         *(f"{count:6} {state}" for state, count in reached.most_common()), sep="\n", file=sys.stderr
     )
     missed = [state for state in list_rare_states() if state not in reached]
-    if missed and len(results) >= _LONG_RUN_SEEDS and options.features is None and not options.dense:
+    if (
+        missed
+        and len(results) >= _LONG_RUN_SEEDS
+        and options.features is None
+        and not options.dense
+    ):
         sys.exit(f"no story has reached: {'; '.join(missed)}")
     sys.exit(bool(failed))
 

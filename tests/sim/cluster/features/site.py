@@ -3,8 +3,11 @@
 from functools import partial
 from typing import ClassVar
 
+from proto.objects import Task
+from proto.states import TaskState
 from tests.sim.cluster.conformance import check_template
 from tests.sim.cluster.feature import RECOVERY_SECONDS, Feature
+from tests.sim.node.machine import TASK_LABEL
 
 _PORT = 8100
 _FAIL_OVER_SECONDS = 30.0
@@ -58,7 +61,13 @@ class Site(Feature):
         self._is_rebalanced, self._replicas_min = False, 2
         for host in cluster.hosts.values():
             host.on_signal.append(partial(self._see_stop, host))
+        self._stopped_early = set()
+        cluster.on_change.append(self._see_change)
         cluster.repeat(0.25, self._visit)
+
+    def _see_change(self, _old, new):
+        if isinstance(new, Task) and new.status.state < TaskState.RUNNING < new.desired_state:
+            self._stopped_early.add(new.id)
 
     def announce(self, words):
         if words[0] == "node" and {"drain", "pause"} & set(words):
@@ -74,7 +83,9 @@ class Site(Feature):
         faults = self.cluster.faults
         own = {fault.kind for fault in faults if host in fault.hosts}
         if service == "site-global":
-            is_excused = own & {"reboot", "rough"}
+            # A node that returns keeps only the tasks that it had reported as running.
+            is_unreported = own and config.labels[TASK_LABEL] in self._stopped_early
+            is_excused = is_unreported or own & {"reboot", "rough"}
         elif service == "site-still":
             is_restart = [fault.kind for fault in faults] == ["restart"]
             is_hit = own or any(fault.kind not in _STOPS for fault in faults)
