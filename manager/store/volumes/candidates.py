@@ -17,6 +17,7 @@ from proto.objects import (
     Ownership,
     ReplicatedVolume,
     Service,
+    ServiceSpec,
     Task,
     TaskSpec,
     VolumeContent,
@@ -58,10 +59,12 @@ def is_starting_or_running(view: View, task: Task) -> bool:
 
 def list_sharers(view: View, name: str) -> Iterator[Service]:
     """Yield the services whose tasks go to the node of a local volume with this name."""
-    for service in list_users(view, name):
-        mount = rows.find_mount(view, service.spec.task, name)
-        if mount is not None and is_mount_bound(mount) and not is_global(service.spec.mode):
-            yield service
+    return (service for service in list_users(view, name) if _follows(view, service.spec, name))
+
+
+def _follows(view: View, spec: ServiceSpec, name: str) -> bool:
+    mount = rows.find_mount(view, spec.task, name)
+    return mount is not None and is_mount_bound(mount) and not is_global(spec.mode)
 
 
 def rank_candidates(view: View, service: Service, task: TaskSpec, name: str) -> list[Candidate]:
@@ -111,7 +114,12 @@ def _rank(view: View, service: Service, row: LocalVolume, claims: list[Service])
 
 def _list_claims(view: View, service: Service, name: str) -> Iterator[tuple[Service, NodeID]]:
     """Yield the nodes on which tasks of other services have a volume, which may not exist yet."""
-    for other in (other for other in list_sharers(view, name) if other.id != service.id):
+    ids = {other.id for other in list_sharers(view, name)}
+    # An update that drops the mount may not have replaced its tasks yet.
+    versions = view.spec_versions.find("volume", name)
+    former = {version.service_id for version in versions if _follows(view, version.spec, name)}
+    ids |= former - {other.id for other in list_users(view, name)}
+    for other in filter(None, map(view.services.get, sorted(ids - {service.id}))):
         for task in view.tasks.find("service_id", other.id):
             spec = rows.find_spec(view, task) if is_starting_or_running(view, task) else None
             if spec is not None and rows.find_mount(view, spec.task, name):

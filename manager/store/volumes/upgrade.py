@@ -8,10 +8,11 @@ from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volume_homes import rank_use
 from manager.store.volumes import rows
-from manager.store.volumes.bindings import bind_slot, put_volume
+from manager.store.volumes.bindings import bind_slot, note_status, put_volume
 from manager.store.volumes.slots import has_run, list_implied, list_task_volumes
 from proto.ids import TaskID
 from proto.objects import LeftData, Service, ServiceSpec, Task, VolumeBinding
+from proto.states import TaskState
 
 
 def convert_homes(tx: Transaction, before: View) -> None:
@@ -28,7 +29,15 @@ def convert_homes(tx: Transaction, before: View) -> None:
             is_used = bound.slot and rows.find_mount(tx, service.spec.task, bound.source)
             used_at = tx.now if is_used else row.used_at
             tx.update(replace(row, collection=bound.volume.collection, used_at=used_at))
+        _bind_started(tx, service)
         tx.update(replace(service, homes={}))
+
+
+def _bind_started(tx: Transaction, service: Service) -> None:
+    """Treat each process that is not healthy yet as if its start were reported now."""
+    for task in sorted(tx.tasks.find("service_id", service.id), key=lambda task: task.id):
+        if task.status.state is TaskState.STARTING and task.desired_state is TaskState.RUNNING:
+            note_status(tx, replace(task, status=replace(task.status, pid=0)), task)
 
 
 def _convert_history(tx: Transaction, service: Service) -> None:
