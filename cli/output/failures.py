@@ -14,6 +14,8 @@ from cli.output.convergence import ServiceSnapshot, may_complete
 
 FAILURES_MAX = 4
 _FAILED = frozenset({"failed", "rejected"})
+_WANTED = frozenset({"ready", "running", "complete"})
+_SPARE_SECONDS = 5.0
 _EXITS = (
     "its tasks exit with 0 and are restarted: for a one-off task, set the restart condition to "
     "on-failure"
@@ -33,8 +35,9 @@ class Failures:
         self._earlier: frozenset[str] | None = None
         self._seen: dict[tuple[int, str], set[str]] = {}
         self._last: ServiceSnapshot | None = None
+        self._failed_at: dict[str, float] = {}
 
-    def observe(self, view: ServiceSnapshot) -> str:
+    def observe(self, view: ServiceSnapshot, now: float = 0.0) -> str:
         """Return why the service counts as failed; "" if it does not.
 
         That is so when one slot has had `FAILURES_MAX` tasks that failed, or as many as the restart
@@ -46,7 +49,8 @@ class Failures:
         failed = [task for task in view.tasks if task["Status"].get("State") in ends]
         if self._earlier is None:
             self._earlier = frozenset(task["ID"] for task in failed)
-        if reason := _given_up(view, failed):
+        ages = {task["ID"]: now - self._failed_at.setdefault(task["ID"], now) for task in failed}
+        if reason := _given_up(view, failed, ages):
             return reason
         limit = _limit(view)
         forgotten = _list_forgotten(self._last or view, view)
@@ -69,8 +73,9 @@ def _list_forgotten(last: ServiceSnapshot, view: ServiceSnapshot) -> list[Mappin
     if last.service["Spec"] != view.service["Spec"]:
         return []
     ids, slots = {task["ID"] for task in view.tasks}, set(map(_slot, view.tasks))
-    wanted = (task for task in last.tasks if task.get("DesiredState") in {"ready", "running"})
-    return [task for task in wanted if task["ID"] not in ids and _slot(task) in slots]
+    wanted = (task for task in last.tasks if task.get("DesiredState") in _WANTED)
+    unfinished = (task for task in wanted if task["Status"].get("State") != "complete")
+    return [task for task in unfinished if task["ID"] not in ids and _slot(task) in slots]
 
 
 def _slot(task: Mapping[str, Any]) -> tuple[int, str]:
@@ -84,7 +89,9 @@ def _reason(task: Mapping[str, Any]) -> str:
     return str(task["Status"].get("Err") or task["Status"]["State"])
 
 
-def _given_up(view: ServiceSnapshot, failed: list[Mapping[str, Any]]) -> str:
+def _given_up(
+    view: ServiceSnapshot, failed: list[Mapping[str, Any]], ages: Mapping[str, float]
+) -> str:
     """Return why a slot has used up its restarts, even before the first look; "" if none has."""
     policy = view.service["Spec"].get("TaskTemplate", {}).get("RestartPolicy") or {}
     restarts = 0 if policy.get("Condition") == "none" else policy.get("MaxAttempts") or None
@@ -102,8 +109,24 @@ def _given_up(view: ServiceSnapshot, failed: list[Mapping[str, Any]]) -> str:
     if replicas is not None and len(alive) >= replicas:
         return ""
     counts = Counter(map(_slot, failed))
-    lost = (task for task in failed if _slot(task) not in alive and counts[_slot(task)] > restarts)
-    return next(map(_reason, lost), "")
+    vacant = [task for task in failed if _slot(task) not in alive]
+    for task in vacant:
+        if counts[_slot(task)] > restarts:
+            return _reason(task)
+    # The history may be too short for that count. Then only time shows that no task follows.
+    vacant = [
+        task for task in vacant if task.get("Slot") or task.get("NodeID") in view.active_nodes
+    ]
+    if vacant and min(ages[task["ID"]] for task in vacant) > _compute_longest_delay(policy):
+        return _reason(vacant[0])
+    return ""
+
+
+def _compute_longest_delay(policy: Mapping[str, Any]) -> float:
+    from proto.services.restarts import DELAY_SECONDS_MAX, JITTER  # noqa: PLC0415 -- slow to load
+
+    seconds = max(float(policy.get("Delay") or 0) / 1e9, DELAY_SECONDS_MAX)
+    return seconds * (1 + JITTER) + _SPARE_SECONDS
 
 
 def update_began(service: Mapping[str, Any] | None) -> str:

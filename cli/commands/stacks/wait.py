@@ -42,7 +42,7 @@ class _Watch:
             f"Use `swarm service ps --no-trunc {self._name}` to see its tasks, and "
             f"`swarm service logs {self._name}` for their output."
         )
-        reason = self._failures.observe(view)
+        reason = self._failures.observe(view, now)
         if reason:
             raise CommandError(f"service {self._name} failed to start: {reason}\n{advice}")
         reason = rollback_reason(view.service, self._earlier)

@@ -90,13 +90,29 @@ def await_deployment(cluster, service):
 
 
 @pytest.mark.parametrize(
-    ("policy", "reason"), [({}, "--task-history-limit"), ({"max_attempts": 2}, "non-zero exit")]
+    ("deploy", "reason"),
+    [
+        ({}, "--task-history-limit"),
+        ({"mode": "replicated-job"}, "--task-history-limit"),
+        ({"restart_policy": {"max_attempts": 2}}, "non-zero exit"),
+    ],
 )
-def test_deployment_fails_although_the_history_keeps_no_failed_task(cluster, policy, reason):
+def test_deployment_fails_although_the_history_keeps_no_failed_task(cluster, deploy, reason):
     """The last task of a slot is kept, and has the reason."""
     cluster.require("n1", "update --task-history-limit 1")
-    outcome = await_deployment(cluster, {"image": "crash:1", "deploy": {"restart_policy": policy}})
+    outcome = await_deployment(cluster, {"image": "crash:1", "deploy": deploy})
     assert (outcome.code, reason in outcome.errors) == (1, True)
+
+
+@pytest.mark.parametrize("mode", ["replicated", "global"])
+def test_repeated_deployment_fails_after_more_restarts_than_the_history_keeps(cluster, mode):
+    """The second one changes nothing, and sees no new failure."""
+    cluster.require("n1", "update --task-history-limit 1")
+    deploy = {"mode": mode, "restart_policy": {"max_attempts": 2}}
+    for _ in range(2):
+        outcome = await_deployment(cluster, {"image": "crash:1", "deploy": deploy})
+        assert (outcome.code, "non-zero exit" in outcome.errors) == (1, True)
+        cluster.wait(20)
 
 
 def test_interrupted_wait_for_a_deployment_is_no_success(cluster):
