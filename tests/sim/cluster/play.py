@@ -131,6 +131,9 @@ class Player:
         return [cluster.find_leader() if n == "leader" else cluster.hosts[n] for n in names]
 
     def _end_faults(self):
+        unsprung = [self._trap] if self._trap and self._trap.write > self.writes else []
+        for fault in (*unsprung, *self._aimed):
+            self._cluster.note(f"never fired: {fault.kind}")
         self._trap, self._aimed = None, []
         for fault in self._faults:
             self._cluster.loop.run_until_complete(fault)

@@ -5,6 +5,7 @@ import functools
 import math
 import multiprocessing
 import os
+import re
 import sys
 import time
 import warnings
@@ -19,6 +20,8 @@ from tests.sim.cluster.shrink import shrink_story
 from tests.sim.cluster.stories import draw_story
 from tests.sim.cluster.storyfile import read_story
 
+_SURPRISE = re.compile(r" \* (exit [^0]|never fired)")
+"""What fails no story, but its author has to know."""
 _LONG_RUN_SEEDS = 2000
 """A run of so many must reach every rare state."""
 _STORIES_PER_PROCESS = 50
@@ -45,6 +48,9 @@ def report(seed, story, options):
         (options.keep / f"{seed}.trace").write_text("\n".join([*result.trace, result.failure, ""]))
     if options.trace:
         print(*result.trace, sep="\n", flush=True)
+    elif options.files:
+        for line in filter(_SURPRISE.search, result.trace):
+            print(line.splitlines()[0], file=sys.stderr)
     if result.failure:
         print(f"seed {seed} failed: {result.failure}", flush=True)
     else:

@@ -2,11 +2,12 @@
 
 import json
 import re
+import shlex
 
 from .faults import FAULTS, OF_ALL_HOSTS
 from .feature import NAMES
 
-_NUMBER = r"[0-9.e-]+"
+_NUMBER = r"\d+(\.\d+)?(e-\d+)?"
 
 
 def _list_forms(managers, workers, *features):
@@ -19,7 +20,7 @@ def _list_forms(managers, workers, *features):
     yield "recover"
     for kind in FAULTS:
         yield rf"{moment} {kind}( {host}| leader){counts.get(kind, '')} for {_NUMBER}"
-    yield rf"at write \d+ ({'|'.join(FAULTS.keys() - {'cut', *OF_ALL_HOSTS})}) for {_NUMBER}"
+    yield rf"at write [1-9]\d* ({'|'.join(FAULTS.keys() - {'cut', *OF_ALL_HOSTS})}) for {_NUMBER}"
     yield from (f"wait {_NUMBER}", rf"{host}\$ (?!.* -c .*<<<).+", *(f"{f} .+" for f in features))
 
 
@@ -27,7 +28,8 @@ def read_story(path):
     """Return the seed and the lines of a file, or exit with its first mistake."""
     data = path.read_bytes()
     stripped = (
-        " ".join(line.split()) for line in data.decode(json.detect_encoding(data)).split("\n")
+        " ".join(line.split())
+        for line in data.decode(json.detect_encoding(data), "replace").split("\n")
     )
     lines = [line for line in stripped if line and not line.startswith("#")]
     if not re.fullmatch(
@@ -41,4 +43,10 @@ def read_story(path):
     for line in lines[2:]:
         if not any(re.fullmatch(form, line) for form in forms):
             raise SystemExit(f"{path}: unknown form, fault, host or feature: {line}")
+        command, _, file = line.partition(" <<< ")
+        try:
+            shlex.split(command.partition("$ ")[2])
+            json.loads(file or "{}")
+        except ValueError as error:
+            raise SystemExit(f"{path}: {error}: {line}") from None
     return int(lines[0].split()[1]), lines[1:]

@@ -7,6 +7,8 @@ import json
 
 import pytest
 
+from proto.objects import LocalVolume
+
 from .cluster import open_cluster
 from .play import Player
 
@@ -137,3 +139,18 @@ def test_user_can_give_a_moved_volume_up(cluster, remedy):
         cluster.require("n1", f"volume {remedy} {name}")
     cluster.wait(20)
     assert [task.host.name for task in cluster.list_running("backup_db")] == ["n2"]
+
+
+def test_upgrade_binds_a_process_that_is_not_healthy_yet():
+    """It has written to its volume, which its node may not have reported when it fails."""
+    options = "--health-cmd true --health-interval 30s --mount source=blog,target=/data"
+    with open_cluster(1) as lone:
+        player = Player(lone)
+        for line in (
+            "cluster 1 0 upgrade",
+            f"n1$ service create -d --no-resolve-image --name blog {options} sick:1",
+            *("wait 3", "upgrade n1", "after 0 restart n1 for 0.3", "wait 10"),
+        ):
+            player.perform(line)
+        (volume,) = lone.committed.table(LocalVolume)
+        assert [(b.service_name, b.slots) for b in volume.bindings] == [("blog", (1,))]

@@ -65,9 +65,20 @@ def test_a_drawn_story_is_read_back_from_an_untidy_file(tmp_path, encoding):
         assert read_story(file) == (seed, [" ".join(line.split()) for line in story])
 
 
-@pytest.mark.parametrize("line", ["n3$ node ls", "after 0 cut n1 for 1", "secret n1 back"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "n3$ node ls",
+        "after 0 cut n1 for 1",
+        "secret n1 back",
+        "wait 1.2.3",
+        "wait -1",
+        "n1$ node ls '",
+        "n1$ stack deploy shop <<< {",
+    ],
+)
 def test_a_wrong_line_is_named(tmp_path, line):
-    """It lacks a host, an operand or a feature."""
+    """It lacks a host, an operand or a feature, or cannot be parsed."""
     (file := tmp_path / "story").write_text(f"seed 1\ncluster 1 1\n{line}\n")
     with pytest.raises(SystemExit) as caught:
         read_story(file)

@@ -48,7 +48,7 @@ class Upgrade(Feature):
         return {}
 
     def perform(self, words):
-        self._upgraded.update(words)
+        self._upgraded.update(self.cluster.hosts[name].name for name in words)
 
     def repair(self):
         self._upgraded.update(self.cluster.hosts)

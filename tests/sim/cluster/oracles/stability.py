@@ -151,7 +151,7 @@ class Stability:
 
 def _is_blip(fault):
     """Tell whether a fault silences only a worker, and for far less than its timeout."""
-    is_brief = fault.kind in _BLIPS and fault.seconds <= _BLIP_SECONDS_MAX
+    is_brief = fault.kind in _BLIPS and 0 < fault.seconds <= _BLIP_SECONDS_MAX
     return is_brief and set(fault.hosts).isdisjoint(fault.managers)
 
 
