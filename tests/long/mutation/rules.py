@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import inspect
 import sys
-import textwrap
 from collections import defaultdict
 from collections.abc import Iterator
-from types import CodeType, FunctionType
 
 import pytest
 from mistakes import MISTAKES
 from trials import ARGUMENTS, ROOT, Probe
 
 from proto.errors import InvariantViolationError
+from tests.support.planting import StaleMistakeError, plant_mistake
 
 _TESTS = ROOT / "tests" / "unit" / "raft_core" / "safety"
 # Any other exception, such as a NameError, means that the mistake is badly written.
@@ -54,23 +52,18 @@ class Rules:
             yield "fails without a mistake"
             return
         for function, old, new in MISTAKES[name]:
-            source = textwrap.dedent(inspect.getsource(function))
-            if old not in source:
-                yield f"{function.__qualname__} no longer contains {old!r}"
-            elif not self._detects(cases, function, source.replace(old, new)):
-                yield f"does not detect {new!r} for {old!r} in {function.__qualname__}"
+            try:
+                with plant_mistake(function, old, new):
+                    is_detected = self._detects(cases)
+            except StaleMistakeError as error:
+                yield str(error)
+            else:
+                if not is_detected:
+                    yield f"does not detect {new!r} for {old!r} in {function.__qualname__}"
 
-    def _detects(self, cases: list[Probe], function: FunctionType, source: str) -> bool:
-        module = compile(source, "<mistake>", "exec")
-        (code,) = (
-            value
-            for value in module.co_consts
-            if isinstance(value, CodeType) and value.co_name == function.__name__
-        )
+    def _detects(self, cases: list[Probe]) -> bool:
         self._is_detected = False
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(function, "__code__", code)
-            return any(case.fails() and self._is_detected for case in cases)
+        return any(case.fails() and self._is_detected for case in cases)
 
 
 if __name__ == "__main__":

@@ -12,18 +12,22 @@ _SHAPES = ((1, 1), (1, 2), (3, 0), (1, 2), (3, 1))
 _SUBJECTS = (
     *("crowd", "site data", "team secret", "crowd upgrade", "tune", "site place"),
     *("crowd small", "app policy", "site team", "cron wiring", "crowd nat"),
+    *("backup", "replica"),
 )
-"""Features that need no outside program, and so cost little."""
+"""Mostly features that need no outside program, and so cost little."""
 _FAMILIES = (
     ("cut", "isolate", "pause"),
     ("unplug", "reboot"),
     ("disconnect", "black-out"),
     ("kill", "restart", "reset"),
     ("fail-memory", "fail-writes", "fail-disk", "fill-disk"),
-    ("cut", "isolate", "disconnect"),
-    ("lag", "slow-cpu", "slow-disk", "slow-kernel", "rough", "advance-clock", "rewind-clock"),
+    ("cut-until-down", "pause-until-down"),
+    ("lag", "slow-cpu", "slow-disk", "slow-kernel", "rough"),
+    ("advance-clock", "rewind-clock"),
 )
-"""The three lists have coprime lengths, so that seeds in a row try each combination."""
+"""The lengths of the three lists and the number of kinds are coprime, so that seeds in a row try
+each combination."""
+_EVENTS = ("start", "start", "stop", "exit")
 _ROUNDS = 3
 _FLAPS = 6
 
@@ -41,15 +45,18 @@ def _draw_fault(rng, kind, hosts):
     if kind in OF_ALL_HOSTS:
         yield f"after {rng.random():.3f} {kind} for {rng.uniform(2, 12):.2f}"
         return
+    if kind.endswith("until-down"):
+        yield f"at {rng.choice(_EVENTS)} {kind} {victim} for {rng.random() ** 3:.3f}"
+        return
     if kind == "cut":
         victim = " ".join(rng.sample((victim, "leader"), 2))
-    elif kind.startswith(("fail", "fill")) or rng.random() < 0.25:
+    elif kind.startswith(("fail", "fill")) or rng.random() < (0.75 if "clock" in kind else 0.25):
         victim = "leader"
     if rng.random() < 0.25:
         period = rng.uniform(1.2, 2.5)
         yield from (f"after {i * period:.2f} {kind} {victim} for 0.1" for i in range(_FLAPS))
     else:
-        moment = rng.choice(("at start", "at start", "at stop", "at exit", "after 0.01"))
+        moment = rng.choice((*(f"at {event}" for event in _EVENTS), "after 0.01"))
         yield f"{moment} {kind} {victim} for {rng.uniform(2, rng.choice((5, 5, 12))):.2f}"
 
 

@@ -2,12 +2,16 @@
 
 import asyncio
 import contextlib
+import math
 from collections import Counter
 from functools import partial
+
+from proto.objects import Node, NodeState
 
 INJECTED = "injected by the simulator"
 """The text of an error for which a daemon may log a traceback."""
 _CALLBACK_SECONDS = 0.002
+_DOWN_SECONDS_MAX = 20.0
 
 
 @contextlib.contextmanager
@@ -116,6 +120,40 @@ async def pause(cluster, seconds, host):
         await asyncio.sleep(seconds)
 
 
+async def _await_down(cluster, host):
+    """Return when the leader marks the host down, or evidently does not."""
+    is_down = asyncio.Event()
+
+    def see_change(_old, new):
+        if isinstance(new, Node) and new.name == host.name and new.status.state is NodeState.DOWN:
+            is_down.set()
+
+    cluster.on_change.append(see_change)
+    with contextlib.suppress(TimeoutError):
+        await asyncio.wait_for(is_down.wait(), _DOWN_SECONDS_MAX)
+    cluster.on_change.remove(see_change)
+
+
+async def cut_until_down(cluster, seconds, host):
+    """Cut a host off until it is Down, and some seconds more: it returns amid its replacement."""
+    links = [(host, other) for other in cluster.hosts.values()]
+    with _cut_links(cluster, links + [link[::-1] for link in links]):
+        await _await_down(cluster, host)
+        await asyncio.sleep(seconds)
+
+
+async def pause_until_down(cluster, seconds, host):
+    """Stop the daemon for as long."""
+    if program := host.program:
+        loop, network = cluster.loop, host.machine.network
+        network.paused_until = math.inf
+        loop.pause(program, _DOWN_SECONDS_MAX + seconds)
+        await _await_down(cluster, host)
+        await asyncio.sleep(seconds)
+        loop.resume(program)
+        network.paused_until = loop.time()
+
+
 async def slow_cpu(cluster, seconds, host):
     """Let each of the daemon's callbacks take time."""
     if program := host.program:
@@ -203,7 +241,7 @@ COMMON_FAULTS = _index_by_name(
     *(disconnect, lag, reset, interrupt, slow_kernel),
     *(slow_cpu, slow_disk, fill_disk, fail_disk, rough, advance_clock, rewind_clock),
 )
-FAULTS = COMMON_FAULTS | _index_by_name(fail_memory, fail_writes)
-"""With those that need a busy manager, which only dense stories draw."""
+FAULTS = COMMON_FAULTS | _index_by_name(fail_memory, fail_writes, cut_until_down, pause_until_down)
+"""With those that only dense stories draw."""
 OF_ALL_HOSTS = frozenset({"black-out", "disconnect"})
 """These name no host."""

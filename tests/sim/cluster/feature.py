@@ -21,7 +21,7 @@ class Feature(ABC):
         needs: the features that a story with this one also has, and that are set up first.
         likes: those that it has half of the time.
         is_alone: whether it goes only with those that it likes, as it breaks what others expect.
-        is_dense_only: whether only dense stories draw it.
+        is_special: whether mixed stories leave it out.
         init_options: for `swarm init`.
         rare_states: what a long run must pass to `Cluster.reach` at least once.
         procedures: for `search_crashes.py`, by name. The first line of each is `cluster …`, the
@@ -29,7 +29,7 @@ class Feature(ABC):
     """
 
     needs = likes = rare_states = ()
-    is_alone, is_dense_only, init_options = False, False, ""
+    is_alone, is_special, init_options = False, False, ""
     procedures: ClassVar = {}
 
     def __init__(self, cluster):

@@ -26,6 +26,7 @@ from worker.inventory.probing import _find_last_change
 
 DATA_FILE = "lines"
 """What tasks write to their volumes. Its mtime is virtual."""
+_PLUGIN_USERS = ("engine.routes.volumes", "node.node", "worker.volume.store")
 _FORBIDDEN = frozenset(
     {"subprocess.Popen", "os.posix_spawn", "os.kill", "os.killpg", "_thread.start_new_thread"}
     | {"_thread.start_joinable_thread"}
@@ -134,6 +135,7 @@ def replace_kernel():
         "worker.images.distribution.hostconfig.read_rules": lambda: RegistryRules([]),
         "worker.images.distribution.hostconfig.tls_context": lambda *_, **_options: tls,
         "worker.images.sources._has_policy": lambda _reference: False,
+        **{f"{name}.plugin_names": tuple for name in _PLUGIN_USERS},
         "worker.inventory.probing._find_last_change": _find_virtual_change,
         "nodeport.relay.line.is_closed": lambda own: own.peer.fileno() < 0,
         "proto.world.contextvars": SimpleNamespace(Context=_create_context),

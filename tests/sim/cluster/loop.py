@@ -67,7 +67,7 @@ class ClusterLoop(VirtualLoop):
         self.network = Network(self, rng)
         self.costs = {}
         self._debts = {}
-        self._held = {}
+        self._held, self._resumptions = {}, {}
         self._readers = {}
         self._substitutes = {}
         self._numbers = itertools.count()
@@ -114,15 +114,18 @@ class ClusterLoop(VirtualLoop):
         """Hold a program's callbacks back, as SIGSTOP does."""
         if program not in self._held:
             self._held[program] = {}
-            self.after(seconds, self._resume, program)
+            self._resumptions[program] = self.after(seconds, self.resume, program)
 
     def is_paused(self, program):
         """Tell whether a program is held back."""
         return program in self._held
 
-    def _resume(self, program):
-        self._ready.extend(self._held.pop(program).values())
-        self.network.wake(program)
+    def resume(self, program):
+        """End a program's pause now, if it has one."""
+        if program in self._held:
+            self._resumptions.pop(program).cancel()
+            self._ready.extend(self._held.pop(program).values())
+            self.network.wake(program)
 
     def _new_task(self, _loop, coroutine, context=None, name=None, **_options):
         task = _Task(coroutine, next(self._numbers), loop=self, context=context, name=name)

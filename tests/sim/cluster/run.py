@@ -12,19 +12,18 @@ import warnings
 from collections import Counter
 from pathlib import Path
 
-from tests.sim.cluster.dense import draw_dense_story
 from tests.sim.cluster.feature import NAMES
+from tests.sim.cluster.kinds import KINDS, draw_any_story
 from tests.sim.cluster.play import play
 from tests.sim.cluster.rare import list_rare_states
 from tests.sim.cluster.shrink import shrink_story
-from tests.sim.cluster.stories import draw_story
 from tests.sim.cluster.storyfile import read_story
 
 _SURPRISE = re.compile(r" \* (exit [^0]|never fired)")
 """What fails no story, but its author has to know."""
 _LONG_RUN_SEEDS = 2000
 """A run of so many must reach every rare state."""
-_STORIES_PER_PROCESS = 50
+STORIES_PER_PROCESS = 50
 """Each leaves about 10 MB behind, since killed daemons close nothing."""
 
 
@@ -32,6 +31,22 @@ def fix_hash_seed():
     """Start the program again, if the order of sets would differ from run to run."""
     if os.environ.get("PYTHONHASHSEED") != "0":
         os.execve(sys.executable, sys.orig_argv, os.environ | {"PYTHONHASHSEED": "0"})
+
+
+def prepare_process():
+    """Make runs repeatable and quiet."""
+    fix_hash_seed()
+    # Killed daemons leave generators behind.
+    warnings.filterwarnings("ignore", "coroutine .* was never awaited")
+
+
+def add_drawing_options(parser):
+    """Add the options that say which stories are played, and how."""
+    parser.add_argument("--seed", type=int, default=0, help="the first")
+    parser.add_argument("--minutes", type=float, default=math.inf, help="of CPU time, at most")
+    parser.add_argument("--jobs", type=int, help="child processes, which limit a run's memory")
+    parser.add_argument("--features", nargs="*", choices=NAMES, help="instead of drawing them")
+    parser.add_argument("--kind", choices=KINDS, help="instead of each in turn")
 
 
 def report(seed, story, options):
@@ -70,7 +85,7 @@ def _play_all(stories, options):
         yield from map(play_one, stories)
         return
     context = multiprocessing.get_context("fork")
-    with context.Pool(options.jobs, maxtasksperchild=_STORIES_PER_PROCESS) as pool:
+    with context.Pool(options.jobs, maxtasksperchild=STORIES_PER_PROCESS) as pool:
         yield from pool.imap(play_one, stories)
 
 
@@ -78,23 +93,16 @@ def main():
     """Exit with 1 if a story fails."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("files", nargs="*", type=Path, help="stories, instead of seeds")
-    parser.add_argument("--seed", type=int, default=0, help="the first")
+    add_drawing_options(parser)
     parser.add_argument("--count", type=int, default=1)
-    parser.add_argument("--minutes", type=float, default=math.inf, help="of CPU time, at most")
-    parser.add_argument("--jobs", type=int, help="child processes, which limit a run's memory")
-    parser.add_argument("--features", nargs="*", choices=NAMES, help="instead of drawing them")
-    parser.add_argument("--dense", action="store_true", help="draw dense stories")
     parser.add_argument("--shrink", action="store_true", help="print a short story for a failure")
     parser.add_argument("--trace", action="store_true", help="print the logs of all daemons")
     parser.add_argument("--keep", type=Path, help="a folder for the stories and traces that fail")
     options = parser.parse_args()
-    fix_hash_seed()
+    prepare_process()
     seeds = range(options.seed, options.seed + options.count)
-    # Killed daemons leave generators behind.
-    warnings.filterwarnings("ignore", "coroutine .* was never awaited")
-    draw = draw_dense_story if options.dense else draw_story
     stories = list(map(read_story, options.files)) or (
-        (s, draw(s, options.features)) for s in seeds
+        (s, draw_any_story(s, options.kind, options.features)) for s in seeds
     )
     results, cpu_seconds = [], 0
     for result, spent in _play_all(stories, options):
@@ -110,12 +118,8 @@ def main():
         *(f"{count:6} {state}" for state, count in reached.most_common()), sep="\n", file=sys.stderr
     )
     missed = [state for state in list_rare_states() if state not in reached]
-    if (
-        missed
-        and len(results) >= _LONG_RUN_SEEDS
-        and options.features is None
-        and not options.dense
-    ):
+    is_complete = options.features is None and options.kind is None
+    if missed and is_complete and len(results) >= _LONG_RUN_SEEDS:
         sys.exit(f"no story has reached: {'; '.join(missed)}")
     sys.exit(bool(failed))
 

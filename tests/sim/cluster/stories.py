@@ -1,4 +1,4 @@
-"""Draws a story from a seed: the cluster's shape, the features in use, and the rates of faults."""
+"""Draws a mixed story: the cluster's shape, the features in use, and the rates of faults."""
 
 import json
 import random
@@ -18,19 +18,22 @@ _WRONG = (
 )
 
 
-class _Author:
-    def __init__(self, seed, features):
+class Author:
+    """Mixes the commands of some features with common ones."""
+
+    def __init__(self, seed, features, shapes=_SHAPES, *, changes_roles=True):
         rng = self._rng = random.Random(f"{seed}/story")
-        self._shape = rng.choice(_SHAPES)
+        self._shape = rng.choice(shapes)
         self._hosts = [f"n{i + 1}" for i in range(sum(self._shape))]
         self._managers = self._hosts[: self._shape[0]]
         self._created, self._victim = [], rng.choice(self._hosts)
         rare = (self._deploy, self._run_job, self._change_node, self._change_role, self._administer)
         weights = {draw: rng.choice((0, 0, 1, 2)) for draw in rare}
+        weights[self._change_role] *= changes_roles
         weights[self._change_service] = rng.choice((0, 2, 6))
         self._commands = {partial(self._address, draw): weight for draw, weight in weights.items()}
         if features is None:
-            names = [name for name in NAMES if not load_feature(name).is_dense_only]
+            names = [name for name in NAMES if not load_feature(name).is_special]
             features = rng.sample(names, rng.randint(1, 2))
             features = [name for name in features if load_feature(name).is_alone][:1] or features
             features += [n for f in features for n in load_feature(f).likes if rng.random() < 0.5]
@@ -41,17 +44,25 @@ class _Author:
         kinds = rng.sample(list(COMMON_FAULTS), rng.randint(1, 6))
         self._faults = {name: rng.random() for name in kinds}
 
-    def write(self):
-        rng = self._rng
-        lines = [
+    def write_opening(self):
+        """Return the lines that form the cluster."""
+        return [
             " ".join(["cluster", *map(str, self._shape), *self._features]),
             "n1$ network create -d overlay net",
         ]
+
+    def draw_step(self):
+        """Return the lines of what the user does next. A feature may add faults of its own."""
+        return self._choose(self._commands)().splitlines()
+
+    def write(self):
+        """Return a story with faults that overlap."""
+        rng, lines = self._rng, self.write_opening()
         fault_rate = rng.choice((0, 0.1, 0.2, 0.4, 0.7))
         for _ in range(rng.randint(8, 24)):
             if rng.random() < fault_rate:
                 lines += self._draw_fault().splitlines()
-            lines += self._choose(self._commands)().splitlines()
+            lines += self.draw_step()
             if seconds := rng.choice((0, 0, 0.1, 1, 4, 15)):
                 lines.append(f"wait {seconds}")
         return lines
@@ -156,4 +167,4 @@ class _Author:
 
 def draw_story(seed, features=None):
     """Return the lines of a story."""
-    return _Author(seed, features).write()
+    return Author(seed, features).write()

@@ -33,7 +33,7 @@ _SETTINGS = (
     "--stall-timeout 10s",
     "--recipient second.key.pub",
 )
-_REHEARSALS = ("plain", "drained", "unrecorded", "takeover", "aged", "aged")
+_REHEARSALS = ("plain", "drained", "unrecorded", "takeover", "aged")
 _WRONG = (
     "volume backup missing",
     "volume restore missing",
@@ -112,7 +112,7 @@ class Backup(VolumeUser):
         self.target = Target(self.cluster, self.rng.choice(("directory", *ADDRESSES)))
         self._restic = Restic(self.cluster.loop.network.sockets.get, file_seconds=0.55)
         self._promised, self._deleted, self._copies = {}, set(), itertools.count(1)
-        self._skipped_hours, self._rehearsal = 0, ""
+        self._skipped_hours, self._rehearsal = 0, self.rng.choice(("", "plain"))
         self._is_damaged = self._is_corrupt = self._is_relocated = False
         with (
             super().install(),
@@ -334,7 +334,8 @@ class Backup(VolumeUser):
                 self.insist(self.run("backup-target drill --identity first.key"))
             case 3 if not self._is_relocated:
                 self._restore_removed()
-        if self._rehearsal == "aged" and not self._is_relocated:
+        is_aged = self._rehearsal == "aged" or (self._rehearsal and self.rng.random() < 0.6)
+        if is_aged and not self._is_relocated:
             self._outdate_state()
         if self._rehearsal:
             rehearse_recovery(self, self._rehearsal)

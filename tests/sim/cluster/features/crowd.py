@@ -48,7 +48,7 @@ def _compose(services):
 class Crowd(Feature):
     """Services leave the stack and return to their data, and new ones take the place of owners."""
 
-    is_dense_only = True
+    is_special = True
 
     @staticmethod
     def draw_lines(rng, managers, _hosts):

@@ -6,7 +6,7 @@ from tests.sim.cluster.feature import Feature
 class Nat(Feature):
     """All nodes but the first have such an address."""
 
-    is_dense_only = True
+    is_special = True
 
     @staticmethod
     def draw_lines(rng, managers, hosts):

@@ -112,6 +112,7 @@ class Stability:
         is_replaced_by_present = any(
             other.spec_version == service.spec_version and other.desired_state <= TaskState.RUNNING
             for other in view.tasks.find("slot", (service.id, task.slot))
+            if other.moved_from != task.node_id
         )
         return is_same and is_replaced_by_present and is_usable(view.nodes.get(task.node_id))
 
