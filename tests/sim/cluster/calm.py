@@ -1,4 +1,4 @@
-"""Draws a calm story: a long series of commands for one manager, and no fault of a node.
+"""Draws a calm story: a long series of commands in a small cluster, and no fault of a node.
 
 All exact checks apply throughout, and features reach the states that need many steps.
 """
@@ -8,10 +8,10 @@ import random
 from .feature import NAMES, load_feature
 from .stories import Author
 
-_SHAPES = ((1, 0), (1, 1), (1, 2), (1, 2))
+_SHAPES = ((1, 0), (1, 1), (1, 2), (2, 0))
 _SUBJECTS = [name for name in NAMES if name not in {"nat", "small", "upgrade"}]
 """The others have nothing to do without faults."""
-_COMPANIONS = ("policy", "data", "secret", "crowd", "place", "wiring", "tune")
+_COMPANIONS = ("policy", "data", "secret", "crowd", "place", "wiring", "tune", "team")
 _STEPS = 60
 
 

@@ -48,9 +48,15 @@ def _draw_fault(rng, kind, hosts):
     if kind.endswith("until-down"):
         yield f"at {rng.choice(_EVENTS)} {kind} {victim} for {rng.random() ** 3:.3f}"
         return
+    if kind.endswith("clock"):  # It concerns the waits that the commands have left behind.
+        yield f"wait {rng.randint(2, 20)}"
+        for delay in (0, 0.5, 6):
+            host, seconds = rng.choice((victim, "leader", "leader")), rng.uniform(2, 12)
+            yield f"after {delay} {kind} {host} for {seconds:.2f}"
+        return
     if kind == "cut":
         victim = " ".join(rng.sample((victim, "leader"), 2))
-    elif kind.startswith(("fail", "fill")) or rng.random() < (0.75 if "clock" in kind else 0.25):
+    elif kind.startswith(("fail", "fill")) or rng.random() < 0.25:
         victim = "leader"
     if rng.random() < 0.25:
         period = rng.uniform(1.2, 2.5)

@@ -9,7 +9,7 @@ from manager.backups.users import match_users
 from manager.control.contents import set_content
 from manager.control.stacks.apply import _Application
 from manager.controllers.childtls import configure_trust
-from manager.dispatcher.liveness import HeartbeatSettings
+from manager.dispatcher.machine import DispatcherMachine
 from manager.dispatcher.outages import Outages
 from manager.dispatcher.statuses import cost
 from manager.orchestrator import slots, storing, update
@@ -27,6 +27,11 @@ from nodeport.errors import abort
 from nodeport.sessions.client import _ClientSession
 from pki.renewal import retry_seconds
 from scheduler.equivalence import normalize_template
+
+_IS_FOURTH_IN_8_SECONDS = """(
+    len(times := [t for t in vars(self).setdefault("_at", {}).get(node_id, ()) if t > now - 8]) >= 3
+    or self._at.update({node_id: [*times, now]})
+)"""
 
 PAST_FIXES = {
     "0026f357 restart delays outlast a clock that is set": [
@@ -58,9 +63,9 @@ PAST_FIXES = {
     ],
     "625dfcaf changes of the CA in a row take no node down": [
         (
-            HeartbeatSettings.registrations,
-            "REGISTRATIONS_BURST, per_second=per_second",
-            "3, per_second=3 / 8",
+            DispatcherMachine._admitted,
+            "self._registrations.take(node_id, now)",
+            _IS_FOURTH_IN_8_SECONDS,
         ),
         (CAService.__init__, "RENEWALS_RATE", "Rate(burst=20, per_second=0.2)"),
         (retry_seconds, "RETRY_SECONDS_MIN", "5.0"),

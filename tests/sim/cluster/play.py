@@ -18,6 +18,7 @@ from . import checks, conformance, records
 from .cluster import open_cluster
 from .faults import FAULTS
 from .feature import RECOVERY_SECONDS, add_needs, load_feature
+from .oracles.restarts import RestartDelays
 from .oracles.stability import Stability
 
 QUIET_SECONDS = 20.0
@@ -101,6 +102,7 @@ class Player:
         cluster.form(managers, workers)
         cluster.data = checks.DataWatch(cluster)
         Stability(cluster)
+        RestartDelays(cluster)
         for host in cluster.hosts.values():
             host.on_start.append(partial(self._see_container, "start", host))
             host.on_signal.append(partial(self._see_container, "stop", host))

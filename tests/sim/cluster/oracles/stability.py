@@ -1,10 +1,8 @@
-"""Nothing is disturbed without a reason: no node marked down, no task replaced or restarted."""
+"""Nothing is disturbed without a reason: no node marked down, and no task replaced."""
 
 import math
 import posixpath
-from functools import partial
 from itertools import pairwise
-from typing import Any, NamedTuple
 
 from msgspec.structs import asdict
 
@@ -13,13 +11,11 @@ from proto.objects import (
     Node,
     NodeAvailability,
     NodeState,
-    ReplicatedMode,
     Task,
     file_version_id,
     spec_version_id,
 )
 from proto.states import TaskState
-from tests.sim.node.machine import TASK_LABEL
 
 _HARMLESS = frozenset(
     {"advance-clock", "rewind-clock", "reform", "rough", "interrupt", "slow-kernel"}
@@ -39,26 +35,15 @@ _YOUNG_SECONDS = 10.0
 """For so long after its start, a manager takes any outage for one of the power."""
 _EVICTION_SECONDS = 5.0
 """So long after a change of a node, tasks may still leave the nodes that they must not use."""
-_DELAY_SHARE_MIN = 0.85
-
-
-class _Exit(NamedTuple):
-    task: str
-    time: float
-    request: Any
-    leadership: Any
 
 
 class Stability:
     """Watches all services and nodes of every story."""
 
     def __init__(self, cluster):
-        self._cluster, self._exits, self._began = cluster, {}, cluster.loop.time()
+        self._cluster, self._began = cluster, cluster.loop.time()
         self._node_changed_at = -math.inf
         cluster.on_change.append(self._see_change)
-        for host in cluster.hosts.values():
-            host.on_start.append(self._see_start)
-            host.on_exit.append(partial(self._see_exit, host))
 
     def _see_change(self, old, new):
         if isinstance(old, Node) and new and (old.spec, old.role) != (new.spec, new.role):
@@ -101,7 +86,7 @@ class Stability:
             return False
         if self._cluster.loop.time() < self._node_changed_at + _EVICTION_SECONDS:
             return False
-        spec = _find_spec(view, task)
+        spec = find_spec(view, task)
         if task.spec_version == service.spec_version or _has_swapped_files(task, spec):
             return False
         # After a real change in between, the tasks get the grants of the last author.
@@ -115,39 +100,6 @@ class Stability:
             if other.moved_from != task.node_id
         )
         return is_same and is_replaced_by_present and is_usable(view.nodes.get(task.node_id))
-
-    def _read_task(self, config):
-        """Return a container's task, its slot, and what stands for the user's last request."""
-        view = self._cluster.committed
-        task = view.tasks.get(config.labels.get(TASK_LABEL))
-        service = task and view.services.get(task.service_id)
-        if not service or not isinstance(service.spec.mode, ReplicatedMode):
-            return None, None, None
-        return task, (service.id, task.slot), (task.spec_version, service.asked_version)
-
-    def _identify_leadership(self):
-        leader = self._cluster.find_leader()
-        return leader.program, leader.store and leader.store.term
-
-    def _see_exit(self, host, config, _code):
-        """A delay counts from the exit, by its node's clock."""
-        task, slot, request = self._read_task(config)
-        if task and host.clock.offset >= self._cluster.find_leader().clock.offset:
-            now = self._cluster.loop.time()
-            self._exits[slot] = _Exit(task.id, now, request, self._identify_leadership())
-
-    def _see_start(self, config):
-        """A restart waits for its delay. Only a new leader has to trust the time of day."""
-        cluster, view = self._cluster, self._cluster.committed
-        task, slot, request = self._read_task(config)
-        last = self._exits.pop(slot, None)
-        if not last or (last.request, last.leadership) != (request, self._identify_leadership()):
-            return
-        former = view.tasks.get(last.task)
-        if former and former.status.state is TaskState.FAILED and task.not_before:
-            delay = _find_spec(view, task).task.restart.delay_ns / 1e9
-            if cluster.loop.time() - last.time < _DELAY_SHARE_MIN * delay:
-                cluster.violate(f"a restart does not wait for its delay: {config.name}")
 
 
 def _is_blip(fault):
@@ -172,7 +124,8 @@ def is_usable(node):
     return is_ready and node.spec.availability is not NodeAvailability.DRAIN
 
 
-def _find_spec(view, task):
+def find_spec(view, task):
+    """Return the version of its service's spec that a task has."""
     return view.spec_versions.get(spec_version_id(task.service_id, task.spec_version)).spec
 
 
