@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from manager.control.images.pinning import pinned
 from manager.control.registry_auth import AuthSource
+from manager.control.service_changes import completed_spec
 from manager.store import View
 from proto.ids import ServiceID
 from proto.images.imagestore import stored_digest
@@ -70,7 +71,7 @@ def is_already_applied(view: View, update: Update, service: Service) -> bool:
     auth, stored = update.registry_auth, service.spec
     if not isinstance(auth, AuthSource) and auth != service.registry_auth:
         return False
-    spec = with_ownership(update.spec, stored.task.ownership)
+    spec = completed_spec(view, with_ownership(update.spec, stored.task.ownership), stored)
     if spec == stored:
         return True
     # The leader may have added a digest, from the image store or for a policy.
