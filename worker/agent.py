@@ -64,6 +64,7 @@ from worker.execution.taskimages import FetchStored
 from worker.execution.waits import NO_TASK, SHOWN_SECONDS
 from worker.images.api import Image, ImageConfig
 from worker.network.following import NetworkFollower
+from worker.network.holding import HeldAssignments
 from worker.network.networking import NOBODY as NO_GUESTS
 from worker.network.networking import ContainerNetworks
 from worker.network.peerwatch import PeerWatch
@@ -188,6 +189,7 @@ class Agent:
         )
         self._contents = FileContents()
         self._networks = NetworkFollower(self._follow_networks, self._table.count_starting)
+        self._held = HeldAssignments(self._networks, self._obey, self._crashed)
         self.peers = PeerWatch(node_id, self._networks.follow, network.ping_peers, clock)
         self._ports = PortWatcher(self._networks, self._table.machines, self._take)
         self._runner = Runner(
@@ -303,6 +305,7 @@ class Agent:
         for task in self._loops:
             task.cancel()
         await asyncio.gather(*self._loops, return_exceptions=True)
+        self._held.discard()
         await self._networks.settle(SHOWN_SECONDS)
         await self._runner.close()
         if self._proxy is not None:
@@ -638,6 +641,7 @@ class Agent:
                 log.error("node_removed", node_id=self._node_id, error=error.message)  # noqa: TRY400 -- as below
                 # Other nodes run this node's tasks by now, and no manager will tell it to stop
                 # them.
+                self._held.discard()
                 self._obey(CompleteAssignments(()))
                 await self._remove_proxy()
             except DeniedError as error:
@@ -679,10 +683,7 @@ class Agent:
                     await self._contents.update(message)
                 else:
                     await self._contents.complete()
-                    if isinstance(message, CompleteAssignments) or message.is_ending_tasks:
-                        # No container here is to send clients to a task that is stopped.
-                        await self._networks.settle(SHOWN_SECONDS)
-                    self._obey(message)
+                    self._held.add(message)
 
     async def _follow_networks(self, update: NetworkUpdate) -> None:
         """Apply an update of the cluster's networks to the kernel, the resolver and the proxy.

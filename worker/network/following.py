@@ -73,9 +73,14 @@ class NetworkFollower:
         if self._working is None or self._working.done():
             self._working = asyncio.create_task(self._work())
 
+    @property
+    def is_settled(self) -> bool:
+        """Whether all present updates are applied."""
+        return self._applied >= self.followed
+
     async def settle(self, seconds: float) -> None:
         """Have all present updates applied at once, and wait for it for some seconds at most."""
-        if self._applied < self.followed:
+        if not self.is_settled:
             self._urgent = self.followed
             self._is_urgent.set()
         await self.reach(self.followed, seconds)

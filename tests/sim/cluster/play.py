@@ -15,6 +15,7 @@ from tests.sim.node.loop import START
 from tests.sim.node.trace import SimulationError
 
 from . import checks, conformance, records
+from .answers import lose_answers
 from .cluster import open_cluster
 from .faults import FAULTS
 from .feature import RECOVERY_SECONDS, add_needs, load_feature
@@ -71,6 +72,8 @@ class Player:
                 self._trap = _Trap(self.writes + int(number), kind, float(seconds))
             case ["at", event, kind, *names, "for", seconds]:
                 self._aimed.append(_AimedFault(event, kind, names, float(seconds)))
+            case ["lose", "answers"]:
+                cluster.installed.enter_context(lose_answers(cluster))
             case ["recover"]:
                 self._recover()
             case ["wait", seconds]:

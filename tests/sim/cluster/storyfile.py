@@ -17,7 +17,7 @@ def _list_forms(managers, workers, *features):
         "isolate": "+",
     } | dict.fromkeys(OF_ALL_HOSTS, "{0}")
     moment = rf"(after {_NUMBER}|at start|at stop|at exit)"
-    yield "recover"
+    yield from ("recover", "lose answers")
     for kind in FAULTS:
         yield rf"{moment} {kind}( {host}| leader){counts.get(kind, '')} for {_NUMBER}"
     yield rf"at write [1-9]\d* ({'|'.join(FAULTS.keys() - {'cut', *OF_ALL_HOSTS})}) for {_NUMBER}"
