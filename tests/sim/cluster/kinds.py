@@ -8,10 +8,15 @@ from .stories import draw_story
 
 KINDS = {"mixed": draw_story, "dense": draw_dense_story, "calm": draw_calm_story}
 _LOSSY_SHARE = 0.25
+_SMALL_SHARE = 0.15
 
 
 def draw_any_story(seed, kind=None, features=None):
     """Return the lines of a seed's story."""
     first, *rest = KINDS[kind or list(KINDS)[seed % len(KINDS)]](seed, features)
-    is_lossy = random.Random(f"{seed}/lossy").random() < _LOSSY_SHARE
-    return [first, *["lose answers"] * is_lossy, *rest]
+    rng = random.Random(f"{seed}/extras")
+    if rng.random() < _LOSSY_SHARE:
+        rest.insert(0, "lose answers")
+    if rng.random() < _SMALL_SHARE and "small" not in first.split():
+        first += " small"
+    return [first, *rest]

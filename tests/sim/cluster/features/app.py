@@ -8,6 +8,13 @@ from typing import ClassVar, NamedTuple
 from tests.sim.cluster.containers import IMAGES, Container
 from tests.sim.cluster.feature import Feature
 
+_MIGRATIONS = {
+    "replicated": "migrate",
+    "replicated-job": "migrate-job",
+    "global-job": "migrate-all",
+}
+"""Their names, since a service cannot change its mode."""
+
 
 class _Release(NamedTuple):
     version: str = "0"
@@ -16,6 +23,7 @@ class _Release(NamedTuple):
     replicas: str = "1"
     order: str = "stop-first"
     migration: str = "job:1"
+    mode: str = "replicated"
     db: str = "db"
     text: str = "a"
 
@@ -34,9 +42,10 @@ class _Release(NamedTuple):
             }
         }
         if self.migration != "none":
-            services["migrate"] = {"image": self.migration, "environment": variables}
-            services["migrate"] |= {"depends_on": needs, "restart": "no"}
-            needs = {"migrate": {"condition": "service_completed_successfully"}}
+            name = _MIGRATIONS[self.mode]
+            services[name] = {"image": self.migration, "environment": variables, "restart": "no"}
+            services[name] |= {"depends_on": needs, "deploy": {"mode": self.mode}}
+            needs = {name: {"condition": "service_completed_successfully"}}
         services[self.web] = {
             "image": self.image,
             "environment": variables | {"TITLE": "${TITLE}"},
@@ -61,6 +70,7 @@ _CHOICES = {
     "replicas": ("1", "2", "3"),
     "order": ("stop-first", "start-first"),
     "migration": ("job:1", "job:1", "crash:1", "none"),
+    "mode": tuple(_MIGRATIONS),
     "db": ("db", "store"),
     "text": ("a", "b", "c"),
 }
@@ -107,10 +117,11 @@ class App(Feature):
                 self.cluster.violate(f"a version starts before its migration: {release}")
 
     def _see_exit(self, host, config, code):
-        if not config.name.startswith("app_migrate."):
+        if not config.name.startswith("app_migrate"):
             return
         version = Container(host, config).variables["VERSION"]
         may_repeat = self.cluster.faults or self._is_withdrawn or self._is_rolled_back
+        may_repeat = may_repeat or self._releases[version].mode == "global-job"
         if code:
             self.cluster.reach("a migration fails")
         elif version in self._migrated and not may_repeat:

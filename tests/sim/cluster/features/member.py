@@ -5,17 +5,22 @@ import json
 from node.stored.identity import read_identity
 from tests.sim.cluster.feature import Feature
 
+_IDLE_SECONDS = 100 * 86400
+
 
 class Member(Feature):
-    """`member HOST leaves|is-removed|joins ROLE`; `member finally forces|restores`."""
+    """`member HOST leaves|is-removed|joins ROLE`; `member finally forces|restores|expires`."""
 
     is_alone = True
     likes = ("small", "secret")
-    rare_states = ("a node joins again", "a new cluster is forced", "a file is restored")
+    rare_states = (
+        *("a node joins again", "a new cluster is forced", "a file is restored"),
+        "all certificates have expired",
+    )
 
     @staticmethod
     def draw_lines(rng, _managers, hosts):
-        if disaster := rng.choice(("", "forces", "restores")):
+        if disaster := rng.choice(("", "forces", "restores", "expires")):
             yield f"member finally {disaster}"
         while True:
             host = rng.choice(hosts)
@@ -52,7 +57,10 @@ class Member(Feature):
         if self._disaster:
             cluster.wait(10)
             with cluster.disturb("disaster"):
-                self._lose_managers(cluster.find_leader())
+                if self._disaster == "expires":
+                    self._outlive_certificates()
+                else:
+                    self._lose_managers(cluster.find_leader())
                 cluster.settle(self._gather)
         for name in self._changed:
             cluster.ledger.forget(name)
@@ -79,6 +87,25 @@ class Member(Feature):
             token = cluster.require(manager, "join-token -q worker").strip()
             cluster.require(name, f"join --token {token} {cluster.hosts[manager].address}")
 
+    def _outlive_certificates(self):
+        """After months without power, the managers come back by themselves, and workers rejoin."""
+        cluster = self.cluster
+        workers = [host for host in cluster.hosts.values() if not host.store]
+        for host in cluster.hosts.values():
+            host.kill(is_power_lost=True)
+            host.clock.offset += _IDLE_SECONDS
+            host.start()
+        cluster.wait(10)
+        for host in workers:
+            self._leave(host)
+        cluster.reach("all certificates have expired")
+
+    def _leave(self, host):
+        self._give_up(host.name)
+        # A container from a time of faults may resist two attempts to remove it.
+        if all(self.cluster.run(host.name, "leave --force").code for _ in range(2)):
+            self.cluster.require(host.name, "leave --force")
+
     def _lose_managers(self, leader):
         cluster, key, file = self.cluster, self.cluster.root / "key", self.cluster.root / "state"
         lost = [host for host in cluster.hosts.values() if host.store]
@@ -88,10 +115,7 @@ class Member(Feature):
             cluster.require(leader.name, f"backup-key {key}")
             cluster.require(lost[0].name, f"backup --recipient {key}.pub {file}")
         for host in lost:
-            self._give_up(host.name)
-            # A container from a time of faults may resist two attempts to remove it.
-            if all(cluster.run(host.name, "leave --force").code for _ in range(2)):
-                cluster.require(host.name, "leave --force")
+            self._leave(host)
         if self._disaster == "forces":
             cluster.require(leader.name, "init --force-new-cluster")
             cluster.reach("a new cluster is forced")

@@ -19,6 +19,11 @@ _OPTIONS = (
     *("--update-steps ''", "--drain-delay 2s", "--update-timeout 20s", "--update-canary=false"),
     *("--reserve-cpu 64", "--reserve-cpu 0"),  # No node has so many.
 )
+_OF_CONTROL_PLANE = {
+    *("advance-clock", "rewind-clock", "interrupt", "reform"),
+    *("slow-disk", "fill-disk", "fail-disk", "fail-memory"),
+}
+"""These are no reason for any request to fail."""
 _STOPS = {"kill", "unplug", "restart", "reboot"}
 
 
@@ -127,7 +132,7 @@ class Site(Feature):
         """Return the hosts that must serve, given the faults since all of them last did."""
         cluster = self.cluster
         faults = [fault for fault in cluster.faults if fault.began >= self._served_at]
-        if not faults:
+        if all(fault.kind in _OF_CONTROL_PLANE for fault in faults):
             return hosts
         fault, others = faults[0], [host for host in hosts if host not in faults[0].hosts]
         is_one_loss = len(faults) == 1 and fault.kind in {"unplug", "isolate", "reboot"}

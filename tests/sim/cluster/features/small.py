@@ -1,6 +1,7 @@
 """Limits are so small that a few nodes and tasks take the paths of a large cluster."""
 
 import contextlib
+import random
 from functools import partial
 from unittest import mock
 
@@ -22,6 +23,24 @@ _LIMITS = {
     "node.managers.managing.Settings": partial(Settings, entries_kept=2),
     "proto.sessions.spread.SPREAD_NODES_MIN": 1,
 }
+_BATCHES = {
+    "manager.dispatcher.hosting.host.BATCH_MAX": 1,
+    "manager.dispatcher.loop.READ_TASKS_MAX": 2,
+    "manager.dispatcher.networks._PEER_CHANGES_MAX": 1,
+    "manager.dispatcher.session.CHANGES_MAX": 1,
+    "manager.orchestrator.draft.CREATED_MAX": 1,
+    "manager.orchestrator.draft.LEFTOVERS_MAX": 1,
+    "manager.orchestrator.former.RENEWED_MAX": 1,
+    "manager.orchestrator.loop.CHECKED_MAX": 1,
+    "manager.orchestrator.loop.PROPOSED_MAX": 1,
+    "manager.orchestrator.modes.replicated.REMOVED_MAX": 1,
+    "manager.orchestrator.preemption.CLAIMS_MAX": 1,
+    "manager.orchestrator.step.PLACED_MAX": 1,
+    "manager.orchestrator.storing.CHANGES_MAX": 1,
+    "manager.store.batching.BATCH_TRANSACTIONS_MAX": 1,
+    "manager.store.watch.WATCH_EVENTS_MAX": 4,
+}
+"""The seed draws half of these, since one small batch can keep another from filling."""
 
 
 class Small(Feature):
@@ -40,8 +59,10 @@ class Small(Feature):
 
     @contextlib.contextmanager
     def install(self):
+        rng = random.Random(f"{self.cluster.seed}/small")
+        batches = {name: value for name, value in _BATCHES.items() if rng.random() < 0.5}
         with contextlib.ExitStack() as stack:
-            for name, value in _LIMITS.items():
+            for name, value in (_LIMITS | batches).items():
                 stack.enter_context(mock.patch(name, value))
             yield
 

@@ -22,6 +22,9 @@ _HARMLESS = frozenset(
 )
 """These faults silence no node."""
 _STOPS = frozenset({"kill", "unplug", "restart", "reboot"})
+_STALLS = frozenset({"pause", "pause-until-down", "slow-cpu"})
+_DISK_FAULTS = frozenset({"slow-disk", "fill-disk", "fail-disk", "fail-memory"})
+_LINK_FAULTS = frozenset({"cut", "cut-until-down", "isolate", "lag", "reset", "fail-writes"})
 _BLIPS = frozenset({"kill", "restart", "reset", "isolate", "pause"})
 _BLIP_SECONDS_MAX = 0.2
 _OUTAGE_NODES_MIN = 3
@@ -72,7 +75,7 @@ class Stability:
                 wait = _OUTAGE_WAIT_SECONDS["black-out"]
             is_drained = node.spec.availability is NodeAvailability.DRAIN
             return is_drained or cluster.loop.time() > faults[0].began + wait
-        return any(fault.kind not in _STOPS or host in fault.hosts for fault in faults)
+        return any(_can_silence(fault, host, is_alone=len(faults) == 1) for fault in faults)
 
     def _is_brief(self, outage):
         is_first = all(f is outage or f.kind in _HARMLESS for f in self._cluster.faults)
@@ -100,6 +103,17 @@ class Stability:
             if other.moved_from != task.node_id
         )
         return is_same and is_replaced_by_present and is_usable(view.nodes.get(task.node_id))
+
+
+def _can_silence(fault, host, *, is_alone):
+    """Tell whether a fault is a reason to mark a host down. The managers' own troubles are none."""
+    if fault.kind in _DISK_FAULTS:
+        return host in fault.hosts and host in fault.managers
+    if host in fault.hosts or fault.kind not in _STOPS | _STALLS | _LINK_FAULTS:
+        return True
+    others = set(fault.managers) - set(fault.hosts)
+    has_other_way = is_alone and 2 * len(others) > len(fault.managers)
+    return fault.kind in _LINK_FAULTS and len(others) < len(fault.managers) and not has_other_way
 
 
 def _is_blip(fault):

@@ -33,7 +33,7 @@ _IS_FOURTH_IN_8_SECONDS = """(
     or self._at.update({node_id: [*times, now]})
 )"""
 
-PAST_FIXES = {
+FIRST_DRAW = {
     "0026f357 restart delays outlast a clock that is set": [
         (Times.end, "self.begin(begin)", "self.past(begin)"),
         (

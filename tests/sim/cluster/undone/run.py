@@ -1,4 +1,4 @@
-"""Undoes past fixes, and reports which of them the simulator finds; see README.md.
+"""Undoes past fixes, and reports which of them the simulator finds; see ../README.md.
 
 One pass serves all fixes: each story is played with all those undone that are not found yet. A fix
 counts once a story fails with it alone undone, and passes with none undone.
@@ -14,11 +14,13 @@ import time
 from typing import NamedTuple
 
 from tests.sim.cluster.kinds import draw_any_story
-from tests.sim.cluster.pastfixes import PAST_FIXES
 from tests.sim.cluster.play import play
 from tests.sim.cluster.run import STORIES_PER_PROCESS, add_drawing_options, prepare_process
+from tests.sim.cluster.undone.first import FIRST_DRAW
+from tests.sim.cluster.undone.second import SECOND_DRAW
 from tests.support.planting import plant_mistake
 
+PAST_FIXES = FIRST_DRAW | SECOND_DRAW
 _NO_FIX = "no fix undone"
 _IS_FOUND = multiprocessing.RawArray("b", len(PAST_FIXES))
 
@@ -95,7 +97,8 @@ def main():
         found.add(fix)
     for fix in (fix for fix in chosen if fix not in found):
         print(f"{fix}: not found")
-    print(f"{len(found - {_NO_FIX})} of {len(chosen)} found")
+    for name, draw in (("first", FIRST_DRAW.keys()), ("second", SECOND_DRAW.keys())):
+        print(f"{name} draw: {len(draw & found)} of {len(draw & chosen)} found")
     sys.exit(_NO_FIX in found)
 
 
