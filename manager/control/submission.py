@@ -72,11 +72,12 @@ def is_already_applied(view: View, update: Update, service: Service) -> bool:
     if not isinstance(auth, AuthSource) and auth != service.registry_auth:
         return False
     spec = completed_spec(view, with_ownership(update.spec, stored.task.ownership), stored)
-    if spec == stored:
+    if spec == stored or pinned(view, spec, stored) == stored:
         return True
     # The leader may have added a digest, from the image store or for a policy.
+    spec = pinned(view, spec, service.previous_spec)
     if stored_digest(stored.task.container):
-        return stored == pinned(view, spec, service.previous_spec)
+        return stored == spec
     container, image = spec.task.container, stored.task.container.image
     if not len(view.table(TrustPolicy)) or image.partition("@")[0] != with_tag(container.image):
         return False

@@ -8,8 +8,17 @@ from manager.control.stacks.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
 from manager.control.submission import Creation, Rollback, Update
 from proto.errors import NameConflictError, SequenceConflictError
+from proto.images.imagestore import STORE_LABEL
 from proto.names import NAMESPACE_LABEL
-from proto.objects import EndpointSpec, Listener, PortConfig, RegistryAuth
+from proto.objects import (
+    EndpointSpec,
+    FileSpec,
+    FileTarget,
+    Listener,
+    PortConfig,
+    RegistryAuth,
+    SecretReference,
+)
 from tests.unit.access.conftest import SHOP, replace, spec_of, with_container
 
 MISSPELLED = {"swarm.routes": "example.com"}
@@ -85,6 +94,25 @@ async def test_a_repeated_update_succeeds_only_if_its_change_is_committed(world)
     ):
         with pytest.raises(SequenceConflictError):
             await submit(other)
+
+
+@pytest.mark.parametrize(
+    "container",
+    [
+        {"secrets": (SecretReference(secret_name="key", file=FileTarget("key")),)},
+        {"labels": {STORE_LABEL: "registry"}},
+    ],
+)
+async def test_a_repeated_update_is_recognised_although_the_leader_completes_it(world, container):
+    """It adds the versions of secrets, and decides on the image's source itself."""
+    control = world.as_("")
+    await control.secrets.create(FileSpec(name="key", data=b"sesame"))
+    await control.services.submit(Creation(spec_of()))
+    update = Update("web", world.service().version, spec_of(image="web:2", **container))
+    await control.services.submit(update)
+    stored = world.service()
+    await control.services.submit(replace(update, is_repeat=True))
+    assert world.service() == stored
 
 
 async def test_a_stack_warns_of_ports_in_use_like_a_service(world):

@@ -34,6 +34,7 @@ _SETTINGS = (
     "--recipient second.key.pub",
 )
 _REHEARSALS = ("plain", "drained", "unrecorded", "takeover", "aged")
+_RELOCATION_ATTEMPTS = 6
 _WRONG = (
     "volume backup missing",
     "volume restore missing",
@@ -266,8 +267,12 @@ class Backup(VolumeUser):
             self._is_relocated = True
             with self.unplug(self.cluster.hosts[dead]):
                 self.await_down(dead)
-                for name in _VOLUMES:
-                    self.do_restore(name, 0, "--node", node)
+                failed = [n for n in _VOLUMES if self.do_restore(n, 0, "--node", node).code]
+                # With only one of them there, the database would wait for the other.
+                for _ in range(_RELOCATION_ATTEMPTS * (len(failed) == 1)):
+                    self.cluster.wait(10)
+                    if not self.do_restore(failed[0], 0, "--node", node).code:
+                        break
 
     def do_delete(self, name, number):
         chosen = None if number == "all" else self._choose(name, number)
