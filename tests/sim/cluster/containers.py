@@ -84,7 +84,28 @@ class _Runtime(machine.Runtime):
     def __init__(self, owner):
         super().__init__(owner)
         self.on_signal, self.on_exit, self.cpu_seconds = [], [], Counter()
-        self._ended_at = {}
+        self._ended_at, self.delay_seconds_max = {}, 0
+
+    async def _delay(self):
+        if self.delay_seconds_max:
+            await asyncio.sleep(self.delay_seconds_max * self._machine.rng.random() ** 2)
+
+    async def create(self, config, files=()):
+        await self._delay()
+        await super().create(config, files)
+
+    async def start(self, container):
+        """The process may run for a while before the daemon learns of it."""
+        await self._delay()
+        pid = await super().start(container)
+        await self._delay()
+        if container in self._ended_at:  # The daemon could not know it earlier.
+            self._ended_at[container] = self._machine.clock.monotonic()
+        return pid
+
+    async def remove(self, container):
+        await self._delay()
+        await super().remove(container)
 
     def ended_for(self, container):
         """Measure by the monotonic clock, since the time of day jumps."""
@@ -100,6 +121,7 @@ class _Runtime(machine.Runtime):
         if config := self.running().get(container):
             for see in self.on_signal:
                 see(config)
+        await self._delay()
         await super().kill(container, signal)
 
     def _end(self, container, exit_code):

@@ -22,7 +22,7 @@ _FAMILIES = (
     ("kill", "restart", "reset"),
     ("fail-memory", "fail-writes", "fail-disk", "fill-disk"),
     ("cut-until-down", "pause-until-down"),
-    ("lag", "slow-cpu", "slow-disk", "slow-kernel", "rough"),
+    ("lag", "slow-cpu", "slow-disk", "slow-kernel", "slow-threads", "slow-runtime", "rough"),
     ("advance-clock", "rewind-clock"),
 )
 """The lengths of the three lists and the number of kinds are coprime, so that seeds in a row try

@@ -162,6 +162,21 @@ async def slow_cpu(cluster, seconds, host):
         cluster.loop.costs.pop(program, None)
 
 
+async def slow_threads(cluster, seconds, host):
+    """Let the jobs of the daemon's threads take time, and overtake each other."""
+    if program := host.program:
+        cluster.loop.thread_delays[program] = host.machine.rng.choice((0.1, 1, 4))
+        await asyncio.sleep(seconds)
+        cluster.loop.thread_delays.pop(program, None)
+
+
+async def slow_runtime(_cluster, seconds, host):
+    """Let it take seconds to create, start, signal or remove a container."""
+    host.machine.runtime.delay_seconds_max = host.machine.rng.choice((2, 12))
+    await asyncio.sleep(seconds)
+    host.machine.runtime.delay_seconds_max = 0
+
+
 async def slow_disk(_cluster, seconds, host):
     """Let each write take most of a second."""
     host.disk.slow_seconds = 0.7
@@ -238,7 +253,7 @@ def _index_by_name(*faults):
 
 COMMON_FAULTS = _index_by_name(
     *(cut, isolate, kill, unplug, black_out, restart, reboot, pause),
-    *(disconnect, lag, reset, interrupt, slow_kernel),
+    *(disconnect, lag, reset, interrupt, slow_kernel, slow_threads, slow_runtime),
     *(slow_cpu, slow_disk, fill_disk, fail_disk, rough, advance_clock, rewind_clock),
 )
 FAULTS = COMMON_FAULTS | _index_by_name(fail_memory, fail_writes, cut_until_down, pause_until_down)

@@ -53,11 +53,22 @@ class _Handle:
         return self.due
 
 
+def _pass_on(done, future):
+    error = done.exception()
+    if future.cancelled():
+        return
+    if error is None:
+        future.set_result(done.result())
+    else:
+        future.set_exception(error)
+
+
 class ClusterLoop(VirtualLoop):
     """Runs all daemons.
 
     Attributes:
         costs: the seconds that each callback takes, for programs on a slow CPU.
+        thread_delays: the seconds that a thread's job takes at most, for some programs.
         outside: the context of what belongs to no program.
     """
 
@@ -65,7 +76,7 @@ class ClusterLoop(VirtualLoop):
         super().__init__()
         self.outside = contextvars.copy_context()
         self.network = Network(self, rng)
-        self.costs = {}
+        self.costs, self.thread_delays = {}, {}
         self._debts = {}
         self._held, self._resumptions = {}, {}
         self._readers = {}
@@ -92,6 +103,20 @@ class ClusterLoop(VirtualLoop):
         handle = _Handle(callback, arguments, context, self._virtual.now + delay)
         heapq.heappush(self._scheduled, (handle.due, next(self._numbers), handle))
         return handle
+
+    def run_in_executor(self, executor, function, *arguments):
+        """Do a thread's job at one moment, even if nobody waits for it any more."""
+        run_now, rng = super().run_in_executor, self.network.rng
+        if not (seconds := self.thread_delays.get(PROGRAM.get())):
+            return run_now(executor, function, *arguments)
+
+        def begin():
+            done = run_now(executor, function, *arguments)
+            self.call_later(seconds * rng.random() ** 3 / 2, _pass_on, done, future)
+
+        future = self.create_future()
+        self.call_later(seconds * rng.random() ** 3 / 2, begin)
+        return future
 
     def kill(self, program):
         """Let nothing of the program run any more."""

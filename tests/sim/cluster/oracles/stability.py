@@ -18,7 +18,8 @@ from proto.objects import (
 from proto.states import TaskState
 
 _HARMLESS = frozenset(
-    {"advance-clock", "rewind-clock", "reform", "rough", "interrupt", "slow-kernel"}
+    {"advance-clock", "rewind-clock", "reform", "rough", "interrupt"}
+    | {"slow-kernel", "slow-threads", "slow-runtime"}
 )
 """These faults silence no node."""
 _STOPS = frozenset({"kill", "unplug", "restart", "reboot"})
