@@ -94,16 +94,20 @@ ui-test: browser
 	$(PY) -m pytest -rs tests/ui -m '$(M)'
 
 ##@ More seeds and inputs
-.PHONY: sim clusters searches properties repetitions specs mutants
+.PHONY: sim clusters undone-fixes searches properties repetitions specs mutants
 
 ## Simulated nodes and clusters with crashes and restarts, for SEEDS seeds
 sim: setup
 	PYTHONHASHSEED=0 SWARM_SIM_SEEDS=$(SEEDS) $(PY) -m pytest tests/sim tests/unit/serving/test_stories.py tests/unit/raft_node/test_chaos.py tests/unit/raft/test_crash.py
 
-## Whole clusters in the simulator: COUNT stories from SEED on; COVERAGE=1 measures `manager`
+## Whole clusters in the simulator: COUNT stories from SEED on (KIND); COVERAGE=1 measures `manager`
 clusters: setup
-	PYTHONHASHSEED=0 $(PY) $(if $(COVERAGE),-m coverage run --source=manager) -m tests.sim.cluster.run --seed $(or $(SEED),0) --count $(or $(COUNT),200) $(if $(DENSE),--dense) --shrink $(if $(COVERAGE),,--jobs $$(nproc))
+	PYTHONHASHSEED=0 $(PY) $(if $(COVERAGE),-m coverage run --source=manager) -m tests.sim.cluster.run --seed $(or $(SEED),0) --count $(or $(COUNT),200) $(if $(KIND),--kind $(KIND)) --shrink $(if $(COVERAGE),,--jobs $$(nproc))
 	$(if $(COVERAGE),$(PY) -m coverage report --skip-covered --fail-under=80)
+
+## Which past fixes the simulator finds in 20 CPU minutes when they are undone (SEED)
+undone-fixes: setup
+	$(PY) -m tests.sim.cluster.undone.run --seed $(or $(SEED),0) --jobs $$(nproc)
 
 ## In the simulator, a crash after each write of the leader, and a change of each field of a spec
 searches: setup

@@ -1,6 +1,5 @@
 """Whole clusters survive their stories. Each run is a process, for a fixed hash seed."""
 
-import itertools
 import subprocess
 import sys
 from pathlib import Path
@@ -9,9 +8,8 @@ import pytest
 
 from tests.support.packages import ROOT
 
-from .dense import draw_dense_story
+from .kinds import draw_any_story
 from .shrink import shrink_story
-from .stories import draw_story
 from .storyfile import read_story
 
 _PARTS = 10
@@ -27,13 +25,8 @@ def simulate(*arguments):
 
 @pytest.mark.parametrize("first", range(_PARTS))
 def test_drawn_stories_pass(first):
-    """With the dense ones, these take about two minutes; `make clusters` plays more."""
-    assert "0 of 2 failed" in simulate("--seed", str(2 * first), "--count", "2").stderr
-
-
-def test_dense_stories_pass():
-    """One for each subject."""
-    assert "0 of 11 failed" in simulate("--dense", "--count", "11").stderr
+    """One of each kind. All parts take about two minutes; `make clusters` plays more."""
+    assert "0 of 3 failed" in simulate("--seed", str(3 * first), "--count", "3").stderr
 
 
 @pytest.mark.parametrize("first", range(_PARTS))
@@ -59,8 +52,8 @@ def test_a_story_shrinks_to_the_lines_that_matter():
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_a_drawn_story_is_read_back_from_an_untidy_file(tmp_path, encoding):
     """Every form of line is accepted."""
-    for seed, draw in itertools.product(range(100), (draw_story, draw_dense_story)):
-        story, file = draw(seed), tmp_path / "story"
+    for seed in range(300):
+        story, file = draw_any_story(seed), tmp_path / "story"
         file.write_text("\r\n  ".join([f"seed {seed}", "# comment", "", *story]), encoding)
         assert read_story(file) == (seed, [" ".join(line.split()) for line in story])
 

@@ -90,7 +90,7 @@ def main():
     prepare_process()
     chosen = [fix for fix in PAST_FIXES if fix.startswith(tuple(options.commits) or "")]
     if unknown := [c for c in options.commits if not any(fix.startswith(c) for fix in chosen)]:
-        parser.error(f"not in pastfixes.py: {' '.join(unknown)}")
+        parser.error(f"in neither draw: {' '.join(unknown)}")
     found = set()
     for fix, finding in _search(options, chosen):
         print(f"{fix}: {finding}", flush=True)
