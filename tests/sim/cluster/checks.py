@@ -39,7 +39,10 @@ class DataWatch:
     def _write(self, host, config):
         self._cluster.note("container starts", on=host.name, name=config.name)
         if directory := _find_volume(config):
-            self.append(host, config, directory)
+            is_global = not config.name.split(".")[1].isdigit()  # Each node has its own volume.
+            self.append(
+                host, config, directory, f"{directory.parent.name} of {host.name}" * is_global
+            )
 
     def append(self, host, config, directory, name=""):
         """Let a container that starts read and write a volume."""

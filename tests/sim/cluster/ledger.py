@@ -50,9 +50,9 @@ class Ledger:
                 yield f"a command has not had its effect: {key} is {value}, not {sorted(possible)}"
 
     def _list_changes(self, words, file):
+        words = [part for w in words for part in (w.split("=", 1) if w[:2] == "--" else [w])]
         flags = {flag[2:]: value for flag, value in pairwise(words)}
         name = flags.get("name", words[-1])
-        of_stack = [key for key in self._past if key[0].startswith(f"{name}_")]
         changes = {}
         match words[:2]:
             case ["service", "create"]:
@@ -66,16 +66,26 @@ class Ledger:
             case ["node", "promote" | "demote" | "drain" as verb]:
                 field, value = _NODE_VERBS[verb]
                 changes = {(name, field): {value}}
+            case ["service", "scale"]:
+                counts = (word.split("=") for word in words if "=" in word)
+                changes = {(service, "replicas"): {count} for service, count in counts}
             case ["service", "rm"]:
-                changes = {(name, field): {ABSENT} for field in _FIELDS}
+                changes = {(service, f): {ABSENT} for service in words[2:] for f in _FIELDS}
             case ["service", "rollback"]:
                 changes = {(name, field): self._past[name, field] - {ABSENT} for field in _FIELDS}
-            case ["stack", "rollback"]:
-                changes = {key: set(self._past[key]) for key in of_stack}
-            case ["stack", "deploy" | "rm"]:
-                changes = {key: {ABSENT} for key in of_stack}
-                for service, spec in file.get("services", {}).items():
-                    replicas = spec.get("deploy", {}).get("replicas", 1)
-                    changes[f"{name}_{service}", "image"] = {spec["image"]}
-                    changes[f"{name}_{service}", "replicas"] = {str(replicas)}
+            case ["stack", verb]:
+                changes = self._list_stack_changes(verb, name, file)
+        return changes
+
+    def _list_stack_changes(self, verb, name, file):
+        keys = [key for key in self._past if key[0].startswith(f"{name}_")]
+        if verb == "rollback":
+            return {key: set(self._past[key]) for key in keys}
+        if verb not in {"deploy", "rm"}:
+            return {}
+        changes = {key: {ABSENT} for key in keys}
+        for service, spec in file.get("services", {}).items():
+            replicas = spec.get("deploy", {}).get("replicas", 1)
+            changes[f"{name}_{service}", "image"] = {spec["image"]}
+            changes[f"{name}_{service}", "replicas"] = {str(replicas)}
         return changes

@@ -162,13 +162,14 @@ class Player:
             command += f" -c {self._cluster.root}/compose.yml"
         for feature in self._cluster.features.values():
             feature.announce(words)
-        if {"--role", "promote", "demote", "ca"} & set(words):  # The leader may change.
+        if words[0] == "ca" or {"--role", "promote", "demote"} & set(words):
+            # The leader may change.
             with self._cluster.disturb("reform"):
                 outcome = self._cluster.run(name, command)
         else:
             outcome = self._cluster.run(name, command)
-        assert outcome.code != 125, outcome.errors
-        assert "unknown command" not in outcome.errors, outcome.errors
+        if outcome.code == 125 or "unknown command" in outcome.errors:
+            raise SimulationError(f"the story misspells a command: {outcome.errors.strip()}")
         self._cluster.note(
             f"exit {outcome.code}",
             errors=outcome.errors.strip(),

@@ -40,11 +40,19 @@ def prepare_process():
     warnings.filterwarnings("ignore", "coroutine .* was never awaited")
 
 
+def _parse_count(text):
+    if not text.isdecimal() or not int(text):
+        raise argparse.ArgumentTypeError(f"{text} is not a positive number")
+    return int(text)
+
+
 def add_drawing_options(parser):
     """Add the options that say which stories are played, and how."""
     parser.add_argument("--seed", type=int, default=0, help="the first")
     parser.add_argument("--minutes", type=float, default=math.inf, help="of CPU time, at most")
-    parser.add_argument("--jobs", type=int, help="child processes, which limit a run's memory")
+    parser.add_argument(
+        "--jobs", type=_parse_count, help="child processes, which limit a run's memory"
+    )
     parser.add_argument("--features", nargs="*", choices=NAMES, help="instead of drawing them")
     parser.add_argument("--kind", choices=KINDS, help="instead of each in turn")
 
@@ -94,11 +102,13 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("files", nargs="*", type=Path, help="stories, instead of seeds")
     add_drawing_options(parser)
-    parser.add_argument("--count", type=int, default=1)
+    parser.add_argument("--count", type=_parse_count, default=1)
     parser.add_argument("--shrink", action="store_true", help="print a short story for a failure")
     parser.add_argument("--trace", action="store_true", help="print the logs of all daemons")
     parser.add_argument("--keep", type=Path, help="a folder for the stories and traces that fail")
     options = parser.parse_args()
+    if options.files and (options.kind or options.features is not None):
+        parser.error("a story's file is not drawn, so --kind and --features do not apply")
     prepare_process()
     seeds = range(options.seed, options.seed + options.count)
     stories = list(map(read_story, options.files)) or (

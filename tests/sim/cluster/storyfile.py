@@ -24,9 +24,24 @@ def _list_forms(managers, workers, *features):
     yield from (f"wait {_NUMBER}", rf"{host}\$ (?!.* -c .*<<<).+", *(f"{f} .+" for f in features))
 
 
+def _explain_mismatch(words):
+    if words[0] in NAMES:
+        return "the line `cluster` lacks this feature, or the feature's line lacks its words"
+    if words[0].endswith("$"):
+        return "the cluster has no such host, or the command is missing or has both -c and <<<"
+    if words[0] not in {"after", "at"}:
+        return "README.md has no line of this form"
+    if FAULTS.keys().isdisjoint(words):
+        return f"the fault is none of {', '.join(sorted(FAULTS))}"
+    return "the fault's moment, hosts or seconds are wrong"
+
+
 def read_story(path):
     """Return the seed and the lines of a file, or exit with its first mistake."""
-    data = path.read_bytes()
+    try:
+        data = path.read_bytes()
+    except OSError as error:
+        raise SystemExit(f"{path}: {error.strerror}") from None
     stripped = (
         " ".join(line.split())
         for line in data.decode(json.detect_encoding(data), "replace").split("\n")
@@ -42,7 +57,7 @@ def read_story(path):
     forms = list(_list_forms(*lines[1].split()[1:]))
     for line in lines[2:]:
         if not any(re.fullmatch(form, line) for form in forms):
-            raise SystemExit(f"{path}: unknown form, fault, host or feature: {line}")
+            raise SystemExit(f"{path}: {_explain_mismatch(line.split())}: {line}")
         command, _, file = line.partition(" <<< ")
         try:
             shlex.split(command.partition("$ ")[2])

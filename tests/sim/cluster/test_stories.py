@@ -76,3 +76,16 @@ def test_a_wrong_line_is_named(tmp_path, line):
     with pytest.raises(SystemExit) as caught:
         read_story(file)
     assert str(caught.value).endswith(line)
+
+
+def test_the_common_checks_know_other_spellings_and_global_volumes(tmp_path):
+    """Drawn stories have none of these."""
+    create = "n1$ service create -d --no-resolve-image --name"
+    lines = [
+        *("seed 1", "cluster 1 1", *(f"{create} {name} web:1" for name in ("w", "x", "y", "z"))),
+        f"{create} everywhere --mode global --mount source=own,target=/data web:1",
+        *("n1$ service scale -d w=3", "n1$ service update -d --replicas=2 x", "n1$ service rm y z"),
+        *("wait 5", "n1$ service update -d --force everywhere"),
+    ]
+    (file := tmp_path / "story").write_text("\n".join(lines))
+    assert "0 of 1 failed" in simulate(file).stderr
