@@ -25,7 +25,14 @@ TESTS, SCRIPT = Suite("tests"), Suite("soak", "MINUTES=1", uses_pytest=False)
 LEFT_OUT = {
     "in CI": {"unit", "integration"},
     "part of peers or machines": {"registry-peers", "same-as-docker", "traefik"},
-    "no test of the product": {"gen", "mutants", "bench", "bench-peer", "release-check"},
+    "no test of the product": {
+        "gen",
+        "mutants",
+        "undone-fixes",
+        "bench",
+        "bench-peer",
+        "release-check",
+    },
 }
 
 
