@@ -15,6 +15,8 @@ from engine.forwarding.forward import Forwarder, _Unsettled
 from proto.errors import SwarmError
 
 _LOSS_SHARE = 0.7
+_HAS_ENDED = "this deployment has ended"
+"""Only the leader's own deployer is told this. In a real cluster it ends before it asks again."""
 
 
 def lose_answers(cluster):
@@ -22,7 +24,7 @@ def lose_answers(cluster):
     rng, send, lost = random.Random(f"{cluster.seed}/answers"), Forwarder._try, set()
 
     def see_refusal(request, attempt, reason):
-        if attempt.object_id in lost and cluster.is_calm():
+        if attempt.object_id in lost and cluster.is_calm() and _HAS_ENDED not in reason:
             cluster.violate(f"a change is made, and then refused: {request.path}: {reason}")
 
     async def send_lossily(forwarder, request, handler, kind, attempt):
