@@ -217,10 +217,19 @@ class App(Feature):
         self._may_have_failed = False
         self.cluster.require(manager, self._compose_command(self._final, "-d"))
 
+    def _is_paused(self, manager, name):
+        services = (
+            s for s in self.cluster.inspect(manager, "service") if s["Spec"]["Name"] == name
+        )
+        return any(s.get("UpdateStatus", {}).get("State") == "paused" for s in services)
+
     def check(self, manager):
         if release := self._final:
             tasks = self.cluster.list(manager, "stack ps app") if self._may_have_failed else ()
-            if any(task["Error"] for task in tasks) and any(self._compare_web(release)):
+            has_failed = any(task["Error"] for task in tasks)
+            if self._may_have_failed and not has_failed:  # A short history forgets the task.
+                has_failed = self._is_paused(manager, f"app_{release.web}")
+            if has_failed and any(self._compare_web(release)):
                 self._deploy_fix(manager)
             yield from self._compare_web(release := self._final)
         wanted = {f"app_{release.web}", f"app_{release.db}"} if release else set()
