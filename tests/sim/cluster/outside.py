@@ -4,10 +4,16 @@ import asyncio
 
 
 class Outage:
-    """The fault of one service. Its words in a story are `fails SECONDS` or `hangs SECONDS`."""
+    """The fault of one service. Its words in a story are `fails SECONDS` or `hangs SECONDS`.
+
+    Attributes:
+        until: when the latest fault ends.
+        hangs_until: when the last hanging request ends; a shorter fault does not release it.
+    """
 
     def __init__(self, loop):
         self._loop, self._kind, self.until = loop, "", 0.0
+        self.hangs_until = 0.0
 
     @staticmethod
     def draw_words(rng):
@@ -21,5 +27,7 @@ class Outage:
     async def refuses(self):
         """Tell whether a request fails. A service that hangs says so when the fault ends."""
         if (seconds := self.until - self._loop.time()) > 0:
+            if self._kind == "hangs":
+                self.hangs_until = max(self.hangs_until, self.until)
             await asyncio.sleep(seconds if self._kind == "hangs" else 0)
         return seconds > 0

@@ -12,7 +12,7 @@ class User:
     def is_calm(self, since):
         """Tell whether all had recovered from their faults by then, and have had no other."""
         ends = [2 * fault.ended - fault.began for fault in self._cluster.faults]
-        ends += [outage.until for outage in self._outages]
+        ends += [max(outage.until, outage.hangs_until) for outage in self._outages]
         return self._cluster.is_calm() and all(since > end + CALM_SECONDS for end in ends)
 
     def judge(self, host, what, began, error, is_valid):
