@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import random
 
 import pytest
@@ -198,6 +199,34 @@ def test_a_disk_that_fails_while_a_snapshot_comes_in(play, delay):
         third.kill()
         await third.restart()
         await group.agree()
+
+    play(story)
+
+
+def test_a_member_catches_up_after_its_disk_fails_during_an_installation(play, monkeypatch):
+    async def story(group):
+        group.settings = type(group.settings)(entries_kept=0, awaited_bytes_max=0)
+        leader = await group.form("abc")
+        third = group["c"]
+        group.isolate("c")
+        for number in range(20):
+            await leader.propose(b"%d" % number)
+        await leader.snapshot()
+        rename, failed, installs = third.files.rename, [], third.machine.installs
+
+        def fail_once(source, target):
+            if third.node._installing and not failed:
+                failed.append(target)
+                raise OSError(errno.EIO, "Input/output error")
+            return rename(source, target)
+
+        monkeypatch.setattr(third.files, "rename", fail_once)
+        group.heal()
+        await group.until(lambda: failed, 5.0)
+        await asyncio.sleep(1.0)
+        await leader.propose(b"last")
+        await group.agree()
+        assert third.machine.installs > installs
 
     play(story)
 
