@@ -103,6 +103,10 @@ class Admin(Feature):
         else:
             self._doubtful.add(name)
 
+    def has_touched(self, kind):
+        """Tell whether a line has concerned the object of that kind."""
+        return kind in self._texts
+
     def check(self, manager):
         for name in sorted(self._texts.keys() - self._doubtful):
             shown, text = self.cluster.run(manager, _KINDS[name].show).output, self._texts[name]

@@ -267,7 +267,10 @@ class Image(Feature):
         yield from self._check_names(manager, {f"{r['Repository']}:{r['Tag']}" for r in rows})
 
     def _check_names(self, manager, listed):
-        for prefix in ("image:pr-", "image-repo:pr-"):
+        prefixes, admin = ["image:pr-", "image-repo:pr-"], self.cluster.features.get("admin")
+        if admin and admin.has_touched("retention"):
+            prefixes.remove("image:pr-")  # Its rules have replaced ours.
+        for prefix in prefixes:
             if sum(name.startswith(prefix) for name in listed) > 1 and not has_clock_jumped(
                 self.cluster
             ):
