@@ -22,7 +22,8 @@ No service waits for ever for something that nobody is going to start:
 - A service that is not there is waited for until `ORDER_SECONDS_MAX` after the creation of the one
   that waits. The client that deploys the stack may still be about to create it.
 - A service without replicas is not waited for.
-- A global service for which there is no node has no task. It is waited for until the same time.
+- A global service for which there is no node has no task. It is waited for until the same time,
+  unless it is one-off and its nodes are only drained or down.
 - Of services that wait for each other in a cycle, the first one goes on after that time.
 """
 
@@ -38,6 +39,7 @@ from manager.store.backups import find_awaited_volume, find_restored_nodes
 from manager.store.completion import (
     find_final_failure,
     has_completed,
+    is_global_run_due,
     list_present_versions,
 )
 from proto.access.collections import ROOT
@@ -59,7 +61,6 @@ from proto.objects import (
 from proto.services.dependencies import ORDER_SECONDS_MAX, Condition, dependencies_of, runs_once
 from proto.services.updates import UPDATE_GATE_FAILED
 from proto.states import TaskState
-from scheduler import has_eligible
 
 _VERBS = {Condition.HEALTHY: "be healthy", Condition.COMPLETED: "complete"}
 
@@ -171,7 +172,7 @@ def _first_obstacle(view: View, service: Service, now: float) -> Obstacle | None
             is_strict = condition is not Condition.ORDER
             is_limited = (
                 not is_strict
-                or _is_nowhere(view, other)
+                or (_is_nowhere(view, other) and not is_global_run_due(view, other))
                 or _is_waiting_for(view, other, service.id)
             )
         if not is_limited:
@@ -324,7 +325,7 @@ def _is_up(
     if _is_empty(other.spec.mode) or other.is_skipped:
         return True
     if _is_nowhere(view, other):
-        return not (other.is_one_off and has_eligible(other.spec.task, view.nodes))
+        return not is_global_run_due(view, other)
     tasks = list(view.tasks.find("service_id", other.id))
     if condition is Condition.COMPLETED or is_job(other.spec.mode):
         return has_completed(view, other)

@@ -4,10 +4,18 @@ from __future__ import annotations
 
 from manager.store.tables import View
 from manager.store.taskslots import Slot, is_wanted, number_of, slot_of
-from proto.objects import ReplicatedJobMode, ReplicatedMode, RunOutcome, Service, Task
+from proto.objects import (
+    GlobalJobMode,
+    GlobalMode,
+    ReplicatedJobMode,
+    ReplicatedMode,
+    RunOutcome,
+    Service,
+    Task,
+)
 from proto.services.restarts import is_ended_by_itself, is_replaced
 from proto.states import TaskState
-from scheduler import Difference, difference_of
+from scheduler import Difference, difference_of, suits
 
 
 def list_present_versions(view: View, service: Service) -> set[int]:
@@ -38,6 +46,15 @@ def has_completed(view: View, service: Service) -> bool:
             # A node that was drained or lost before its task had ended gets no other.
             asked = {slot_of(task) for task in tasks if is_wanted(task) or is_ended_by_itself(task)}
             return bool(done) and done >= asked
+
+
+def is_global_run_due(view: View, service: Service) -> bool:
+    """Tell whether a global one-off service suits a node, even one that is drained or down.
+
+    It has no task while all such nodes are, but its run has to be awaited like any other.
+    """
+    is_global = isinstance(service.spec.mode, GlobalMode | GlobalJobMode)
+    return service.is_one_off and is_global and any(suits(service.spec.task, n) for n in view.nodes)
 
 
 def find_final_failure(view: View, service: Service) -> Task | None:

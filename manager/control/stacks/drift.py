@@ -14,7 +14,7 @@ from manager.control.stacks.state import (
     with_network_names,
 )
 from manager.store import View
-from manager.store.completion import find_final_failure, has_completed
+from manager.store.completion import find_final_failure, has_completed, is_global_run_due
 from manager.store.history import has_served
 from manager.store.revisions import revisions_of
 from proto.objects import (
@@ -81,8 +81,8 @@ def has_failed(view: View, revision: StackRevision, *, is_replaced: bool = False
         is_amended = is_later and keeps_volumes(service.spec.task.container)
         is_new = is_amended or version.created_at == revision.created_at
         if service.is_one_off:
-            has_tasks = view.tasks.count("service_id", service.id)
-            is_cut_short = is_replaced and has_tasks and not has_completed(view, service)
+            is_due = view.tasks.count("service_id", service.id) or is_global_run_due(view, service)
+            is_cut_short = is_replaced and is_due and not has_completed(view, service)
             if (is_cut_short and not is_server(view, service)) or find_final_failure(view, service):
                 return True
         elif is_new and _has_never_worked(view, service):

@@ -5,7 +5,9 @@ from msgspec.structs import replace
 
 from manager.store.left_data import move_homes
 from proto.objects import (
+    GlobalJobMode,
     GlobalMode,
+    NodeAvailability,
     NodeState,
     ReplicatedJobMode,
     ReplicatedMode,
@@ -14,7 +16,7 @@ from proto.objects import (
     UpdateConfig,
     VolumeUser,
 )
-from proto.services.dependencies import DEPENDS_ON
+from proto.services.dependencies import DEPENDS_ON, ORDER_SECONDS_MAX
 from proto.states import TaskState
 from stack.dependencies import apply_one_off_policies
 from tests.unit.serving.conftest import app
@@ -224,3 +226,37 @@ async def test_move_of_a_shared_volume_runs_nothing(world, last):
     await world.deploy(app("migrate", "exits-2", "data", restart=POLICY), _web("2", "data"))
     runs = world.view.tasks.find("service_id", world.service("migrate").id)
     assert max(runs, key=lambda task: task.created_at).node_id == "w2"
+
+
+async def _set_availability(world, availability):
+    spec = replace(world.view.nodes.get("w1").spec, availability=availability)
+    await world.change_node("w1", spec=spec)
+    await world.settle()
+
+
+@pytest.mark.parametrize("mode", [None, GlobalMode(), GlobalJobMode()])
+@pytest.mark.parametrize("is_new", [True, False])
+async def test_first_run_is_awaited_while_its_node_is_drained(world, mode, is_new):
+    """A global service has no task meanwhile."""
+    if not is_new:
+        await world.deploy(app("web", "1", on="w2"))
+    await _set_availability(world, NodeAvailability.DRAIN)
+    await world.deploy(_migrate("exits", mode=mode), _web("2", on="w2"))
+    world.now += 2 * ORDER_SECONDS_MAX
+    await world.settle()
+    assert world.list_running("web") == ([] if is_new else ["1"])
+    await _set_availability(world, NodeAvailability.ACTIVE)
+    assert world.list_running("web") == ["2"]
+
+
+@pytest.mark.parametrize("mode", [None, GlobalMode(), GlobalJobMode()])
+async def test_revision_whose_run_never_had_a_node_is_gated(world, mode):
+    """It counts as cut short, so a rollback to it runs the migration."""
+    await world.deploy(app("web", "1", on="w2"))
+    await _set_availability(world, NodeAvailability.DRAIN)
+    for version in "23":
+        await world.deploy(_migrate("exits", mode=mode), _web(version, on="w2"))
+    await world.roll_back(2)
+    assert world.take_events() == ["start web 1"]
+    await _set_availability(world, NodeAvailability.ACTIVE)
+    assert world.events == ["start migrate exits", "stop web 1", "start web 2"]
