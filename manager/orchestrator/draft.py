@@ -79,6 +79,7 @@ class Draft:
         times: Times | None = None,
         cluster_labels: Mapping[str, str] | None = None,
         kept: KeptSlots | None = None,
+        is_retiring: bool = False,
     ) -> None:
         """Begin a pass with the tasks as the store has them.
 
@@ -93,6 +94,7 @@ class Draft:
             times: what is known about the clock; None if nobody has set it.
             cluster_labels: those of the cluster, which has defaults for its services.
             kept: the same tasks as those of `state`, as earlier passes have divided them.
+            is_retiring: whether a removed service may serve on; all its tasks are then open.
         """
         self.is_partial = False
         # Whether the cluster's feature level has tentative tasks (`serving.py`).
@@ -117,8 +119,9 @@ class Draft:
         # Slots of a job that have completed.
         self.finished: frozenset[Slot] = frozenset()
         if rules is None:
-            parts = Partition(open=list(islice(leftovers(state, nodes), LEFTOVERS_MAX)))
-            self.is_partial = len(parts.open) == LEFTOVERS_MAX
+            limit = None if is_retiring else LEFTOVERS_MAX
+            parts = Partition(open=list(islice(leftovers(state, nodes), limit)))
+            self.is_partial = len(parts.open) == limit
         elif rules.is_job and not is_thorough:
             parts, self.finished = partition_of_job(
                 state, nodes, self.versions, history_limit=history_limit

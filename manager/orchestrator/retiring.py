@@ -38,7 +38,7 @@ def list_serving_on(draft: Draft, view: View, row: RetiringService, usage: Usage
         if task.node_id in draft.nodes.keeping
     ]
     is_late = draft.times.begin(row.created_at) + RETIRING_SECONDS_MAX <= draft.now
-    if not tasks or is_late or draft.is_partial or _are_volumes_needed(view, row, tasks):
+    if not tasks or is_late or _are_volumes_needed(view, row, tasks):
         return set()
     stack = view.services.find("stack", row.spec.labels.get(NAMESPACE_LABEL, ""))
     changed = (service for service in stack if service.updated_at >= row.created_at)

@@ -137,6 +137,7 @@ def step(
     """
     mode = mode_of(state.service.spec.mode) if state.service is not None else None
     former_pins = {} if view is None else find_former_pins(view, state)
+    retiring = None if view is None else view.table(RetiringService).get(state.service_id)
     draft = Draft(
         state,
         nodes,
@@ -148,14 +149,15 @@ def step(
         times=times,
         cluster_labels=cluster_labels,
         kept=kept,
+        is_retiring=retiring is not None,
     )
     draft.residents, draft.queued, draft.view = residents, queued, view
     draft.keeps_serving = feature_level >= SERVING_LEVEL
     draft.gate = find_gate(draft, update_obstacle)
-    if view is not None and (row := view.table(RetiringService).get(state.service_id)):
+    if view is not None and retiring is not None:
         from manager.orchestrator.retiring import list_serving_on  # noqa: PLC0415 -- only then
 
-        draft.serving_on = list_serving_on(draft, view, row, usage)
+        draft.serving_on = list_serving_on(draft, view, retiring, usage)
     draft.pin, draft.former_pins = pin, former_pins
     if any(is_wanted(task) and former_pins.get(task.spec_version) for task in draft.tasks()):
         draft.wake(now + HEARD_SECONDS)  # A change of a volume wakes only its present users.

@@ -107,3 +107,13 @@ async def test_it_stays_if_the_successor_does_not_listen(world):
     await world.deploy(app("site", "deaf"))
     assert world.list_running("web") == ["1"]
     assert world.control.stacks.history("shop")[0].has_failed
+
+
+async def test_service_with_more_tasks_than_one_pass_removes_serves_on(world, monkeypatch):
+    """All of them stop once the successor runs."""
+    monkeypatch.setattr("manager.orchestrator.draft.LEFTOVERS_MAX", 2)
+    await world.deploy(app("web", "1", replicas=3))
+    await world.deploy(app("site", "crashes"))
+    assert world.list_running("web") == ["1"] * 3
+    await world.deploy(app("site", "2"))
+    assert (world.list_running("web"), world.list_running("site")) == ([], ["2"])
