@@ -76,7 +76,9 @@ class Stability:
                 wait = _OUTAGE_WAIT_SECONDS["black-out"]
             is_drained = node.spec.availability is NodeAvailability.DRAIN
             return is_drained or cluster.loop.time() > faults[0].began + wait
-        return any(_can_silence(fault, host, is_alone=len(faults) == 1) for fault in faults)
+        return _is_stopped_manager_cut(faults) or any(
+            _can_silence(fault, host, is_alone=len(faults) == 1) for fault in faults
+        )
 
     def _is_brief(self, outage):
         is_first = all(f is outage or f.kind in _HARMLESS for f in self._cluster.faults)
@@ -115,6 +117,13 @@ def _can_silence(fault, host, *, is_alone):
     others = set(fault.managers) - set(fault.hosts)
     has_other_way = is_alone and 2 * len(others) > len(fault.managers)
     return fault.kind in _LINK_FAULTS and len(others) < len(fault.managers) and not has_other_way
+
+
+def _is_stopped_manager_cut(faults):
+    """Tell whether a manager's link was cut while it was down, so that the fault omits its role."""
+    managers = {manager for fault in faults for manager in fault.managers}
+    cuts = (fault for fault in faults if fault.kind in _LINK_FAULTS)
+    return any(managers.difference(cut.managers).intersection(cut.hosts) for cut in cuts)
 
 
 def _is_blip(fault):
