@@ -48,8 +48,11 @@ def needs_tentative_successor(draft: Draft, task: Task) -> bool:
     is_running = task.status.state is TaskState.RUNNING
     if task.is_tentative or is_running or task.spec_version == service.served_version:
         return True
-    rows = (row for row in draft.rows(slot_of(task)) if row.spec_version == task.spec_version)
+    rows = [row for row in draft.rows(slot_of(task)) if row.spec_version == task.spec_version]
     started = [row for row in rows if row.status.running_at]
+    if not started and (attempts := task.attempts) and attempts.restarts >= len(rows):
+        # A short history has deleted its predecessors, so only their count of failures is left.
+        return attempts.failures <= 1 and not has_crashed_again(task)
     if started and not has_crashed_again(started[-1]):
         return True  # One early end, as in a reboot, does not show that the version is broken.
     return any(has_served(service, row, draft.now) for row in started)
