@@ -98,7 +98,7 @@ class App(Feature):
         cluster = self.cluster
         self._releases, self._possible, self._proven = {}, [None], []
         self._migrated, self._is_withdrawn, self._is_rolled_back = set(), False, False
-        self._is_half_removed = False
+        self._is_half_removed, self._repeated = False, set()
         cluster.require("n1", "stack env set app TITLE=Shop")
         cluster.require("n1", "stack env set app KEY --secret", "sesame")
         for host in cluster.hosts.values():
@@ -121,7 +121,9 @@ class App(Feature):
             return
         version = Container(host, config).variables["VERSION"]
         may_repeat = self.cluster.faults or self._is_withdrawn or self._is_rolled_back
-        may_repeat = may_repeat or self._releases[version].mode == "global-job"
+        mode = self._releases[version].mode
+        is_run_again = mode == "replicated-job" and version in self._repeated  # As in Docker.
+        may_repeat = may_repeat or is_run_again or mode == "global-job"
         if code:
             self.cluster.reach("a migration fails")
         elif version in self._migrated and not may_repeat:
@@ -143,6 +145,7 @@ class App(Feature):
             self._roll_back(host)
         elif verb == "repeats":
             if self._proven:
+                self._repeated.add(self._proven[-1].version)
                 cluster.attempt(host, self._compose_command(self._proven[-1], "--dry-run"))
                 cluster.attempt(host, self._compose_command(self._proven[-1], "-d"))
                 cluster.attempt(host, "stack history app")
