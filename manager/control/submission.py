@@ -68,14 +68,26 @@ def is_already_applied(view: View, update: Update, service: Service) -> bool:
     """Tell whether an earlier attempt has given a service what a repeated update asks for."""
     if not update.is_repeat or service.asked_version <= update.version:
         return False
-    auth, stored = update.registry_auth, service.spec
+    # An update whose image is missing can be rolled back before the request is repeated.
+    if service.update_status is not None and service.update_status.state.is_rollback:
+        rows = view.spec_versions.find("service_id", service.id)
+        later = (row.spec for row in rows if row.spec_version > update.version)
+        if any(_has_led_to(view, update, service.spec, spec) for spec in later):
+            return True
+    auth = update.registry_auth
     if not isinstance(auth, AuthSource) and auth != service.registry_auth:
         return False
+    return _has_led_to(view, update, service.previous_spec, service.spec)
+
+
+def _has_led_to(
+    view: View, update: Update, former: ServiceSpec | None, stored: ServiceSpec
+) -> bool:
     spec = completed_spec(view, with_ownership(update.spec, stored.task.ownership), stored)
     if spec == stored or pinned(view, spec, stored) == stored:
         return True
     # The leader may have added a digest, from the image store or for a policy.
-    spec = pinned(view, spec, service.previous_spec)
+    spec = pinned(view, spec, former)
     if stored_digest(stored.task.container):
         return stored == spec
     container, image = spec.task.container, stored.task.container.image

@@ -115,6 +115,20 @@ async def test_a_repeated_update_is_recognised_although_the_leader_completes_it(
     assert world.service() == stored
 
 
+async def test_a_repeated_update_is_recognised_after_its_rollback(world):
+    """It is not made again, and another one is still refused."""
+    services = world.as_("").services
+    await services.submit(Creation(spec_of()))
+    update = Update("web", world.service().version, spec_of(image="web:2"), is_repeat=True)
+    await services.submit(update)
+    await services.submit(Rollback("web", world.service().version))
+    stored = world.service()
+    await services.submit(update)
+    assert world.service() == stored
+    with pytest.raises(SequenceConflictError):
+        await services.submit(replace(update, spec=spec_of(image="web:3")))
+
+
 async def test_a_stack_warns_of_ports_in_use_like_a_service(world):
     """Its warning also names the service."""
     await listen_on(world, "w1", "m1")
