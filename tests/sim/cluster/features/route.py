@@ -439,8 +439,10 @@ class Route(Feature):
         names = leaf.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         orders, now = enumerate(self._authority.orders, 1), self._clock.wall()
         issued = [serial for serial, o in orders if (o.host, o.status) == (name, "valid")]
+        # After a failed request for renewal information, the next one is due in six hours.
+        revoked = 0 if self._authority.outage.until else self._authority.revoked
         signer, serials = {
-            "acme": (acme.NAME, [s for s in issued[-1:] if s > self._authority.revoked]),
+            "acme": (acme.NAME, [s for s in issued[-1:] if s > revoked]),
             "secret": ("secret", self._versions["route-tls"]),
             "cluster": ("Swarm proxy CA", [leaf.serial_number]),
         }[issuer]
