@@ -16,7 +16,7 @@ from proto.objects.replication import REMOVED, REPLICATED_DRIVER
 from proto.replication import roles
 from proto.replication.options import format_settings
 from proto.replication.reports import DATA_LOST, NAME_TAKEN, NO_SPACE, CopyReport
-from proto.replication.snapshots import UNSENT
+from proto.replication.snapshots import UNSENT, UPDATE, get_kind
 from proto.system.waiting import cancel_tasks
 from worker.copying.volumes import UNSCHEDULED, find_volume
 from worker.replication import btrfs
@@ -217,7 +217,7 @@ class Replica:
         if self.standby is not None and not await self._stand_by(self.standby, row):
             return False
         async with copy.lock:
-            removed = {snapshot.id for snapshot in row.snapshots if snapshot.state == REMOVED}
+            removed = _list_removed(row)
             await copy.delete_snapshots(removed)
         return removed.isdisjoint(copy.snapshots)
 
@@ -299,7 +299,9 @@ class Replica:
             entry = row.find_standby(self._host.node_id())
             assert entry is not None
             async with copy.lock:
-                kept = {entry.succeeded_at, *copy.shown} & copy.snapshots
+                # A snapshot that expires or is being removed cannot stand in for the unsent writes.
+                lasting = {name for name in copy.shown if get_kind(name) != UPDATE}
+                kept = {entry.succeeded_at, *(lasting - _list_removed(row))} & copy.snapshots
                 if not (state := await run_blocking(copy.image.find_unchanged, kept)):
                     await copy.take_snapshot(state := copy.name_snapshot(UNSENT))
                 await standby.offer_last_state(state, self._groups.find_members(row.id))
@@ -347,3 +349,7 @@ class Replica:
         self.is_deleted = True
         log.info("copy_deleted", volume=name)
         return True
+
+
+def _list_removed(row: ReplicatedVolume) -> set[str]:
+    return {snapshot.id for snapshot in row.snapshots if snapshot.state == REMOVED}

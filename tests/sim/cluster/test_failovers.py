@@ -37,3 +37,24 @@ def test_possible_loss_is_paged_once(fault, command, rules):
         assert [alert["Rule"] for alert in alerts] == rules
         for alert in alerts:
             assert "The fail-over of replica_data" in alert["Summary"] + alert["Affects"]
+
+
+def test_unsent_writes_outlast_the_snapshot_of_an_update():
+    """The owner fails while that snapshot has its last state, and the new owner lacks it."""
+    with open_cluster(2989) as cluster:  # It draws a single volume.
+        tell = Player(cluster).perform
+        tell("cluster 1 2 replica")
+        tell("replica n1 convert")
+        cluster.require("n1", "volume migrate replica_data n2")
+        cluster.require("n1", "volume update -o max-loss=none -o interval=10m replica_data")
+        cluster.wait(10)
+        cluster.require("n1", "service update -d --no-resolve-image --image web:2 replica_db")
+        root, end = cluster.hosts["n2"].config.state_dir, cluster.loop.time() + 1
+        while not all(any(live.parent.glob("update.*")) for live in root.rglob("mnt/live")):
+            assert cluster.loop.time() < end
+            cluster.wait(0.0002)
+        tell("after 0 unplug n2 for 30")
+        cluster.wait(10)
+        cluster.require("n1", "volume promote -f --ignore-obstacles replica_data")
+        cluster.wait(40)
+        assert "unsent-" in cluster.require("n1", "volume snapshot ls replica_data")
