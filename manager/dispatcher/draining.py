@@ -4,7 +4,7 @@ When a task is to be stopped, all nodes are first sent the change that takes it 
 name and virtual address. The task's own node is told to stop it once each node that sent clients to
 it has applied that change. So a service can be scaled down and updated without a failed connection.
 A node that does not answer delays this by the time-out of the service at most (`DRAIN_TIMEOUT`),
-one that has lost its connection not at all.
+one that has lost its connection not at all. A new leader waits for those that have yet to return.
 
 The task's own node then lets the container run on for its open connections, if the service has a
 `DRAIN_DELAY`.

@@ -230,6 +230,8 @@ class DispatcherMachine:
         self._unaware: set[NodeID] = set()
         self._networks = networks or NetworkDirectory(facts.view)
         self._draining = DrainingTasks()
+        # The nodes that are expected to reconnect to this leader, and balance as they last knew.
+        self._returning = {node.id for node in facts.view.nodes if not is_unheard(node)}
         self._proxy_drains = ProxyDrains()
         # When to store the numbers of targets again, after that has failed.
         self._renumber_at: float | None = None
@@ -610,6 +612,7 @@ class DispatcherMachine:
             self._stretch.start_session(session.stretch, registration.stretch, now, timeout)
         session.info = self._info_for(session, node)
         self._sessions[session.id] = self._of_node[node.id] = session
+        self._returning.discard(node.id)
         session.heard_at = now
         departure = None if node.absence is None else node.absence.departure
         self._detector.registered(node.id, now, is_local=registration.is_local, departure=departure)
@@ -641,7 +644,10 @@ class DispatcherMachine:
             error = UnavailableError(f"node {session.node_id} has lost its connection")
             self._out.append(Refuse(CallID(call), error))
         self._release(self._proxy_drains.heard(session.node_id, None))
-        for task_id, node_id in self._draining.lost(session.node_id):
+        self._release_drained(session.node_id)
+
+    def _release_drained(self, lost_id: NodeID) -> None:
+        for task_id, node_id in self._draining.lost(lost_id):
             self._task_due(task_id, node_id)
 
     def _session_ended(self, event: SessionEnded, now: float) -> None:
@@ -828,16 +834,17 @@ class DispatcherMachine:
         self._send_pending(now)
 
     def _drain(self, tasks: Iterable[Task], told: AbstractSet[NodeID], now: float) -> None:
-        """Have tasks stopped when those nodes of `told` that send clients to them do so no more."""
+        """Have tasks stopped when no node that was `told` or is returning sends clients to them."""
         alike: dict[tuple[ServiceID, int], list[Task]] = {}
         for task in tasks:
             alike.setdefault((task.service_id, task.spec_version), []).append(task)
         for (service_id, _), some in alike.items():
             service = self._view.services.get(service_id)
             timeout = DRAIN_TIMEOUT.of({} if service is None else service.spec.labels)
+            routing = self._networks.nodes_routing_to(some[0])
             for task_id, node_id in self._draining.begin(
                 {task.id: task.node_id for task in some},
-                self._networks.nodes_routing_to(some[0]) & told,
+                (routing & told) | (routing & self._returning),
                 version=self._networks.version,
                 until=now + timeout,
             ):
@@ -945,6 +952,9 @@ class DispatcherMachine:
         session, proxy = self._of_node.get(node_id), self._networks.proxy
         if node is None or is_unheard(node) or proxy is None or node_id not in proxy.proxies:
             self._release(self._proxy_drains.given_up(node_id))
+        if node_id in self._returning and (node is None or is_unheard(node)):
+            self._returning.remove(node_id)
+            self._release_drained(node_id)
         if node is not None:
             self._detector.row_changed(node, now)
             self._outages.follow_node(node, now)
