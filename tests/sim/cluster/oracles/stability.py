@@ -10,6 +10,7 @@ from proto.levels import OUTAGES_LEVEL
 from proto.objects import (
     Node,
     NodeAvailability,
+    NodeRole,
     NodeState,
     Task,
     file_version_id,
@@ -76,6 +77,9 @@ class Stability:
                 wait = _OUTAGE_WAIT_SECONDS["black-out"]
             is_drained = node.spec.availability is NodeAvailability.DRAIN
             return is_drained or cluster.loop.time() > faults[0].began + wait
+        has_disk_fault = any(f.kind in _DISK_FAULTS and host in f.hosts for f in faults)
+        if has_disk_fault and node.role is NodeRole.MANAGER:
+            return True  # The fault omits its role if the daemon was down when it began.
         return _is_stopped_manager_cut(faults) or any(
             _can_silence(fault, host, is_alone=len(faults) == 1) for fault in faults
         )
