@@ -393,6 +393,7 @@ class Simulation:
         shortages = tuple(
             Shortage(service_id, len(tasks), tasks[0].status.err)
             for service_id, tasks in sorted(waiting.items())
+            if service_id in self.view.services  # The tasks of a removed one may not know it yet.
         )
         is_settled = not self._dirty and not any(
             self._is_awaited(what, has_shortages=bool(shortages)) for _, _, what in self._queue

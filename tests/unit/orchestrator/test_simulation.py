@@ -250,3 +250,12 @@ def test_a_run_ends_and_no_other_begins():
     assert simulation.run().arrivals == ()
     runs = simulation.view.services.get("job").job_schedule.runs
     assert [run.outcome for run in runs] == [RunOutcome.COMPLETE]
+
+
+def test_waiting_tasks_of_a_service_that_was_just_removed_are_no_shortage():
+    """The orchestrator has had no pass for it yet."""
+    view = cluster_with(service_of("web", ReplicatedMode(replicas=5)), nodes=1)
+    assert len(Simulation(view, now=BEGAN, rng=random.Random(1)).run().shortages) == 1
+    tx = Transaction(view, BEGAN)
+    tx.delete(Service, "web")
+    assert Simulation(tx.to_view(), now=BEGAN, rng=random.Random(1)).run().shortages == ()
