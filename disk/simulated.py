@@ -255,7 +255,8 @@ class SimFiles(Files):
     @override
     def remove(self, path: Path) -> None:
         self.step()
-        del self._names[path]
+        if self._names.pop(path, None) is None:
+            raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), str(path))
         self._note_change(path.parent)
 
     @override

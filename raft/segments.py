@@ -147,6 +147,7 @@ def check_segments(
     synced = read_mark(files, directory)
     paths = [directory / name for name in segment_names(files, directory)]
     segments = [SegmentFile(path, read_segment_header(files, path)) for path in paths]
+    segments = _omit_left_over(segments, snapshot_index)
     _check_ends(directory, segments, synced, snapshot_index)
     if not segments:
         return []
@@ -166,6 +167,18 @@ def check_segments(
     if last.last_index < snapshot_index and not may_skip:
         reason = f"the entries up to {snapshot_index} are missing, although there is a snapshot"
         raise CorruptError(str(last.path), last.end, reason)
+    return segments
+
+
+def _omit_left_over(segments: list[SegmentFile], snapshot_index: int) -> list[SegmentFile]:
+    """Omit the segments before a missing one, if the snapshot replaces all of them and that one.
+
+    Versions up to 0.2 went on to remove later segments after they had failed to remove these.
+    """
+    for at in range(len(segments) - 1, 0, -1):
+        former, header = segments[at - 1].header, segments[at].header
+        if header.number != former.number + 1 and header.index <= snapshot_index + 1:
+            return segments[at:]
     return segments
 
 

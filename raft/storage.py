@@ -386,7 +386,9 @@ class Storage:
 
     def _remove(self, segments: Sequence[Path]) -> None:
         for path in segments:
-            self._files.remove(path)
+            # An installation and the removal after a snapshot may both have listed the file.
+            with contextlib.suppress(FileNotFoundError):
+                self._files.remove(path)
         self._files.sync_directory(self.directory / WAL_NAME)
 
     def _remove_older_snapshots(self) -> None:

@@ -33,6 +33,7 @@ from raft.segments import (
     check_segments,
     data_key,
     read_mark,
+    segment_names,
     segment_path,
 )
 
@@ -202,10 +203,10 @@ class Wal:
                 that may be there.
         """
         self._cut()
-        older = list(self._segments)
+        left_over, older = self._list_given_up(), list(self._segments)
         self._start_segment(index)
         del self._segments[: len(older)]
-        return [segment.path for segment in older]
+        return left_over + [segment.path for segment in older]
 
     def take_void(self) -> list[Path]:
         """Give up the segments that a snapshot from a leader made void; return their files.
@@ -217,18 +218,27 @@ class Wal:
         begun_at = next(
             (at for at in places if segments[at].header.index != segments[at - 1].last_index + 1), 0
         )
-        void, self._segments = segments[:begun_at], segments[begun_at:]
-        return [segment.path for segment in void]
+        self._segments = segments[begun_at:]
+        return self._list_given_up()
 
     def take_droppable(self, index: int) -> list[Path]:
         """Give up the segments without entries after `index`; return their files, oldest first.
 
         The caller must remove them in this order, so that a crash leaves no gap.
+
+        Raises:
+            OSError: the disk failed; the log is unchanged.
         """
-        paths = []
+        paths = self._list_given_up()
         while len(self._segments) > 1 and self._segments[1].header.index <= index + 1:
             paths.append(self._segments.pop(0).path)
         return paths
+
+    def _list_given_up(self) -> list[Path]:
+        """Return the files before the log's first segment, also those whose removal has failed."""
+        first = self._segments[0].path.name if self._segments else ""
+        names = segment_names(self._files, self._directory)
+        return [self._directory / name for name in names if name < first]
 
     def abandon(self) -> None:
         """Close the files after a fault of the disk; the log is then opened again."""

@@ -122,6 +122,54 @@ def test_a_snapshot_leaves_some_entries_and_the_hard_state(home):
     assert stored.last_index == 199
 
 
+def _compact(storage, index):
+    """Write ten entries up to an index and save a snapshot; return the segments to remove."""
+    storage.write([Write(HardState(4, ME, index), run(index - 9, 10, 4))])
+    storage.roll()
+    writer = save(storage, index, 4, [b"state"], is_installed=False)
+    writer.publish()
+    storage.snapshot = writer.snapshot
+    return storage.take_droppable(0)
+
+
+def _list_segments(home):
+    return [path for path in home.files.paths() if path.suffix == ".wal"]
+
+
+def test_segments_whose_removal_has_failed_go_with_the_next_ones(home):
+    """Otherwise the log would have a gap, and the key of the first would be dropped."""
+    storage = home.open()
+    _compact(storage, 10)
+    storage.rotate_data_key()
+    storage.remove_older(_compact(storage, 20))
+    storage.drop_keys()
+    assert len(_list_segments(home)) == 1
+    assert home.reopen().stored.snapshot.index == 20
+
+
+@pytest.mark.parametrize("is_covered", [True, False])
+def test_a_gap_that_an_earlier_version_has_left_is_accepted(home, is_covered):
+    """A missing segment with entries after the snapshot is still damage."""
+    storage = home.open()
+    _compact(storage, 10)
+    if is_covered:
+        _compact(storage, 20)
+    else:
+        storage.write([Write(HardState(4, ME, 20), run(11, 10, 4))])
+        storage.roll()
+    storage.write([Write(HardState(4, ME, 20), run(21, 2, 4))])
+    _, middle, last = _list_segments(home)
+    home.files.remove(middle)
+    home.files.sync_directory(middle.parent)
+    if is_covered:
+        stored = home.reopen().stored
+        assert (stored.hard_state, stored.entries) == (HardState(4, ME, 20), run(21, 2, 4))
+        assert _list_segments(home) == [last]
+    else:
+        with pytest.raises(CorruptError, match="starts at entry 21, not at 11"):
+            home.reopen()
+
+
 @pytest.mark.parametrize("last", [3, 30])
 def test_an_installed_snapshot_replaces_the_log(home, last):
     """Whether the log was shorter or went on otherwise, it begins anew behind the snapshot."""
