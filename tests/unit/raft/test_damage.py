@@ -217,12 +217,12 @@ def test_a_record_that_leaves_out_an_entry_is_refused(node):
     assert_refused(node, path)
 
 
-def test_a_missing_segment_is_refused_though_an_own_snapshot_has_it(node):
-    """Only a leader's snapshot lets a segment begin elsewhere; behind an own one it is a loss."""
+def test_a_missing_segment_is_refused_unless_an_own_snapshot_has_it(node):
+    """Then nothing is lost, and versions up to 0.2 could leave the log so."""
     for data in ENTRIES:
         node.written([data])
     log = node.direct()
-    log.add_snapshot(2, b"state")
+    log.add_snapshot(1, b"state")
     log.close()
     _, path, last = node.segments()
     content = node.files.content(path)
@@ -231,6 +231,10 @@ def test_a_missing_segment_is_refused_though_an_own_snapshot_has_it(node):
         node.direct()
     assert_refused(node, last)
     node.files.put(path, content)
+    log = node.direct()
+    log.add_snapshot(2, b"state")
+    log.close()
+    node.files.remove(path)
     assert node.restored() == ([b"state"], ENTRIES[2:])
 
 

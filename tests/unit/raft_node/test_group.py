@@ -204,6 +204,8 @@ def test_a_disk_that_fails_while_a_snapshot_comes_in(play, delay):
 
 
 def test_a_member_catches_up_after_its_disk_fails_during_an_installation(play, monkeypatch):
+    """The snapshot is on its disk by then, and the interrupted installation begins again."""
+
     async def story(group):
         group.settings = type(group.settings)(entries_kept=0, awaited_bytes_max=0)
         leader = await group.form("abc")

@@ -77,11 +77,12 @@ class Stability:
                 wait = _OUTAGE_WAIT_SECONDS["black-out"]
             is_drained = node.spec.availability is NodeAvailability.DRAIN
             return is_drained or cluster.loop.time() > faults[0].began + wait
+        # A fault omits the role of a manager that was down when it began.
         has_disk_fault = any(f.kind in _DISK_FAULTS and host in f.hosts for f in faults)
-        if has_disk_fault and node.role is NodeRole.MANAGER:
-            return True  # The fault omits its role if the daemon was down when it began.
-        return _is_stopped_manager_cut(faults) or any(
-            _can_silence(fault, host, is_alone=len(faults) == 1) for fault in faults
+        return (
+            (has_disk_fault and node.role is NodeRole.MANAGER)
+            or _is_stopped_manager_cut(faults)
+            or any(_can_silence(fault, host, is_alone=len(faults) == 1) for fault in faults)
         )
 
     def _is_brief(self, outage):
