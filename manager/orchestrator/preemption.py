@@ -7,8 +7,9 @@ have ended, the task waits on its node, and nobody else gets what becomes free t
 What keeps tasks from driving each other to and fro:
 
 * A task gives way to higher priorities only.
-* A task whose predecessors keep failing takes nothing from others, nor does one that would only run
-  beside another of its slot during an update.
+* A task whose predecessors have failed takes nothing from others until it has waited for a time
+  that grows with their number. Otherwise it could never show that the cause is gone.
+* Nor does a task that would only run beside another of its slot during an update.
 * While tasks are ending that leave enough room, nobody else is stopped.
 
 Previews give way in any cluster, also to tasks that have failed or that overlap during an update.
@@ -20,6 +21,7 @@ from collections.abc import Mapping, Sequence
 
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import is_wanted, slot_of
+from proto.backoff import compute_pause
 from proto.ids import NodeID
 from proto.names import task_name
 from proto.objects import Node, Task, ownership_of
@@ -40,6 +42,8 @@ CLAIMS_MAX = 20
 
 TURN_SECONDS = 30.0
 """After this time a search that was too long for one pass begins at another node or task."""
+
+_FAILED_WAIT_SECONDS, _FAILED_WAIT_SECONDS_MAX = 60.0, 3600.0
 
 _STRIDE = 7919
 _NAMES_SHOWN = 3
@@ -118,7 +122,12 @@ def _look_again(draft: Draft) -> None:
 def _may_claim(draft: Draft, task: Task) -> bool:
     """Tell whether a task may take the room of others than previews."""
     if task.attempts is not None and task.attempts.failures:
-        return False
+        wait = compute_pause(
+            task.attempts.failures - 1, _FAILED_WAIT_SECONDS, _FAILED_WAIT_SECONDS_MAX
+        )
+        if draft.now < (due := draft.times.begin(task.created_at) + wait):
+            draft.wake(due)
+            return False
     rows = draft.rows(slot_of(task))
     return not any(is_wanted(t) and t.status.state is TaskState.RUNNING for t in rows)
 
