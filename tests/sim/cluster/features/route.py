@@ -425,7 +425,9 @@ class Route(Feature):
         for name in sorted({route.host for route in routes if route.service.startswith("route")}):
             issuer = routing.choose_issuer(routes, name, default)
             if (rows[name]["Issuer"], rows[name]["State"]) != (issuer, "valid"):
-                if self._count_orders("invalid")[name] > 1 and name not in self._requested:
+                is_forgotten = "accountDoesNotExist" in rows[name]["Error"]
+                rejections = self._count_orders("invalid")[name] + is_forgotten
+                if rejections > 1 and name not in self._requested:
                     # The backoff is minutes by now, and the user does not wait for it.
                     self._requested[name] = self._run(manager, f"certificate renew -d {name}")
                 yield f"a certificate does not arrive: {rows[name]}"
