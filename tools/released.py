@@ -13,7 +13,7 @@ import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 
-RELEASES = ("7c2bdb07", "69c3d727", "de41b6a1")
+RELEASES = ("7c2bdb07", "69c3d727", "de41b6a1", "fa885199")
 ROOT = Path(__file__).parents[1]
 LIST = ROOT / "tests/tidy/released.txt"
 
