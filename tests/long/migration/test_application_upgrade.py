@@ -1,4 +1,4 @@
-"""Upgrades a cluster of 0.2.0 whose stack follows git, with a replicated volume and backups."""
+"""Upgrades a released cluster whose stack follows git, with a replicated volume and backups."""
 
 import contextlib
 
@@ -8,11 +8,10 @@ from proto.levels import FEATURE_LEVEL
 from tests.integration.backups.conftest import list_running, set_directory_target, wait_for
 from tests.integration.backups.test_drills import drill
 from tests.integration.replication.conftest import run_in_task, wait_for_copies
-from tests.long.migration.test_binding_upgrade import folder, upgrade
+from tests.long.migration.test_binding_upgrade import RELEASE, upgrade
 from tests.long.migration.test_upgrade import PRESENT, has_risen, using
 from tests.support.gitcluster import DOCKERFILE, run_git_lab
-
-__all__ = ["folder"]
+from tests.support.releases import extract_release, list_release_parameters
 
 NODES = ("m1", "m2", "w1", "w2")
 HOST = "shop.example.com"
@@ -31,6 +30,12 @@ secrets:
 volumes:
   data: {driver: replicated, driver_opts: {size: 256M, interval: 1s, max-loss: 2m}}
 """
+
+
+@pytest.fixture(params=list_release_parameters(RELEASE))
+def folder(request, tmp_path):
+    """It has the release's code, the backups and their key."""
+    return extract_release(request.param, tmp_path / "release")
 
 
 @pytest.fixture
@@ -70,7 +75,8 @@ def test_commits_backups_and_failover_work_at_each_step(cluster, folder):
         owner, standby = wait_for_copies(cluster, "shop_data")
         write_and_back_up("old")
         first = cluster.swarm("m1", "volume", "backups", "-q", "shop_data").stdout.split()[0]
-    assert cluster.api("m1", "GET", "/version")["Version"] == "0.2.0"
+    version = cluster.api("m1", "GET", "/version")["Version"]
+    assert f'"{version}"' in (folder / "proto/version.py").read_text()
 
     # While m1 has the release, the others can go back to it.
     others = ("m2", owner, standby)

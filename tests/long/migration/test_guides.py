@@ -10,9 +10,9 @@ from proto.levels import FEATURE_LEVEL
 from tests.docs.pages import Step
 from tests.docs.reader import Reader
 from tests.long.migration.test_adopt import ENGINE
-from tests.long.migration.test_upgrade import FORMER_COMMIT, PRESENT, has_risen, using
+from tests.long.migration.test_upgrade import PRESENT, has_risen, using
 from tests.support import debian
-from tests.support.packages import PACKAGES, ROOT
+from tests.support.releases import LAST_RELEASE, extract_release
 
 SHOP = """
 version: "3.8"
@@ -57,9 +57,7 @@ DOCKER_HOST={address} PATH={path} exec sh -c "$last"
 
 def test_a_reader_can_upgrade_the_last_release(make_cluster, rootfs, tmp_path, eventually):
     """The commands before the first installation are the release's too. No task is replaced."""
-    (release := tmp_path / "release").mkdir()
-    archive = subprocess.check_output(["git", "archive", FORMER_COMMIT, *PACKAGES], cwd=ROOT)
-    subprocess.run(["tar", "-x", "-C", release], input=archive, check=True)
+    release = extract_release(LAST_RELEASE, tmp_path / "release")
 
     def install(host):
         os.environ["PYTHONPATH"] = str(PRESENT)  # `using` restores it.

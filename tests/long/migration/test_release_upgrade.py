@@ -1,6 +1,4 @@
-"""A cluster of release 69c3d727 whose users, images, routes and certificates are in use."""
-
-import subprocess
+"""A cluster of a release whose users, images, routes and certificates are in use."""
 
 import pytest
 
@@ -13,20 +11,17 @@ from tests.long.migration.test_proxy_upgrade import RELEASE
 from tests.long.migration.test_upgrade import PRESENT, has_risen, using
 from tests.support import certificates
 from tests.support.labnames import own_name
-from tests.support.packages import PACKAGES, ROOT
+from tests.support.releases import extract_release, list_release_parameters
 
 HOSTS = ("m1", "m2", "m3", "w1")
 SERVER = ("httpd", "-f", "-p", "80", "-h", "/www")
 PAGES = {"built.test": "built\n", "pushed.test": "pushed"}
 
 
-@pytest.fixture
-def cluster(tmp_path):
+@pytest.fixture(params=list_release_parameters(RELEASE))
+def cluster(request, tmp_path):
     """Three managers and a worker of the release."""
-    (tmp_path / "code").mkdir()
-    archive = subprocess.check_output(["git", "archive", RELEASE, *PACKAGES], cwd=ROOT)
-    subprocess.run(["tar", "-x", "-C", tmp_path / "code"], input=archive, check=True)
-    with using(tmp_path / "code"):
+    with using(extract_release(request.param, tmp_path / "code")):
         cluster = ProxyCluster(own_name("rlup"), 3, 1, is_formed=True)
     yield cluster
     Lab(cluster.lab.name).down()

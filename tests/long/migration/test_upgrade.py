@@ -1,14 +1,13 @@
 """Three versions of swarmd in one lab. The tests build on each other.
 
-*Former* is the last commit of the feature level before this one, and in other runs release 0.1
-and the one without the request gate. *Next* is a copy of this checkout with another level, which
-adds a field to containers and so concerns workers, too.
+*Former* is the last release, which may have the present feature level, and in other runs each
+earlier release. *Next* is a copy of this checkout with another level, which adds a field to
+containers and so concerns workers, too.
 """
 
 import itertools
 import os
 import shutil
-import subprocess
 import threading
 from contextlib import contextmanager
 from unittest import mock
@@ -26,10 +25,16 @@ from proto.levels import (
 )
 from tests.support.bundles import Bundle
 from tests.support.packages import PACKAGES, ROOT
+from tests.support.releases import (
+    LAST_RELEASE,
+    LAST_RELEASE_LEVEL,
+    extract_release,
+    list_release_parameters,
+)
 
-FORMER_COMMIT = "de41b6a1"
 UNGATED_COMMIT = "7c2bdb07"
-LEVELS = {UNGATED_COMMIT: 3, "69c3d727": PROXY_LEVEL, FORMER_COMMIT: REPLICATION_LEVEL}
+OLDER_LEVELS = {UNGATED_COMMIT: 3, "69c3d727": PROXY_LEVEL, "de41b6a1": REPLICATION_LEVEL}
+LEVELS = OLDER_LEVELS | {LAST_RELEASE: LAST_RELEASE_LEVEL}
 PRESENT = ROOT
 MANAGERS = ("m1", "m2", "m3")
 NEXT_LEVEL = FEATURE_LEVEL + 1
@@ -40,7 +45,7 @@ COLOURED = {
 }
 
 
-@pytest.fixture(scope="module", params=LEVELS)
+@pytest.fixture(scope="module", params=list_release_parameters(*OLDER_LEVELS))
 def commit(request):
     """The commit of the former version."""
     return request.param
@@ -49,10 +54,13 @@ def commit(request):
 @pytest.fixture(scope="module")
 def former(tmp_path_factory, commit):
     """The code of the former version."""
-    folder = tmp_path_factory.mktemp("former")
-    archive = subprocess.check_output(["git", "archive", commit, *PACKAGES], cwd=ROOT)
-    subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
-    return folder
+    return extract_release(commit, tmp_path_factory.mktemp("former"))
+
+
+@pytest.fixture(scope="module")
+def is_behind(commit):
+    """Whether the former version lacks the present feature level."""
+    return LEVELS[commit] < FEATURE_LEVEL
 
 
 @pytest.fixture(scope="module")
@@ -172,7 +180,9 @@ def test_requests_pass_between_versions_with_and_without_the_gate(cluster, insta
     assert ("no audit log" in said) == (commit == UNGATED_COMMIT)
 
 
-def test_managers_may_go_back_until_the_last_one_is_upgraded(cluster, install, commit, former):
+def test_managers_may_go_back_until_the_last_one_is_upgraded(
+    cluster, install, commit, former, is_behind
+):
     """The former version reads what a newer leader has written, snapshots included."""
     cluster.swarm("m1", "update", "--snapshot-interval", "50")
     with nothing_lost(cluster):
@@ -181,13 +191,14 @@ def test_managers_may_go_back_until_the_last_one_is_upgraded(cluster, install, c
         install("m3", former)  # From here on a newer manager leads.
         create(cluster, "mixed", "--mode", "global")
         said = cluster.swarm("m1", "doctor", check=False).stdout
-        assert f"m3: The cluster stays at feature level {LEVELS[commit]}" in said
+        assert f"the cluster has level {LEVELS[commit]}." in said
+        assert (f"m3: The cluster stays at feature level {LEVELS[commit]}" in said) == is_behind
         install("m2", former)
         install("m2", PRESENT)
 
 
-def test_the_level_rises_with_the_last_manager(cluster, install, eventually):
-    """The older worker goes on and gets tasks, but cannot become a manager."""
+def test_the_level_rises_with_the_last_manager(cluster, install, eventually, is_behind):
+    """The older worker goes on and gets tasks, but becomes a manager only if it has the level."""
     with nothing_lost(cluster):
         install("m3", PRESENT)
         eventually(lambda: has_risen(cluster, FEATURE_LEVEL))
@@ -195,9 +206,14 @@ def test_the_level_rises_with_the_last_manager(cluster, install, eventually):
     assert (
         cluster.swarm("m2", "exec", "on-older", "cat", "/run/secrets/password").stdout == "sesame"
     )
-    assert (
-        "upgrade swarmd on it" in cluster.swarm("m1", "node", "promote", "w1", check=False).stderr
-    )
+    if is_behind:
+        refused = cluster.swarm("m1", "node", "promote", "w1", check=False)
+        assert "upgrade swarmd on it" in refused.stderr
+    else:
+        cluster.swarm("m1", "node", "promote", "w1")
+        eventually(lambda: cluster.is_manager("w1"))
+        cluster.swarm("m1", "node", "demote", "w1")
+        eventually(lambda: not cluster.is_manager("w1"))
 
 
 def test_an_older_worker_gets_tasks_of_a_collection_if_it_knows_those(cluster, commit, eventually):
@@ -239,22 +255,23 @@ def test_an_older_worker_gets_tasks_of_the_image_store_if_it_knows_that(
     eventually(lambda: len(cluster.pids("m1")) == tasks - len(hosts))
 
 
-def test_an_older_machine_joins_as_a_worker_only(cluster, install):
-    """A join as a manager is refused, and leaves no node behind."""
+def test_an_older_machine_joins_as_a_worker_only(cluster, install, is_behind):
+    """If it lacks the level, a join as a manager is refused, and leaves no node behind."""
     cluster.swarm("w1", "leave")
     cluster.swarm("m1", "node", "rm", "--force", "w1")
     tokens = cluster.tokens("m1")
-    assert "upgrade swarmd on it" in cluster.join_refused("w1", "m1", tokens["Manager"])
+    if is_behind:
+        assert "upgrade swarmd on it" in cluster.join_refused("w1", "m1", tokens["Manager"])
     assert "w1" not in cluster.nodes("m1")
     cluster.join("w1", "m1", tokens["Worker"])
     install("w1", PRESENT)
 
 
-def test_the_former_version_does_not_open_the_state_any_more(cluster, install, former):
-    """It has changed nothing, so the present one goes on."""
+def test_the_former_version_opens_the_state_only_at_its_level(cluster, install, former, is_behind):
+    """Otherwise it changes nothing, so the present one goes on."""
     with nothing_lost(cluster):
-        install("m3", former, works=False)
-        assert cluster.state("m3") == "error"
+        install("m3", former, works=not is_behind)
+        assert cluster.state("m3") == ("error" if is_behind else "active")
         install("m3", PRESENT)
 
 

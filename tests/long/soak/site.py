@@ -1,20 +1,18 @@
 """A cluster with every feature in use, and the checks of what it has acknowledged."""
 
 import contextlib
-import subprocess
 
 from lab.image import make_rootfs_tar
 from tests.integration.alerts.conftest import add_channel
 from tests.integration.backups.conftest import set_directory_target
 from tests.long.failovers.database import Control, Database
 from tests.long.failovers.trial import MAX_LOSS_SECONDS, OPTIONS
-from tests.long.migration.test_proxy_upgrade import RELEASE
 from tests.long.migration.test_upgrade import using
 from tests.long.soak.orders import PROGRAM, Orders
 from tests.support import needs
 from tests.support.alertreceiver import URL, run_receiver
 from tests.support.gitcluster import DOCKERFILE, run_git_lab
-from tests.support.packages import PACKAGES, ROOT
+from tests.support.releases import LAST_RELEASE, extract_release
 
 STACKS = {"shop": "shop.example.com", "blog": "blog.example.com"}
 LOCAL_NODE, OLD_NODE = "w1", "w2"
@@ -53,9 +51,7 @@ class Site:
         make_rootfs_tar(directory / "image/rootfs.tar")
 
     def _start_release(self, node):
-        (code := self._directory / "release").mkdir()
-        archive = subprocess.check_output(["git", "archive", RELEASE, *PACKAGES], cwd=ROOT)
-        subprocess.run(["tar", "-x", "-C", code], input=archive, check=True)
+        code = extract_release(LAST_RELEASE, self._directory / "release")
         self.cluster.lab.kill_daemon(node, "TERM")
         with using(code):
             self.cluster.lab.start(node)

@@ -1,0 +1,25 @@
+"""The last release, from which the tests upgrade."""
+
+import subprocess
+
+import pytest
+
+from tests.support.packages import PACKAGES, ROOT
+from tools.released import RELEASES
+
+LAST_RELEASE = RELEASES[-1]
+LAST_RELEASE_LEVEL = 19
+"""Its feature level, which may still be the present one."""
+
+
+def list_release_parameters(*older):
+    """Return parameters for some commits and the last release, which `make upgrade` selects."""
+    return [*older, pytest.param(LAST_RELEASE, id="latest")]
+
+
+def extract_release(commit, folder):
+    """Write the packages of a commit to a folder, and return that."""
+    folder.mkdir(exist_ok=True)
+    archive = subprocess.check_output(["git", "archive", commit, *PACKAGES], cwd=ROOT)
+    subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
+    return folder
