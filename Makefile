@@ -62,7 +62,7 @@ clean:
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 ##@ Everyday tests (tests/README.md says when to run which)
-.PHONY: test test-all test-slow test-long unit integration ui-test
+.PHONY: test test-all test-slow test-long guides unit integration ui-test
 
 ## `check`, the fast tests, and one end-to-end test of each capability
 test: setup
@@ -80,6 +80,10 @@ test-slow: setup
 ## The tests of `test-slow` that are marked `long`, which CI leaves out
 test-long: setup
 	@tools/test long
+
+## The guides of the manual, followed in a lab
+guides: setup
+	$(PY) -m pytest -rs tests/docs/test_guides.py tests/long/migration/test_guides.py
 
 ## Only the unit, property, golden and tidy tests
 unit: setup
@@ -207,11 +211,16 @@ floods: setup
 	SWARM_DNS_MESSAGES=$(or $(COUNT),1000000) $(PY) -m pytest tests/netns/resolver/test_floods.py
 
 ##@ Compatibility with other programs and versions (most need micromamba)
-.PHONY: migration peers same-as-docker registry-peers backup-peers git-peers proxy-peers traefik pythons package-ci engine
+.PHONY: migration upgrade peers same-as-docker registry-peers backup-peers git-peers proxy-peers traefik pythons package-ci engine
 
-## Upgrade a running cluster, and move one in from Docker Swarm
+## Upgrade a running cluster, and move one in from Docker Swarm (SKIP)
+# SKIP=latest leaves out the tests of `upgrade`.
 migration: setup
-	$(PY) -m pytest -rs tests/long/migration
+	$(PY) -m pytest -rs tests/long/migration $(if $(SKIP),-k 'not $(SKIP)')
+
+## Part of `migration`: upgrade from the last release, and restore its backups
+upgrade: setup
+	$(PY) -m pytest -rs tests/long/migration -k latest
 
 ## All comparisons with Docker 26.1, also through OpenTofu, and the registry's peers
 peers: setup
@@ -258,7 +267,7 @@ engine: setup
 	SWARM_DOCKER_TESTS=1 $(PY) -m pytest -rs tests/integration/lab/test_docker_engine.py
 
 ##@ Installation and virtual machines
-.PHONY: ipv6 machines vm-test vm-arm64 vm-replication vm-reserves target-cuts
+.PHONY: ipv6 machines vm-test vm-server vm-arm64 vm-replication vm-reserves target-cuts
 
 VM_PACKAGES = qemu-system-x86 qemu-system-arm qemu-utils mmdebstrap debian-archive-keyring e2fsprogs apt-utils openssh-client curl
 
@@ -277,6 +286,11 @@ machines: setup
 vm-test: setup
 	@tools/need $(VM_PACKAGES)
 	$(if $(COUNT),SWARM_POWER_CUTS=$(COUNT)) $(PY) -m pytest -v -rsfE --durations=10 tests/long/vm -k '$(K)'
+
+## Part of `vm-test`: one server is installed and rebooted
+vm-server: setup
+	@tools/need $(VM_PACKAGES)
+	$(PY) -m pytest -v -rsfE tests/long/vm/test_server.py
 
 ## Part of `vm-test`: an arm64 node joins an x86-64 one
 vm-arm64: setup
@@ -330,7 +344,7 @@ deb:
 dist:
 	@tools/dist
 
-## Run every suite that CI leaves out; resumes (SUITES)
-# SUITES="migration vm-test" selects suites, and SUITES=--table only shows what has passed on which commit.
+## Run the suites that every release needs, and list others that are due; resumes (SUITES)
+# SUITES is `all`, `due`, or names such as "migration vm-test". With --table among them, nothing is run.
 release-check: setup
 	@$(PY) -m tests.release.run $(SUITES)
