@@ -45,6 +45,8 @@ class Process:
         layout: None if it is unknown.
         is_exact: False after a failed or interrupted change; then the process must be replaced.
         was_idle: whether it has had no client between the last two calls of `counters`.
+        is_outdated: True once `check_libraries` has found one that was replaced.
+        deleted_at_start: see `note_libraries`.
     """
 
     def __init__(self, directory: Path, number: int) -> None:
@@ -52,6 +54,8 @@ class Process:
         self.layout: Layout | None = None
         self.is_exact = False
         self.was_idle = False
+        self.is_outdated = False
+        self.deleted_at_start = self._tolerated = frozenset[str]()
         # Its number of requests when the counters were last read, if it had no client then.
         self._settled_requests: str | None = None
         self._directory = directory
@@ -100,6 +104,21 @@ class Process:
         }
         # The previous daemon has reported nearly all of these.
         await self.counters()
+
+    def note_libraries(self, predecessor: Process | None) -> None:
+        """Record the libraries that are already deleted when the process has just started.
+
+        Once, that may be a race with an upgrade. Twice in a row, no reload would cure it.
+        """
+        self.deleted_at_start = procfs.list_deleted_code(self.pid)
+        if predecessor is not None and predecessor.deleted_at_start:
+            self._tolerated = self.deleted_at_start
+
+    def check_libraries(self) -> None:
+        """Set `is_outdated` if a library that the process has mapped was replaced."""
+        if replaced := procfs.list_deleted_code(self.pid) - self._tolerated:
+            log.info("proxy_libraries_replaced", pid=self.pid, paths=sorted(replaced))
+            self.is_outdated = True
 
     def _record(self, layout: Layout) -> None:
         self.layout, self.is_exact = layout, True

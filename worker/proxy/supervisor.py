@@ -203,7 +203,8 @@ class Proxy:
             log.warning("proxy_not_changed", pid=process.pid, error=reason_of(error))
             return False
         is_usable = process.is_connected and process.is_alive and not refused
-        return is_usable and process.layout.base == config.base_of(target, version)
+        is_current = process.layout.base == config.base_of(target, version)
+        return is_usable and is_current and not process.is_outdated
 
     async def _reload(self, target: Target) -> None:
         old = self._current
@@ -248,6 +249,7 @@ class Proxy:
         except RuntimeFailedError:
             await process.end()
             raise
+        process.note_libraries(old)
         return process
 
     def _report(self) -> None:
@@ -319,6 +321,8 @@ class Proxy:
                 await self._converge(target)
         elif self._ticks % UPKEEP_TICKS == QUIET_TICKS:
             # This also notices that HAProxy's package has been upgraded.
+            if process is not None:
+                process.check_libraries()
             layout = None if process is None else process.layout
             await self._converge(target, must_reload=layout is not None and plan.is_worn(layout))
 

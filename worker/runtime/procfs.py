@@ -23,6 +23,7 @@ _ENDED = frozenset({b"Z", b"X"})
 # The errors for a PID that does not exist, or that belongs to a thread (ENOENT since Linux 6.9,
 # before that EINVAL). Source: pidfd_open(2).
 _NO_PROCESS = frozenset({errno.ESRCH, errno.ENOENT, errno.EINVAL})
+_DELETED = " (deleted)"
 
 
 def boot_id() -> str:
@@ -197,6 +198,19 @@ def find_by_argument(programs: Collection[str], argument: str) -> list[int]:
             if name in programs and argument.encode() in words:
                 found.append(int(entry))
     return found
+
+
+def list_deleted_code(pid: int) -> frozenset[str]:
+    """Return the paths of the programs and libraries of a process that were replaced or removed.
+
+    Shared mappings and memory files, as just-in-time compilers use, are left out.
+    """
+    rows = (line.split(maxsplit=5) for line in _lines(pid, "maps") if line.endswith(_DELETED))
+    return frozenset(
+        path.removesuffix(_DELETED)
+        for _range, mode, _offset, _device, _inode, path in rows
+        if mode.endswith("xp") and not path.startswith("/memfd:")
+    )
 
 
 def is_in_cgroup(pid: int, name: str) -> bool:

@@ -4,6 +4,8 @@ import asyncio
 import collections
 import contextlib
 import os
+import re
+import shutil
 import signal
 import socket
 import subprocess
@@ -16,8 +18,9 @@ from cryptography import x509
 from proto.routing.proxy import PROXY_UID, HostCertificate, ProxyConfig, Server
 from tests.netns.proxy.harness import Client, certificate, get, until
 from tests.support import needs
-from worker.proxy import launch, plan
+from worker.proxy import launch, plan, supervisor
 from worker.proxy.supervisor import ProxyStatus
+from worker.runtime import procfs
 
 pytestmark = pytest.mark.netns
 
@@ -225,6 +228,99 @@ async def test_next_daemon_adopts_the_process_and_restarts_it_when_it_dies(site)
 
     await until(is_serving)
     assert (await get("shop.test")).task == "web.2"
+
+
+@pytest.fixture
+def library(tmp_path, monkeypatch):
+    """A private copy of HAProxy's OpenSSL library."""
+    listed = subprocess.check_output(["ldd", launch.find_program()[0]], text=True)
+    original = Path(re.search(r"libssl\S* => (\S+)", listed)[1])
+    (tmp_path / "lib").mkdir()
+    monkeypatch.setitem(launch._ENVIRONMENT, "LD_LIBRARY_PATH", str(tmp_path / "lib"))
+    return Path(shutil.copy(original, tmp_path / "lib"))
+
+
+@pytest.fixture
+def looks(monkeypatch):
+    """The processes whose libraries were looked at, which now happens several times a second."""
+    for name, value in {"TICK_SECONDS": 0.02, "UPKEEP_TICKS": 6}.items():
+        monkeypatch.setattr(supervisor, name, value)
+    pids, original = [], procfs.list_deleted_code
+    monkeypatch.setattr(procfs, "list_deleted_code", lambda pid: pids.append(pid) or original(pid))
+    return pids
+
+
+def install(path, content):
+    """Replace a file, as dpkg does."""
+    path.with_name("new").write_bytes(content)
+    path.with_name("new").replace(path)
+
+
+async def wait_for_looks(looks):
+    """Wait until the supervisor has had several occasions to reload."""
+    count = len(looks)
+    await until(lambda: len(looks) > count + 4)
+
+
+@pytest.mark.parametrize("is_adopted", [False, True])
+async def test_replaced_library_causes_one_reload_and_fails_no_request(
+    library, looks, site, is_adopted
+):
+    """The library of an adopted process was replaced while no daemon ran."""
+    await site.serve(["web.1"], web=ROUTE)
+    (old,) = site.pids
+    await wait_for_looks(looks)
+    statuses, is_done = collections.Counter(), False
+
+    async def load():
+        while not is_done:
+            statuses[(await get("shop.test", method="POST", body=b"x")).status] += 1
+
+    async with asyncio.TaskGroup() as group:
+        for _ in range(2):
+            group.create_task(load())
+        assert set(looks) == {old}
+        if is_adopted:
+            await site.proxy.close()
+        install(library, library.read_bytes())
+        if is_adopted:
+            await site.restart_daemon()
+            await site.serve(["web.1"], web=ROUTE)
+        await until(lambda: old not in site.pids)
+        await wait_for_looks(looks)
+        is_done = True
+    (new,) = site.pids
+    assert (set(looks), statuses.keys()) == ({old, new}, {200})
+    assert f"{library}\n" in Path(f"/proc/{new}/maps").read_text()
+
+
+async def test_broken_library_is_reported_while_the_old_process_serves(library, looks, site):
+    """As in the middle of an upgrade."""
+    await site.serve(["web.1"], web=ROUTE)
+    (old,), content = site.pids, library.read_bytes()
+    install(library, b"broken")
+    await until(lambda: "HAProxy did not start" in site.proxy.status.error)
+    assert (await get("shop.test")).task == "web.1"
+    install(library, content)
+    await until(lambda: old not in site.pids and site.proxy.status == ProxyStatus(True))
+    assert len(set(looks)) == 2
+
+
+async def test_library_that_is_deleted_at_each_start_causes_no_loop(
+    library, looks, site, monkeypatch
+):
+    """The first time may have been an upgrade."""
+    original = launch.launch
+
+    async def launch_and_replace(*arguments, **options):
+        layout = await original(*arguments, **options)
+        install(library, library.read_bytes())
+        return layout
+
+    monkeypatch.setattr(launch, "launch", launch_and_replace)
+    await site.serve(["web.1"], web=ROUTE)
+    await until(lambda: len(looks) > 10)
+    assert len(set(looks)) == 2
 
 
 async def test_interrupted_change_makes_the_next_daemon_reload(site):

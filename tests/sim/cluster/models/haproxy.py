@@ -341,7 +341,9 @@ def replace_haproxy(find_processes):
         "launch.check_ports": forward("check_ports"),
         "launch.find_program": lambda: ("haproxy", (1, 1)),
         "process.Process.ended": forward("wait"),
-        "process.procfs": SimpleNamespace(**procfs, reap=lambda *_: None),
+        "process.procfs": SimpleNamespace(
+            **procfs, reap=lambda *_: None, list_deleted_code=lambda _pid: frozenset()
+        ),
         "stalled.abort_stalled": lambda: 0,
         "supervisor.helpers": SimpleNamespace(has_own_cgroup=lambda: False),
     }
