@@ -4,8 +4,10 @@ Docker's format has conditions on capabilities, architectures and the kernel, wh
 lacks. They are evaluated here for one container on one machine. The default profile is that of
 containers-common, `/usr/share/containers/seccomp.json`, which has Docker's format. It is made for
 containers in user namespaces, and allows them to create further ones, by which they could reach
-much more of the kernel's code. So `narrowed` removes everything that Docker's own profile does not
-allow. It also adds what Docker allows and older versions of containers-common do not.
+much more of the kernel's code. So `narrowed` keeps of its permissions only those that
+`seccomp_calls` lists, and has its own rules for calls that depend on a capability or an argument.
+A newer containers-common can thus forbid more, but not allow more. `narrowed` also adds what Docker
+allows and older versions of containers-common do not.
 
 Source: moby `profiles/seccomp`, containers/common `pkg/seccomp`, runtime-spec `config-linux.md`.
 """
@@ -20,6 +22,7 @@ import msgspec
 
 from proto.errors import InvalidError
 from proto.json_text import JsonError, decode_json
+from worker.runtime.seccomp_calls import UNRESTRICTED
 
 DEFAULT_PROFILE_PATH = "/usr/share/containers/seccomp.json"
 DEFAULT_PROFILE_REMEDY = "apt-get install golang-github-containers-common"
@@ -35,13 +38,14 @@ _NATIVE = {
     "riscv64": "SCMP_ARCH_RISCV64",
 }
 
-# The system calls for namespaces and mounts, which Docker only allows with CAP_SYS_ADMIN. `clone`
-# also creates processes and threads. A filter cannot see whether `clone3` creates a namespace, so
-# `clone3` is reported as missing.
+# The system calls, mostly for namespaces and mounts, that Docker only allows with CAP_SYS_ADMIN.
+# `clone` also creates processes and threads. A filter cannot see whether `clone3` creates a
+# namespace, so `clone3` is reported as missing.
 _FOR_ADMINISTRATORS = (
     *("fsconfig", "fsmount", "fsopen", "fspick", "mount", "mount_setattr", "move_mount"),
     *("open_tree", "setns", "umount", "umount2", "unshare"),
     *("lsm_get_self_attr", "lsm_list_modules", "lsm_set_self_attr", "quotactl_fd"),
+    *("fanotify_init", "lookup_dcookie", "quotactl", "setdomainname", "sethostname"),
 )
 # Runtimes skip names that their libseccomp does not know; those calls return ENOSYS.
 _FOR_EVERYBODY = (
@@ -68,17 +72,20 @@ _FOR_EITHER = {"bpf": "CAP_BPF", "perf_event_open": "CAP_PERFMON"}
 _CLONE_NAMESPACE_FLAGS = 0x7E020000
 _S390 = ("s390", "s390x")
 _FOR_NOBODY = ("add_key", "keyctl", "pivot_root", "request_key")
-# System calls that containers-common allows and Docker does not, as no program needs them. Where
-# `syscall` exists, it could bypass all other rules.
-_OBSOLETE = (
-    *("query_module", "readdir", "sigaction", "signal", "sigpending", "sigsuspend", "syscall"),
-    "timerfd",
-)
 _FOR_CAPABILITY = {
+    "CAP_DAC_READ_SEARCH": ("open_by_handle_at",),
     "CAP_SYS_BOOT": ("reboot",),
+    "CAP_SYS_CHROOT": ("chroot",),
+    "CAP_SYS_MODULE": ("delete_module", "finit_module", "init_module"),
     "CAP_SYS_NICE": ("get_mempolicy", "mbind", "set_mempolicy", "set_mempolicy_home_node"),
-    "CAP_SYS_PTRACE": ("pidfd_getfd",),
+    "CAP_SYS_PACCT": ("acct",),
+    "CAP_SYS_PTRACE": ("kcmp", "pidfd_getfd", "process_madvise"),
+    "CAP_SYS_RAWIO": ("ioperm", "iopl"),
+    "CAP_SYS_TIME": ("clock_settime", "clock_settime64", "settimeofday", "stime"),
+    "CAP_SYS_TTY_CONFIG": ("vhangup",),
 }
+# PER_LINUX and PER_LINUX32, each also with UNAME26, and the query. Source: personality(2).
+_PERSONALITIES = (0, 8, 0x20000, 0x20008, 0xFFFFFFFF)
 # With either of these capabilities a container may read the kernel's log.
 _FOR_KERNEL_LOG = ("CAP_SYSLOG", "CAP_SYS_ADMIN")
 # Families of sockets. Containers do not need the kernel's cryptography (AF_ALG) or connections to
@@ -88,6 +95,11 @@ _NETLINK_AUDIT, _NETLINK_MAX = 9, 32
 # The architectures on which the C library uses `socketcall`. On others only 32-bit programs do.
 _SOCKETCALL_ARCHES = ("386", "s390", "s390x")
 _ALLOW, _REFUSE = "SCMP_ACT_ALLOW", "SCMP_ACT_ERRNO"
+# Any other action, such as logging, may let the call happen.
+_REFUSALS = (
+    *(_REFUSE, "SCMP_ACT_TRAP"),
+    *("SCMP_ACT_KILL", "SCMP_ACT_KILL_PROCESS", "SCMP_ACT_KILL_THREAD"),
+)
 _EQUAL = "SCMP_CMP_EQ"
 
 # The size of the cache. A node only has few different sets of capabilities, and each result has
@@ -145,25 +157,24 @@ def narrowed(profile: bytes, *, is_confined: bool = False) -> bytes:
         InvalidError: the profile cannot be read.
     """
     parsed = _parsed(profile)
-    moved = {*_FOR_ADMINISTRATORS, *_FOR_NOBODY, *_OBSOLETE, "clone", "clone3", "syslog"}
-    if not is_confined:
-        moved.add("socketcall")
-    moved.update(name for names in _FOR_CAPABILITY.values() for name in names)
+    if parsed.defaultAction not in _REFUSALS:
+        parsed = msgspec.structs.replace(
+            parsed, defaultAction=_REFUSE, defaultErrnoRet=errno.ENOSYS
+        )
     # The rules below decide on these alone, also where the profile refuses them.
-    replaced = {*_OBSOLETE, *_FOR_EVERYBODY, *_FOR_EITHER, *_FOR_ADMINISTRATORS}
-    replaced.update(name for names in _FOR_ARCHITECTURE.values() for name in names)
-    rules = [
-        _without(rule, moved | replaced if _is_plain(rule) else replaced)
-        for rule in parsed.syscalls
-        if "socket" not in rule.names
-    ]
+    own = {*_FOR_EVERYBODY, *_FOR_EITHER, *_FOR_ADMINISTRATORS, *_FOR_NOBODY}
+    own.update(("clone", "clone3", "personality", "socket", "syslog"))
+    own.update(*_FOR_CAPABILITY.values(), *_FOR_ARCHITECTURE.values())
+    allowed = set(UNRESTRICTED.split())
+    (allowed if is_confined else own).add("socketcall")
+    rules = [_limit_rule(rule, allowed, own) for rule in parsed.syscalls]
     rules += [
         _Rule(_ALLOW, _FOR_EVERYBODY),
         *(
             _Rule(_ALLOW, names, includes=_Condition(arches=(architecture,)))
             for architecture, names in _FOR_ARCHITECTURE.items()
         ),
-        *(rule for name, own in _FOR_EITHER.items() for rule in _with_either(name, own)),
+        *(rule for name, cap in _FOR_EITHER.items() for rule in _with_either(name, cap)),
         _Rule(_REFUSE, _FOR_NOBODY, errnoRet=errno.EPERM),
         *_only_with("CAP_SYS_ADMIN", _FOR_ADMINISTRATORS),
         *(
@@ -172,6 +183,10 @@ def narrowed(profile: bytes, *, is_confined: bool = False) -> bytes:
             for rule in _only_with(name, _FOR_CAPABILITY[name])
         ),
         *_clone_rules(),
+        *(
+            _Rule(_ALLOW, ("personality",), args=(_Argument(0, value, _EQUAL),))
+            for value in _PERSONALITIES
+        ),
         *(
             _Rule(_ALLOW, ("syslog",), includes=_Condition(caps=(name,)))
             for name in _FOR_KERNEL_LOG
@@ -202,15 +217,14 @@ def with_newer_calls_missing(profile: bytes) -> bytes:
     return msgspec.json.encode(msgspec.structs.replace(parsed, syscalls=(*parsed.syscalls, rule)))
 
 
-def _is_plain(rule: _Rule) -> bool:
-    nothing = _Condition()
-    is_unconditional = rule.includes == nothing and rule.excludes == nothing and not rule.args
-    return rule.action == _ALLOW and is_unconditional
-
-
-def _without(rule: _Rule, names: Collection[str]) -> _Rule:
-    left = tuple(name for name in rule.names if name not in names)
-    return msgspec.structs.replace(rule, names=left)
+def _limit_rule(rule: _Rule, allowed: Collection[str], own: Collection[str]) -> _Rule:
+    """Return a rule without the calls in `own`; unless it refuses, only with the `allowed` ones."""
+    names = tuple(
+        name
+        for name in rule.names or (rule.name,)
+        if name not in own and (name in allowed or rule.action in _REFUSALS)
+    )
+    return msgspec.structs.replace(rule, names=names, name="")
 
 
 def _only_with(capability: str, names: tuple[str, ...]) -> tuple[_Rule, _Rule]:

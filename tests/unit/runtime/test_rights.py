@@ -226,6 +226,9 @@ def test_socketcall_is_no_way_round() -> None:
         ("bpf", "CAP_SYS_ADMIN"),
         ("perf_event_open", "CAP_PERFMON"),
         ("quotactl_fd", "CAP_SYS_ADMIN"),
+        ("fanotify_init", "CAP_SYS_ADMIN"),
+        ("kcmp", "CAP_SYS_PTRACE"),
+        ("init_module", "CAP_SYS_MODULE"),
     ],
 )
 def test_calls_that_need_a_capability(name: str, capability: str) -> None:
@@ -246,6 +249,43 @@ def test_calls_of_old_are_nobody_s() -> None:
     """Docker does not name them."""
     for name in ("syscall", "timerfd", "query_module", "readdir", "signal", "sigsuspend"):
         assert not is_allowed(default_filter(*capabilities.KERNEL), name), name
+
+
+WIDER = ("fanotify_init", "io_uring_setup", "kcmp", "personality", "socket", "call_of_tomorrow")
+
+
+@pytest.mark.parametrize(
+    "rule",
+    [
+        {"action": "SCMP_ACT_ALLOW", "names": WIDER},
+        {"action": "SCMP_ACT_LOG", "names": WIDER},
+        {"action": "SCMP_ACT_ALLOW", "names": WIDER, "includes": {"caps": ["CAP_CHOWN"]}},
+        {"action": "SCMP_ACT_ALLOW", "names": WIDER, "includes": {"minKernel": "5.13"}},
+        {
+            "action": "SCMP_ACT_ALLOW",
+            "names": ["clone", "unshare", "socketcall", *WIDER],
+            "args": [{"index": 0, "value": 1, "op": "SCMP_CMP_GE"}],
+        },
+        {"action": "SCMP_ACT_ALLOW", "name": "fanotify_init"},
+    ],
+)
+@pytest.mark.parametrize("caps", [(), capabilities.DEFAULT, capabilities.KERNEL])
+def test_newer_containers_common_does_not_widen_the_filter(rule, caps) -> None:
+    """Neither by a rule of any form, nor by its default action."""
+    newer = json.loads(Path(seccomp.DEFAULT_PROFILE_PATH).read_bytes())
+    newer["syscalls"].append(rule)
+    newer["defaultAction"] = "SCMP_ACT_ALLOW"
+    narrowed = seccomp.narrowed(json.dumps(newer).encode())
+    assert resolved(narrowed, caps, "amd64") == default_filter(*caps)
+
+
+def test_call_that_shares_a_rule_with_socket_stays_allowed() -> None:
+    """A newer profile may put `socket` into its long list."""
+    rules = [{"action": "SCMP_ACT_ALLOW", "names": ["read", "socket"]}]
+    newer = json.dumps({"defaultAction": "SCMP_ACT_ERRNO", "syscalls": rules}).encode()
+    document = resolved(seccomp.narrowed(newer), (), "amd64")
+    assert is_allowed(document, "read")
+    assert not is_allowed(document, "socket", 38, 2, 0)
 
 
 def test_calls_that_are_newer_than_a_custom_profile_look_unimplemented() -> None:
