@@ -18,7 +18,7 @@ from proto.errors import InvalidError
 from proto.objects import BackupTarget
 
 _OPTIONS = (
-    *("BatchMode=yes", "IdentitiesOnly=yes", "IdentityAgent=none", "StrictHostKeyChecking=yes"),
+    *("BatchMode=yes", "IdentitiesOnly=yes", "IdentityAgent=none"),
     *("GlobalKnownHostsFile=/dev/null", "CheckHostIP=no", "UpdateHostKeys=no", "LogLevel=ERROR"),
     *("ConnectTimeout=15", "ServerAliveInterval=30"),
     # An older NAS has nothing else.
@@ -42,11 +42,15 @@ _UNENCRYPTED = "b3BlbnNzaC1rZXktdjEAAAAABG5vbmU"
 
 
 class Login(msgspec.Struct, frozen=True):
-    """A server, with the private key for it and its lines of known_hosts."""
+    """A server, with the private key for it and its lines of known_hosts.
+
+    With `is_learning` there are no such lines yet, and ssh accepts the key that the server shows.
+    """
 
     location: Location
     key: str
     host_keys: str
+    is_learning: bool = False
 
     @override
     def __repr__(self) -> str:
@@ -76,7 +80,10 @@ def _convert_key(text: str) -> str:
 
 def build_ssh_command(login: Login, key_path: str, host_keys_path: str) -> list[str]:
     """Return the command that speaks SFTP on its standard input and output."""
-    options = (*_OPTIONS, f"IdentityFile={key_path}", f"UserKnownHostsFile={host_keys_path}")
+    options = (
+        *(*_OPTIONS, f"IdentityFile={key_path}", f"UserKnownHostsFile={host_keys_path}"),
+        f"StrictHostKeyChecking={'accept-new' if login.is_learning else 'yes'}",
+    )
     where = login.location
     return [
         *("ssh", "-F", "/dev/null", *(f"-o{option}" for option in options)),
@@ -86,7 +93,10 @@ def build_ssh_command(login: Login, key_path: str, host_keys_path: str) -> list[
 
 def explain_ssh_error(login: Login, lines: Sequence[str]) -> str:
     """Say why ssh has ended, given its error output."""
-    if not list_fingerprints(login.host_keys):
+    if not (login.is_learning or list_fingerprints(login.host_keys)):
         return f"the server's host keys cannot be read: {_GIVE_HOST_KEYS}"
+    if lines and lines[-1].startswith("ssh: connect to host "):
+        where, reason = login.location, lines[-1].rpartition(": ")[2].lower()
+        return f"no SSH server responds at {where.host}, port {where.port}: {reason}"
     known = (text for part, text in _EXPLANATIONS.items() if any(part in line for line in lines))
     return next(known, lines[-1] if lines else "the SSH server has closed the connection")

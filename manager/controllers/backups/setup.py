@@ -13,8 +13,10 @@ from msgspec.structs import replace
 from disk import jobthread
 from manager.backups import settings
 from manager.backups.drills.schedule import choose_drill_schedule
+from manager.backups.sshlogin import build_login
 from manager.backups.targets import DIRECTORY, S3, SFTP, build_target, parse_location
 from manager.backups.waits import choose_stall_seconds
+from manager.controllers.backups.backends.ssh import learn_host_key
 from manager.controllers.backups.marker import (
     has_backups,
     has_own_backups,
@@ -40,7 +42,6 @@ from proto.volumes.backupwire import TargetAccess, TargetSpec
 from proto.world import get_world
 from worker.backups.messages import ReadMarker
 from worker.backups.restic import find_missing_program
-from worker.children import end_tool, start_tool
 
 if TYPE_CHECKING:
     from manager.controllers.host import BackupLinks
@@ -60,21 +61,14 @@ async def _limit_test() -> AsyncIterator[None]:
 
 
 async def complete_target(access: TargetAccess, former: BackupTarget | None) -> BackupTarget:
-    """Return a target's row; an SFTP server's host keys are fetched unless they are known."""
+    """Return a target's row; an SFTP server's host key is learned unless one is known."""
     target = build_target(access, former)
     location = parse_location(target.url)
     if location.kind != SFTP or target.host_keys:
         return target
-    if find_missing_program("ssh-keyscan"):
-        raise PreconditionError("install openssh-client on the managers, or use --known-hosts")
-    process = await start_tool(("ssh-keyscan", "-p", str(location.port), location.host), {})
-    try:
-        keys, _ = await process.communicate()
-    finally:
-        await end_tool(process)
-    if not keys.strip():
-        raise ProviderError(f"no SSH server responds at {location.host}, port {location.port}")
-    return replace(target, host_keys=keys.decode(errors="replace").strip())
+    if find_missing_program("ssh"):
+        raise PreconditionError("install openssh-client on the managers")
+    return replace(target, host_keys=await learn_host_key(build_login(target)))
 
 
 async def set_target(store: Store, links: BackupLinks, spec: TargetSpec) -> None:

@@ -11,16 +11,20 @@ from pathlib import Path
 import pytest
 from h2 import events
 from h2.connection import H2Connection
+from msgspec.structs import replace
 
 from manager.backups.requestfilter import Access
+from manager.backups.targets import list_fingerprints
 from manager.controllers.backups.backends import durability, sftpwire
 from manager.controllers.backups.probe import probe_target
 from manager.controllers.backups.rclone import ERRORS_MAX, Storage
+from manager.controllers.backups.setup import complete_target
 from proto.errors import DeniedError, ProviderError
 from proto.objects import BackupTarget
+from proto.volumes.backupwire import TargetAccess
 from tests.support import needs
 from tests.support.providers import DENIED, PROVIDERS, serve_bucket
-from tests.support.sshd import SFTPServer
+from tests.support.sshd import SFTPServer, create_key
 from tests.support.targets import REPOSITORY, build_sftp_target, run_life_cycle
 from worker.backups.activity import Activity
 
@@ -190,6 +194,62 @@ async def test_jobs_share_one_ssh_connection(sshd):
     assert await asyncio.gather(*jobs) == [[200, 200]] * 16
     assert await Storage(target).backend.can_sync()
     assert log.read_text().count("Accepted publickey") == before + 1
+
+
+async def test_host_key_is_learned_on_the_one_connection_and_then_pinned(sshd, tmp_path):
+    """`ufw limit` counts TCP connections. A restore of a cluster asks for the key several times."""
+    clients, relays = [], []
+
+    async def copy(source, sink):
+        with contextlib.closing(sink), contextlib.suppress(ConnectionError):
+            while data := await source.read(1 << 16):
+                sink.write(data)
+
+    async def relay(reader, writer):
+        clients.append(writer)
+        relays.append(asyncio.current_task())
+        source, sink = await asyncio.open_connection("127.0.0.1", sshd.port)
+        await asyncio.gather(copy(reader, sink), copy(source, writer))
+
+    async with await asyncio.start_server(relay, "127.0.0.1", 0) as server:
+        known = build_sftp_target(sshd, server.sockets[0].getsockname()[1])
+        for _ in range(3):
+            target = await complete_target(TargetAccess(url=known.url, ssh_key=known.ssh_key), None)
+            await probe_target(Storage(target))
+        assert len(clients) == 1
+        (learned,) = list_fingerprints(target.host_keys)
+        assert learned in list_fingerprints(known.host_keys)
+
+        # Other lines need a connection of their own, on which ssh checks them.
+        await probe_target(Storage(replace(target, host_keys=f"# kept\n{target.host_keys}")))
+        other = create_key(tmp_path / "other").with_suffix(".pub").read_text()
+        wrong = replace(target, host_keys=f"{target.host_keys.split()[0]} {other}")
+        with pytest.raises(ProviderError, match="shows another host key"):
+            await probe_target(Storage(wrong))
+        with pytest.raises(ProviderError, match="host keys cannot be read"):
+            await probe_target(Storage(replace(target, host_keys="")))
+        for client in clients:
+            client.close()
+        await asyncio.wait(relays)
+
+
+@pytest.mark.parametrize("server", ["synology", "without realpath"])
+async def test_path_in_the_home_works_with_peculiar_servers(sshd, monkeypatch, server):
+    """One does not find the files to delete by a relative path; the other knows only such paths."""
+    encode, paths = sftpwire.encode_packet, []
+
+    def distort(kind, *fields):
+        if kind is sftpwire.Kind.REMOVE:
+            paths.append(fields[1])
+            if server == "synology" and not fields[1].startswith("/"):
+                fields = (fields[0], f"/missing/{fields[1]}")
+        elif kind is sftpwire.Kind.REALPATH and server != "synology":
+            kind, fields = sftpwire.Kind.EXTENDED, (fields[0], b"unknown")
+        return encode(kind, *fields)
+
+    monkeypatch.setattr(sftpwire, "encode_packet", distort)
+    await probe_target(Storage(build_sftp_target(sshd)))
+    assert {path.startswith("/") for path in paths} == {server == "synology"}
 
 
 async def test_full_sftp_server_keeps_the_former_file_and_no_part_of_the_new_one(sshd):

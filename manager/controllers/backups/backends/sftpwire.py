@@ -40,6 +40,7 @@ class Kind(IntEnum):
     REMOVE = 13
     MKDIR = 14
     RMDIR = 15
+    REALPATH = 16
     STAT = 17
     RENAME = 18
     STATUS = 101
@@ -114,6 +115,13 @@ class Reply:
     def read_bytes(self) -> bytes:
         """Return the next string."""
         return self._take(self._read_number())
+
+    def read_absolute_path(self) -> str:
+        """Return the result of REALPATH; "" if the server refuses, or has paths of another form."""
+        if self._kind != Kind.NAME or not self._read_number():
+            return ""
+        path = self.read_bytes().decode(errors="surrogateescape")
+        return path if path.startswith("/") else ""
 
     def read_extensions(self) -> set[bytes]:
         """Return the names of the extensions in the server's first packet."""

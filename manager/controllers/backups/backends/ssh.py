@@ -7,7 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import posixpath
 from collections.abc import AsyncIterator
+from pathlib import Path
+
+from msgspec.structs import replace
 
 from manager.backups.sshlogin import Login, build_ssh_command, explain_ssh_error
 from manager.controllers.backups.backends import sftpwire as wire
@@ -30,7 +34,8 @@ class Connection:
     def __init__(self, login: Login) -> None:
         """Start to connect."""
         self.extensions: set[bytes] = set()
-        self._login = login
+        self.host_keys = login.host_keys
+        self._login, self._home = login, ""
         self._sink: asyncio.StreamWriter | None = None
         self._waiting: dict[int, asyncio.Future[wire.Reply | None]] = {}
         self._number = self._users = self._silent_seconds = 0
@@ -52,7 +57,10 @@ class Connection:
             self._users -= 1
 
     def send(self, kind: wire.Kind, *fields: wire.Field) -> asyncio.Future[wire.Reply | None]:
-        """Send a request, whose reply `receive` returns. Callers limit how many are pending."""
+        """Send a request, whose reply `receive` returns. Callers limit how many are pending.
+
+        A field of the type `str` is a path.
+        """
         assert self._sink is not None
         pending: asyncio.Future[wire.Reply | None] = asyncio.get_running_loop().create_future()
         if self._failure:
@@ -63,7 +71,8 @@ class Connection:
             self._silent_seconds = 0
         self._waiting[self._number] = pending
         if not self._sink.is_closing():
-            self._sink.write(wire.encode_packet(kind, self._number, *fields))
+            located = (posixpath.join(self._home, f) if isinstance(f, str) else f for f in fields)
+            self._sink.write(wire.encode_packet(kind, self._number, *located))
         return pending
 
     async def receive(self, pending: asyncio.Future[wire.Reply | None]) -> wire.Reply:
@@ -95,7 +104,7 @@ class Connection:
                 command = build_ssh_command(self._login, str(key), str(host_keys))
                 process = await start_tool(command, {})
                 try:
-                    await until_first(self._converse(process), self._watch_silence())
+                    await until_first(self._converse(process, host_keys), self._watch_silence())
                 finally:
                     await end_tool(process)
         except OSError as error:
@@ -103,7 +112,7 @@ class Connection:
         finally:
             self._close()
 
-    async def _converse(self, process: asyncio.subprocess.Process) -> None:
+    async def _converse(self, process: asyncio.subprocess.Process, host_keys: Path) -> None:
         assert process.stdin is not None
         assert process.stdout is not None
         assert process.stderr is not None
@@ -113,6 +122,13 @@ class Connection:
             self._sink.write(wire.encode_packet(wire.Kind.INIT, wire.VERSION))
             greeting = await self._read_reply(process.stdout)
             self.extensions = greeting.expect(wire.Kind.VERSION).read_extensions()
+            if self._login.is_learning:
+                self.host_keys = host_keys.read_text().strip()
+            # Synology's server creates files by a relative path, but does not find them to delete
+            # them. Source: restic, issue 3892.
+            if not posixpath.isabs(self._login.location.path):
+                self._sink.write(wire.encode_packet(wire.Kind.REALPATH, 0, "."))
+                self._home = (await self._read_reply(process.stdout)).read_absolute_path()
             self._is_settled.set()
             while True:
                 reply = await self._read_reply(process.stdout)
@@ -146,5 +162,19 @@ class Connection:
 def connect(login: Login) -> contextlib.AbstractAsyncContextManager[Connection]:
     """Provide the connection to a server; it is opened if there is none."""
     if login not in _connections:
+        first = _connections.get(replace(login, host_keys="", is_learning=True))
+        if first is not None and login.host_keys and first.host_keys == login.host_keys:
+            return first.use()
         _connections[login] = Connection(login)
     return _connections[login].use()
+
+
+async def learn_host_key(login: Login) -> str:
+    """Return the server's line of known_hosts. The connection then serves logins with that line.
+
+    A scan would need a connection for each type of key, and `ufw limit` rejects the sixth in 30 s.
+    """
+    async with connect(replace(login, host_keys="", is_learning=True)) as server:
+        if not server.host_keys:
+            raise describe_failure("ssh has not recorded the host key: give it with --known-hosts")
+        return server.host_keys
