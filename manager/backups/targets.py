@@ -13,6 +13,7 @@ from typing import NamedTuple
 from urllib.parse import unquote, urlsplit
 
 from proto.errors import InvalidError
+from proto.images.bucket import check_key_is_permanent
 from proto.objects import BackupTarget
 from proto.objects.storage import Bucket
 from proto.volumes.backupwire import TargetAccess
@@ -135,6 +136,7 @@ def _check_credentials(location: Location, target: BackupTarget) -> None:
         raise InvalidError("the endpoint, the region and each key must be one line of text")
     if bucket.endpoint and not re.fullmatch(r"https?://[^\s/@?#]+/?", bucket.endpoint):
         raise InvalidError("the endpoint must have the form https://HOST[:PORT]")
+    check_key_is_permanent(bucket)
     if location.kind == SFTP and "PRIVATE KEY-----" not in target.ssh_key:
         raise InvalidError("an sftp:// target needs --ssh-key, a private key without a passphrase")
 

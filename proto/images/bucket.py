@@ -22,6 +22,13 @@ _PREFIX_PART = re.compile(r"[A-Za-z0-9_=-][A-Za-z0-9._=-]*")
 _PREFIX_CHARACTERS_MAX = 500
 _ACCESS_KEY = re.compile(r"[!-+\--.0-~]{1,256}")
 _SECRET_KEY = re.compile(r"[ -~]{1,1024}")
+# Source: AWS, "IAM identifiers": the IDs of the keys that STS issues begin with ASIA.
+_TEMPORARY_KEY = re.compile(r"ASIA[A-Z0-9]{12,}")
+_AMAZON = re.compile(r"(https?://[^/]*\.amazonaws\.com(\.cn)?(:[0-9]+)?/?)?")
+TEMPORARY_KEY_REMEDY = (
+    "temporary keys expire within hours, and the cluster keeps using its key: use a permanent one, "
+    "such as that of an IAM user"
+)
 _HOST = re.compile(r"[A-Za-z0-9._:-]{1,253}")
 
 
@@ -105,6 +112,12 @@ def checked_prefix(text: str) -> str:
     return prefix
 
 
+def check_key_is_permanent(bucket: Bucket) -> None:
+    """Refuse a key of Amazon that works only with a session token."""
+    if _AMAZON.fullmatch(bucket.endpoint) and _TEMPORARY_KEY.fullmatch(bucket.access_key):
+        raise InvalidError(f"the access key needs a session token; {TEMPORARY_KEY_REMEDY}")
+
+
 def check_bucket(bucket: Bucket) -> None:
     """Refuse settings that are incomplete or malformed. No message repeats a key."""
     needed = {
@@ -126,3 +139,4 @@ def check_bucket(bucket: Bucket) -> None:
         raise InvalidError("invalid access key: use up to 256 ASCII characters, no spaces, / or ,")
     if not _SECRET_KEY.fullmatch(bucket.secret_key):
         raise InvalidError("invalid secret key: expected one line of up to 1024 ASCII characters")
+    check_key_is_permanent(bucket)

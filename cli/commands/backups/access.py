@@ -8,12 +8,14 @@ from pathlib import Path
 from cli.files.contentfile import given_text
 from cli.parsing.flags import Flag, Flags
 from cli.signin.prompts import pem_in, read_secret_key
+from proto.errors import InvalidError
+from proto.images.bucket import TEMPORARY_KEY_REMEDY
 
 ACCESS_FLAGS = (
     Flag("access-key", "string", "S3: ID of the access key (default: $AWS_ACCESS_KEY_ID)"),
     Flag("ca-file", "file", "S3: PEM file with the endpoint's CAs (default: the managers' own)"),
     Flag("endpoint", "string", "S3: URL of the server (default: Amazon S3)"),
-    Flag("known-hosts", "file", "SFTP: the server's host keys (default: those it shows now)"),
+    Flag("known-hosts", "file", "SFTP: the server's host keys (default: the one it shows now)"),
     Flag("region", "string", "S3: region of the bucket"),
     Flag("secret-key-file", "file", "S3: read the secret key from a file"),
     Flag("secret-key-stdin", "", "S3: read it from STDIN (default: $AWS_SECRET_ACCESS_KEY)"),
@@ -28,6 +30,11 @@ def read_access(url: str, flags: Flags) -> dict[str, object]:
     if url.startswith("s3://") and not (access_key or secret_key):
         access_key = os.environ.get("AWS_ACCESS_KEY_ID", "")
         secret_key = os.environ.get("AWS_SECRET_ACCESS_KEY", "")
+        if access_key and os.environ.get("AWS_SESSION_TOKEN"):
+            raise InvalidError(
+                f"AWS_SESSION_TOKEN is set, which is not supported; {TEMPORARY_KEY_REMEDY}, and "
+                "unset that variable"
+            )
     files = {"ca-file": "CertificateAuthority", "ssh-key": "SSHKey"}
     access: dict[str, object] = {
         "URL": str(Path(url).absolute()) if url.startswith("./") else url,

@@ -33,6 +33,7 @@ from proto.errors import reason_of
 from proto.objects.storage import Bucket
 from proto.system.linux import memfd_create
 from proto.text import printable
+from resolver.routes import is_ipv6_only
 from worker.diskspace import FULL_ERRNOS
 
 PART_BYTES = 64 << 20
@@ -97,6 +98,9 @@ def _client(bucket: Bucket, proxy: str, attempts: int, *, is_patient: bool = Fal
         max_pool_connections=_CONNECTIONS_MAX,
         proxies={"http": proxy, "https": proxy} if proxy else {},
         defaults_mode="legacy",
+        # Amazon's usual names have no IPv6 address. Other hosts keep them, since firewalls and
+        # bucket policies may know only those addresses.
+        use_dualstack_endpoint=not (bucket.endpoint or proxy) and is_ipv6_only(),
     )
     return _session().create_client(
         "s3",
