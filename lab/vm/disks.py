@@ -94,15 +94,18 @@ $EMULATED chroot root apt-get update -q --error-on=any
 $EMULATED chroot root apt-get install -qy --download-only /run/swarm.deb
 for name in "$@"; do $EMULATED chroot root apt-get install -qy --download-only -- "$name"; done
 """
+# Arguments: Swarm's package, the disk image, and a command of apt-get.
 _INSTALL = rf"""
 cp "$1" root/run/swarm.deb
+disk=$2
+shift 2
 printf '#!/bin/sh\nexit 101\n' >root/usr/sbin/policy-rc.d
 chmod +x root/usr/sbin/policy-rc.d
-unshare --net $EMULATED chroot root apt-get install -qy -o Dpkg::Options::=--force-unsafe-io \
-    -o Dpkg::Use-Pty=false /run/swarm.deb
+unshare --net $EMULATED chroot root apt-get -qy -o Dpkg::Options::=--force-unsafe-io \
+    -o Dpkg::Use-Pty=false "$@"
 rm root/usr/sbin/policy-rc.d
 umount root/proc root/run root/dev root/var/cache/apt/archives root/var/lib/apt/lists
-mke2fs -q -t ext4 -d root "$2" {_DISK_SIZE}
+mke2fs -q -t ext4 -d root "$disk" {_DISK_SIZE}
 """
 
 
@@ -147,10 +150,7 @@ class Release:
 
     def download(self, package: Path, names: Sequence[str] = ()) -> list[Path]:
         """Download what Swarm's package and the named ones need; return all downloaded files."""
-        relations = run(
-            ["dpkg-deb", "--field", str(package), "Pre-Depends", "Depends", "Recommends"]
-        )
-        done = self.directory / f"downloaded-{_digest(relations, *sorted(names))}"
+        done = self.directory / f"downloaded-{_digest(_read_relations(package), *sorted(names))}"
         if not done.exists():
             self._bootstrap()
             self._say(f"Downloading packages for {self.name}")
@@ -163,21 +163,39 @@ class Release:
 
         `download` must have been called for the package.
         """
-        name = "bare" if package is None else f"swarm-{_file_digest(package)}"
-        disk, unfinished = self.directory / f"{name}.img", self.directory / "unfinished.img"
+        if package is not None:
+            name = f"swarm-{_file_digest(package)}"
+            return self._install(name, package.name, package, "install", "/run/swarm.deb")
+        disk, unfinished = self.directory / "bare.img", self.directory / "unfinished.img"
         if disk.exists():
             return disk
         root = self._bootstrap()
         unfinished.unlink(missing_ok=True)
-        if package is None:
-            command = ["mke2fs", "-q", "-t", "ext4", "-d", str(root), str(unfinished), _DISK_SIZE]
-            build_step(f"create the disk image for {self.name}", command)
-        else:
-            self._say(f"Installing {package.name} in the disk image")
-            self._in_overlay(f"install {package.name}", _INSTALL, str(package), str(unfinished))
-            # Labs that use an older disk have their own link to it.
-            for older in self.directory.glob("swarm-*.img"):
-                older.unlink()
+        command = ["mke2fs", "-q", "-t", "ext4", "-d", str(root), str(unfinished), _DISK_SIZE]
+        build_step(f"create the disk image for {self.name}", command)
+        return unfinished.rename(disk)
+
+    def disk_with_dependencies(self, package: Path) -> Path:
+        """Return a raw disk image with all that Swarm's package needs, but without the package.
+
+        `download` must have been called for the package.
+        """
+        relations = _read_relations(package)
+        name = f"dependencies-{_digest(relations)}"
+        return self._install(name, "Swarm's dependencies", package, "satisfy", relations)
+
+    def _install(self, name: str, what: str, package: Path, *apt_command: str) -> Path:
+        """Return the disk `name`, which is KIND-DIGEST. Only the newest of each kind is kept."""
+        disk, unfinished = self.directory / f"{name}.img", self.directory / "unfinished.img"
+        if disk.exists():
+            return disk
+        self._bootstrap()
+        unfinished.unlink(missing_ok=True)
+        self._say(f"Installing {what} in the disk image")
+        self._in_overlay(f"install {what}", _INSTALL, str(package), str(unfinished), *apt_command)
+        # Labs that use an older disk have their own link to it.
+        for older in self.directory.glob(f"{name.partition('-')[0]}-*.img"):
+            older.unlink()
         return unfinished.rename(disk)
 
     def _bootstrap(self) -> Path:
@@ -218,6 +236,12 @@ class Release:
 def _isolated(*command: str) -> list[str]:
     """Return a command line whose mounts and child processes end with it."""
     return ["unshare", "--mount", "--uts", "--pid", "--kill-child", "--mount-proc", *command]
+
+
+def _read_relations(package: Path) -> str:
+    """Return what a package depends on or recommends, in the syntax of its control file."""
+    fields = "--showformat=${Pre-Depends}\\n${Depends}\\n${Recommends}"
+    return ", ".join(filter(None, run(["dpkg-deb", "--show", fields, str(package)]).splitlines()))
 
 
 def _debian_mirror() -> list[str]:

@@ -31,6 +31,7 @@ class VmOptions(msgspec.Struct, frozen=True, kw_only=True):
         memory_mib: the memory of each VM.
         architectures: Debian's names of architectures, which are assigned to the hosts in turn.
         disk_mib_per_second: the bandwidth of each VM's disk; 0 for no limit.
+        has_dependencies: whether VMs without Swarm have all that its package needs.
     """
 
     suites: tuple[str, ...] = SUITES[:1]
@@ -41,6 +42,7 @@ class VmOptions(msgspec.Struct, frozen=True, kw_only=True):
     memory_mib: int = MEMORY_MIB
     architectures: tuple[str, ...] = ARCHITECTURES[:1]
     disk_mib_per_second: int = 0
+    has_dependencies: bool = False
 
     def check(self) -> None:
         """Validate the options.

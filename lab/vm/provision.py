@@ -142,7 +142,12 @@ def _add_release(
             package = packages.build_package(release, say)
         downloaded = release.download(package, options.downloads)
         kernel, initramfs = release.boot_files()
-        disk = release.disk(package if options.is_installed else None)
+        if options.is_installed:
+            disk = release.disk(package)
+        elif options.has_dependencies:
+            disk = release.disk_with_dependencies(package)
+        else:
+            disk = release.disk(None)
         _link_all(directory, {"kernel": kernel, "initramfs": initramfs, "disk.img": disk})
         _link_all(directory / "packages", {path.name: path for path in (*downloaded, package)})
     mirrored = {path.name: path for path in (*(directory / "packages").iterdir(), *served)}

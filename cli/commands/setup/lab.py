@@ -48,6 +48,7 @@ _VM_FLAGS = (
     Flag("memory", "uint", f"Memory of each VM in MiB (default {MEMORY_MIB})", parse=unsigned),
     Flag("disk-rate", "uint", "Disk bandwidth of each VM in MiB/s", parse=unsigned),
     Flag("no-install", "", "Do not install Swarm in the VMs; its package is in /root"),
+    Flag("only-dependencies", "", "Like --no-install, but install what the package needs"),
     Flag("download", "name", "Debian package that the VMs can install with apt", many=True),
 )
 
@@ -77,7 +78,8 @@ def _vm_options(flags: Flags) -> VmOptions | None:
         suites=_comma_separated(flags, "suite") or SUITES[:1],
         packages=tuple(Path(path) for path in flags.many("package")),
         accelerator=flags.get("accel", "auto"),
-        is_installed=not flags.is_on("no-install"),
+        is_installed=not (flags.is_on("no-install") or flags.is_on("only-dependencies")),
+        has_dependencies=flags.is_on("only-dependencies"),
         downloads=_comma_separated(flags, "download"),
         memory_mib=flags.get("memory", MEMORY_MIB),
         architectures=_comma_separated(flags, "arch") or ARCHITECTURES[:1],
