@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+import os
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from lab.engine import HostEngine
-from lab.lab import Lab
+from lab.lab import Lab, known_names
 from lab.processes import wait_for
 from lab.switch import ipv6_address
 from tests.support import needs
+from tests.support.labnames import own_name, remove_leftovers
 
 SWARM = str(Path(sys.executable).parent / "swarm")
 STACK = Path(__file__).with_name("stack.yml")
@@ -62,6 +65,15 @@ def on_both(action):
         return dict(zip(HOSTS, pool.map(action, HOSTS), strict=True))
 
 
+def list_stops(journal):
+    """Return the units that systemd has stopped, each with the uptime in seconds at that moment."""
+    return {
+        entry["UNIT"]: int(entry["__MONOTONIC_TIMESTAMP"]) / 1e6
+        for entry in journal
+        if (entry.get("JOB_TYPE"), entry.get("JOB_RESULT")) == ("stop", "done")
+    }
+
+
 class Cluster:
     """Commands for the lab.
 
@@ -101,6 +113,10 @@ class Cluster:
         """Install Debian packages from the lab's mirror."""
         names = " ".join(packages)
         self.sh(host, f"{APT} update; {APT} install --no-install-recommends {names}")
+
+    def install_swarm(self, host):
+        """Install Swarm's package as the README does."""
+        self.sh(host, f"{APT} update; {APT} install ./swarm-orchestrator_*.deb")
 
     def container(self, host, service):
         """Return the ID of the container of a service of the stack."""
@@ -188,3 +204,29 @@ class Cluster:
         fields = "--output-fields=MESSAGE,PRIORITY,UNIT,JOB_TYPE,JOB_RESULT"
         output = self.sh(host, f"journalctl --quiet --all --output=json {fields} {options}")
         return [json.loads(line) for line in output.splitlines()]
+
+
+@contextlib.contextmanager
+def open_lab(label, *options, kept=None):
+    """Provide a lab of emulated VMs, which is created with these options of `swarm lab up`.
+
+    With `kept` the lab has that name, may exist already, and stays up.
+    """
+    needs.root()
+    remove_leftovers()
+    lab = Cluster(kept or own_name(label))
+    if lab.name not in known_names():
+        if packages := os.environ.get("SWARM_PACKAGES"):
+            options += (f"--package={packages}",)
+        print(lab.lab("up", "--vm", "--accel=tcg", *options))
+    try:
+        yield lab
+    finally:
+        if not kept:
+            lab.lab("down")
+
+
+def read_kept_name(suffix=""):
+    """Return the name of a lab that is to stay up, if SWARM_VM_LAB asks for that."""
+    name = os.environ.get("SWARM_VM_LAB")
+    return name and name + suffix

@@ -5,43 +5,29 @@ test of the installation, Swarm is installed inside fresh VMs; if not, it is on 
 which saves minutes. With SWARM_VM_LAB=NAME the lab has that name and stays up for the next run.
 """
 
-import os
 import re
 
 import pytest
 
-from lab.lab import known_names
-from tests.long.vm.cluster import APT, DOWNLOADS, HOSTS, STACK, SUITES, Cluster, on_both
-from tests.support import needs
-from tests.support.labnames import own_name, remove_leftovers
+from tests.long.vm.cluster import DOWNLOADS, HOSTS, STACK, SUITES, on_both, open_lab, read_kept_name
 
 
 @pytest.fixture(scope="session")
 def vms(request):
     """The lab, which has no Swarm yet if the installation is tested."""
-    needs.root()
-    remove_leftovers()
-    kept = os.environ.get("SWARM_VM_LAB")
-    lab = Cluster(kept or own_name("vm"))
-    if lab.name not in known_names():
-        options = ["--vm", "--accel=tcg", "--managers=1", "--workers=1"]
-        options += [f"--suite={','.join(SUITES.values())}", f"--download={','.join(DOWNLOADS)}"]
-        if packages := os.environ.get("SWARM_PACKAGES"):
-            options.append(f"--package={packages}")
-        if any(item.name.startswith("test_readme") for item in request.session.items):
-            options.append("--no-install")
-        lab.lab("up", *options)
-    yield lab
-    if not kept:
-        lab.lab("down")
+    options = ["--managers=1", "--workers=1"]
+    options += [f"--suite={','.join(SUITES.values())}", f"--download={','.join(DOWNLOADS)}"]
+    if any(item.name.startswith("test_readme") for item in request.session.items):
+        options.append("--no-install")
+    with open_lab("vm", *options, kept=read_kept_name()) as lab:
+        yield lab
 
 
 @pytest.fixture(scope="session")
 def installed(vms):
     """The cluster. On fresh VMs it is created by the commands of the README."""
     if vms.host("m1").daemon_status() == "no daemon":
-        install = f"{APT} update; {APT} install ./swarm-orchestrator_*.deb"
-        on_both(lambda host: vms.sh(host, install))
+        on_both(vms.install_swarm)
         vms.sh("w1", re.search(r"swarm join --token .*", vms.sh("m1", "swarm init"))[0])
         on_both(lambda host: vms.sh(host, "swarm image load --input images/web.tar"))
     return vms

@@ -4,7 +4,7 @@ import uuid
 
 import pytest
 
-from tests.long.vm.cluster import HOSTS, eventually, on_both
+from tests.long.vm.cluster import HOSTS, eventually, list_stops, on_both
 
 STUBBORN_GRACE_SECONDS = 20
 SYSTEMD_TIMEOUT_SECONDS = 90
@@ -85,11 +85,7 @@ def test_reboot_waits_for_the_grace_period_only(rebooted, cluster, host):
     assert STUBBORN_GRACE_SECONDS / 2 < last_alive - signalled < SYSTEMD_TIMEOUT_SECONDS / 2
     boot = uuid.UUID(rebooted[host]).hex
     journal = cluster.journal(host, f"--boot={boot} _PID=1 + MESSAGE={MARK}")
-    stopped = {
-        entry["UNIT"]: int(entry["__MONOTONIC_TIMESTAMP"]) / 1e6
-        for entry in journal
-        if (entry.get("JOB_TYPE"), entry.get("JOB_RESULT")) == ("stop", "done")
-    }
+    stopped = list_stops(journal)
     # The daemon exits by itself after the containers, so either service can be the first to stop.
     for unit in ("swarm-shutdown.service", "swarmd.service", "network.target"):
         assert last_alive < stopped[unit]

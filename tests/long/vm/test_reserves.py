@@ -4,7 +4,6 @@ All load is inside the VMs. With SWARM_VM_LAB=NAME the lab is NAME-small, and st
 """
 
 import contextlib
-import os
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -12,11 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from lab.lab import Lab, known_names
+from lab.lab import Lab
 from proto.states import MEMORY_LIMIT_REACHED, NODE_OUT_OF_MEMORY
-from tests.long.vm.cluster import HOSTS, Cluster, eventually, run
-from tests.support import needs
-from tests.support.labnames import own_name, remove_leftovers
+from tests.long.vm.cluster import HOSTS, eventually, open_lab, read_kept_name, run
 
 HEARTBEAT_SECONDS = 5
 LOAD_SECONDS = 4 * HEARTBEAT_SECONDS
@@ -63,16 +60,8 @@ RUN tail /dev/zero
 @pytest.fixture(scope="module")
 def small():
     """The cluster, with the proxy, and an innocent task on each node."""
-    needs.root()
-    remove_leftovers()
-    kept = os.environ.get("SWARM_VM_LAB")
-    lab = Cluster(f"{kept}-small" if kept else own_name("small"))
-    if lab.name not in known_names():
-        options = ["--vm", "--accel=tcg", "--memory=1024", "--disk-rate=40"]
-        if packages := os.environ.get("SWARM_PACKAGES"):
-            options.append(f"--package={packages}")
-        lab.lab("up", *options, "--managers=1", "--workers=1")
-    try:
+    options = ("--memory=1024", "--disk-rate=40", "--managers=1", "--workers=1")
+    with open_lab("small", *options, kept=read_kept_name("-small")) as lab:
         for name in HOSTS:
             # An OOM report on the emulated serial console stops the only core for seconds.
             lab.sh(name, "dmesg --console-level alert")
@@ -80,9 +69,6 @@ def small():
             deploy_sites(lab)
         eventually(lambda: [fetch_site(lab, host) for host in HOSTS], ["ok", "ok"])
         yield lab
-    finally:
-        if not kept:
-            lab.lab("down")
 
 
 @pytest.fixture(params=HOSTS, ids=["manager", "worker"])
