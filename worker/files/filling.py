@@ -268,7 +268,7 @@ def _make_file(source: int, target: int, name: str) -> None:
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
         copy = os.open(UNFINISHED, flags, 0o600, dir_fd=target)
         try:
-            _copy_data(original, copy, status.st_size)
+            copy_data(original, copy, status.st_size)
             _copy_attributes(original, copy, status)
             _set_times(copy, status)
         finally:
@@ -324,7 +324,7 @@ def _put_in_place_by_hand(directory: int, name: str) -> None:
         os.unlink(UNFINISHED, dir_fd=directory)
 
 
-def _copy_data(source: int, target: int, size: int) -> None:
+def copy_data(source: int, target: int, size: int) -> None:
     """Copy a file's data; holes in the file stay holes."""
     end = 0
     while end < size:

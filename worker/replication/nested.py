@@ -10,15 +10,16 @@ Source: btrfs-subvolume(8), "Nested subvolumes".
 
 from __future__ import annotations
 
+import contextlib
 import os
-import subprocess
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from proto.errors import ResourceExhaustedError, RuntimeFailedError
 from proto.replication.reports import NO_SPACE
-from proto.world import external
+from proto.world import external, get_world
 from worker.files import beneath, tree
+from worker.files.cloning import clone_tree
 from worker.replication import btrfs
 
 Version = Mapping[bytes, int]
@@ -27,7 +28,6 @@ Version = Mapping[bytes, int]
 _FILE_BYTES = 4096
 """The most metadata that the copy of a usual file takes; that includes a small file's content."""
 _COPY_SECONDS_MAX = 600
-_ERROR_CHARACTERS_MAX = 300
 
 
 def read_version(top: Path) -> Version:
@@ -80,39 +80,40 @@ def _count_files(part: Path) -> int:
                     directories.append(entry.name)
                 yield 1
 
-    top = os.open(part, tree.DIRECTORY_FLAGS)
-    try:
+    with _open_directory(part) as top:
         return sum(tree.walked(top, look))
+
+
+@contextlib.contextmanager
+def _open_directory(path: Path) -> Iterator[int]:
+    descriptor = os.open(path, tree.DIRECTORY_FLAGS)
+    try:
+        yield descriptor
     finally:
-        os.close(top)
+        os.close(descriptor)
 
 
 @external
 def _copy_part(part: Path, draft: Path, place: Path) -> None:
     """Replace the empty directory that stands for a subvolume with a copy of its snapshot."""
-    top = os.open(draft, tree.DIRECTORY_FLAGS)
-    try:
+    with _open_directory(draft) as top:
         # No container reaches the draft, so a path that has no link now will not get one.
         os.close(beneath.open_plain(top, str(place), tree.DIRECTORY_FLAGS))
-    finally:
-        os.close(top)
     target = draft / place
     parent = target.parent.stat()
     target.rmdir()
+    target.mkdir(0o700)
     failure = f"the btrfs subvolume {place.name!r} inside the volume was not copied"
+    clock = get_world().clock
+    deadline = clock.monotonic() + _COPY_SECONDS_MAX
+
+    def check_time() -> None:
+        if clock.monotonic() > deadline:
+            raise RuntimeFailedError(f"{failure} within {_COPY_SECONDS_MAX} s")
+
     try:
-        done = subprocess.run(
-            ["cp", "--archive", "--reflink=auto", "--no-target-directory", part, target],
-            stdin=subprocess.DEVNULL,
-            capture_output=True,
-            env=os.environ | {"LC_ALL": "C"},
-            errors="replace",
-            check=False,
-            timeout=_COPY_SECONDS_MAX,
-        )
-    except subprocess.TimeoutExpired as error:
-        raise RuntimeFailedError(f"{failure} within {_COPY_SECONDS_MAX} s") from error
-    if done.returncode:
-        reason = done.stderr.partition("\n")[0][-_ERROR_CHARACTERS_MAX:]
-        raise RuntimeFailedError(f"{failure}: {reason}")
+        with _open_directory(part) as original, _open_directory(target) as copy:
+            clone_tree(original, copy, check_time)
+    except OSError as error:
+        raise RuntimeFailedError(f"{failure}: {error.strerror}") from error
     os.utime(target.parent, ns=(parent.st_atime_ns, parent.st_mtime_ns))

@@ -16,17 +16,16 @@ from pathlib import Path
 from disk import jobthread
 from proto.errors import RuntimeFailedError
 from worker.children import end_tool, start_tool
+from worker.files.cloning import FOREIGN_ATTRIBUTES
 from worker.replication import btrfs
 from worker.volume.store import DATA
 
 PIECE_BYTES = 1 << 18
 _BLOCK_BYTES = 1 << 16
 _ERROR_BYTES_MAX = 2000
-# These describe the machine or the file system, and not the file.
-_FOREIGN = ("security.selinux", "security.ima", "security.evm", "btrfs.compression")
 _TAR = (
     *("tar", "--numeric-owner", "--acls", "--xattrs", "--xattrs-include=*", "--file=-"),
-    *(f"--xattrs-exclude={name}" for name in _FOREIGN),
+    *(f"--xattrs-exclude={name}" for name in FOREIGN_ATTRIBUTES),
 )
 
 
@@ -143,7 +142,7 @@ def _digest_tree(top: bytes) -> str:
         attributes = [
             (key, os.getxattr(path, key, follow_symlinks=False))
             for key in sorted(os.listxattr(path, follow_symlinks=False))
-            if key not in _FOREIGN
+            if key not in FOREIGN_ATTRIBUTES
         ]
         detail: object = found.st_rdev
         first = name

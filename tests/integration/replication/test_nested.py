@@ -67,6 +67,20 @@ def test_standby_gets_nested_data_and_then_only_its_changes(tmp_path):
 
 
 @with_own_mounts
+def test_flat_snapshot_is_exact_and_needs_no_cp(tmp_path, monkeypatch):
+    """The Rust `cp` fails at this. A file without checksums cannot share its data with its copy."""
+    (tmp_path / "cp").symlink_to("/bin/false")
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    with open_owner(tmp_path) as owner:
+        inner = create_nested(owner)
+        (plain := inner / "plain").touch()
+        run("chattr", "+C", plain)
+        plain.write_bytes(os.urandom(MIB))
+        owner.take_snapshot(FIRST)
+        assert digest(owner, FIRST) == digest(owner)
+
+
+@with_own_mounts
 def test_restore_keeps_nested_data_in_the_replaced_state(tmp_path):
     """It can be restored from there, as plain directories."""
     with open_owner(tmp_path) as owner:

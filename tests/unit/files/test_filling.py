@@ -203,18 +203,18 @@ def test_links_in_the_volume_are_not_followed(place: Place, tmp_path: Path) -> N
 
 def test_a_copy_that_was_given_up_keeps_others_away(place: Place, monkeypatch) -> None:
     """A thread cannot be stopped: while it still copies, nobody else touches what it has begun."""
-    copy, inside, gate = filling._copy_data, threading.Event(), threading.Event()
+    copy, inside, gate = filling.copy_data, threading.Event(), threading.Event()
 
     def slow(source: int, target: int, size: int) -> None:
         inside.set()
         assert gate.wait(30)
         copy(source, target, size)
 
-    monkeypatch.setattr(filling, "_copy_data", slow)
+    monkeypatch.setattr(filling, "copy_data", slow)
     first = threading.Thread(target=place.fill)
     first.start()
     assert inside.wait(30)
-    monkeypatch.setattr(filling, "_copy_data", copy)
+    monkeypatch.setattr(filling, "copy_data", copy)
     with pytest.raises(OSError, match="an earlier attempt is still copying the content"):
         place.fill()
     gate.set()
