@@ -56,18 +56,21 @@ check_system() {
     fi
 }
 
+# Some versions of the Rust stty cannot restore what `stty -g` prints.
+set_echo() { stty -F /dev/tty "$1"; }
+
 read_token() {
     if [ "$token" = - ]; then
         token=
         # The last line may lack its newline.
         [ -t 0 ] || read -r token || true
     fi
-    if [ -z "$token" ] && terminal=$(stty -g 2>/dev/null </dev/tty); then
-        trap 'stty "$terminal" </dev/tty' EXIT
-        stty -echo </dev/tty
+    if [ -z "$token" ] && (: </dev/tty) 2>/dev/null; then
+        trap 'set_echo echo' EXIT
+        set_echo -echo
         printf 'Join token: ' >/dev/tty
         read -r token </dev/tty || true
-        stty "$terminal" </dev/tty
+        set_echo echo
         echo >/dev/tty
     fi
     token=${token#"$(printf '\357\273\277')"} # An editor's byte order mark.
@@ -117,13 +120,13 @@ download_packages() {
 
 replace_file() {
     mkdir -p "${1%/*}"
-    cat >"$1.dpkg-tmp"
+    printf '%s\n' "$2" >"$1.dpkg-tmp"
     mv "$1.dpkg-tmp" "$1"
 }
 
 install_packages() {
-    replace_file "$key_file" <"$scratch/swarm.asc"
-    format_source "$key_file" | replace_file "$source_file"
+    replace_file "$key_file" "$(printf %s "${key#?}")"
+    replace_file "$source_file" "$(format_source "$key_file")"
     run_apt_install || fail "apt could not install the packages; fix this and run the command again"
     if ! service swarmd start || ! version=$(run_swarm version --format '{{.Server.Version}}'); then
         fail "Swarm is installed, but its daemon does not start; see 'journalctl -u swarmd' or /var/log/swarmd.log"

@@ -38,8 +38,8 @@ def agent_sockets(wanted: Mapping[str, Sequence[str]]) -> Iterator[dict[str, str
 def _agent_with(keys: Sequence[str]) -> Iterator[str]:
     with tempfile.TemporaryDirectory() as directory:
         path = f"{directory}/agent"
-        # The agent ends some seconds after `cat`, which ends with this process, however that dies.
-        command = ["ssh-agent", "-a", path, "sh", "-c", "echo $SSH_AGENT_PID; exec cat"]
+        # The agent ends soon after the shell, which ends with this process, however that dies.
+        command = ["ssh-agent", "-a", path, "sh", "-c", "echo $SSH_AGENT_PID; read -r _"]
         try:
             holder = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         except FileNotFoundError:

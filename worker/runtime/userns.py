@@ -117,19 +117,15 @@ def _holder(*command: str) -> Iterator[int]:
     It is another program, since a process with threads cannot make a user namespace.
     """
     with subprocess.Popen(
-        [*command, "cat"],
+        [*command, "sh", "-c", "echo; read -r _"],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
     ) as process:
-        assert process.stdin is not None
         assert process.stdout is not None
         assert process.stderr is not None
         try:
-            # As soon as this comes back, `cat` runs in the new namespaces.
-            with contextlib.suppress(BrokenPipeError):
-                process.stdin.write(b"\n")
-                process.stdin.flush()
+            # The shell answers from the new namespaces, and waits until its input ends.
             if not process.stdout.read(1):
                 reason = process.stderr.read().decode(errors="replace").strip()
                 raise RuntimeFailedError(f"cannot create a user namespace: {reason}")

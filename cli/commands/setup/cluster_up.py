@@ -12,6 +12,7 @@ import secrets
 import shutil
 import socket
 import sys
+import tarfile
 import tempfile
 import time
 from collections.abc import Callable, Sequence
@@ -66,7 +67,7 @@ package={PACKAGE}
 if [ -n "$1" ]; then
     package=$(mktemp --suffix .deb)
     trap 'rm -f "$package"' EXIT
-    cat >"$package"
+    tar --extract --to-stdout --file=- >"$package"
 fi
 $apt update >/dev/null
 if [ -z "$1" ] && ! apt-cache show "$package" >/dev/null 2>&1; then
@@ -92,6 +93,7 @@ class _ClusterSetup:
         self._name = flags.text("name") or NAME_DEFAULT
         self._stack = flags.text("stack") or STACK_DEFAULT
         self._connections: dict[str, SshConnection] = {}
+        self._archives: dict[str, str] = {}
         self._daemons: dict[str, Console] = {}
         self._started = console.monotonic
 
@@ -160,6 +162,8 @@ class _ClusterSetup:
         """Install everywhere, and only when that has succeeded form the cluster."""
         self._started = self._console.monotonic
         first, *others = plans
+        for package in {one.package for one in plans if one.package}:
+            self._archives[package] = self._pack(package)
         _on_all(plans, self._install)
         for one in plans:
             self._connect(one.facts)
@@ -187,10 +191,21 @@ class _ClusterSetup:
         self._console.line(f"[{self._console.monotonic - self._started:5.1f} s] {line}")
         self._console.flush()
 
+    def _pack(self, package: str) -> str:
+        """Return an archive of a package. Unlike `cat`, `tar` is the same on all machines."""
+        path = Path(self._cleanup.enter_context(tempfile.TemporaryDirectory()), "package.tar")
+        try:
+            with tarfile.open(path, "w", dereference=True) as archive:
+                archive.add(package, "package.deb")
+        except OSError as error:
+            raise CommandError(f"cannot copy {package} to {path}: {error.strerror}") from None
+        return str(path)
+
     def _install(self, one: MachinePlan) -> None:
         connection = self._connections[one.facts.target]
         if not one.facts.is_installed:
-            connection.run(_INSTALL, "file" if one.package else "", stdin=one.package)
+            archive = self._archives.get(one.package, "")
+            connection.run(_INSTALL, "file" if archive else "", stdin=archive)
             self._say(f"Installed Swarm on {one.facts.target}")
         connection.run(_START)
 
