@@ -211,7 +211,7 @@ floods: setup
 	SWARM_DNS_MESSAGES=$(or $(COUNT),1000000) $(PY) -m pytest tests/netns/resolver/test_floods.py
 
 ##@ Compatibility with other programs and versions (most need micromamba)
-.PHONY: migration upgrade peers same-as-docker registry-peers backup-peers git-peers proxy-peers traefik pythons package-ci engine
+.PHONY: migration upgrade peers same-as-docker registry-peers backup-peers git-peers proxy-peers traefik pythons package-ci engine rust-coreutils
 
 ## Upgrade a running cluster, and move one in from Docker Swarm (SKIP)
 # SKIP=latest leaves out the tests of `upgrade`.
@@ -265,6 +265,15 @@ package-ci:
 ## The demo inside a privileged container of a Docker engine that the test starts
 engine: setup
 	SWARM_DOCKER_TESTS=1 $(PY) -m pytest -rs tests/integration/lab/test_docker_engine.py
+
+## The daemon, the package and the installers with Debian 13's Rust coreutils in place of GNU's
+# The first tests have them first on PATH. The others install the package on machines that have them in /usr/bin.
+WITH_PROGRAMS := backups/test_volumes.py backups/test_recovery.py backups/test_backends.py \
+	replication/test_nested.py git/test_repository.py node/test_userns.py
+rust-coreutils: setup
+	folder=$$(tools/rust-coreutils) && PATH=$$folder:$$PATH $(PY) -m pytest -rs \
+		tests/long/coreutils/test_path.py $(addprefix tests/integration/,$(WITH_PROGRAMS))
+	$(PY) -m pytest -rs tests/long/coreutils/test_machines.py
 
 ##@ Installation and virtual machines
 .PHONY: ipv6 machines vm-test vm-server vm-arm64 vm-replication vm-reserves target-cuts

@@ -159,6 +159,12 @@ OTHERS = (
         _paths("lab !lab/vm tests/integration/lab/test_docker_engine.py"),
         packages=("iptables",),
     ),
+    Suite(
+        "rust-coreutils",
+        _paths(_PACKAGE, "worker/backups worker/children.py worker/runtime/userns.py")
+        + _paths("cli/commands/setup tools/rust-coreutils tools/system tests/long/coreutils"),
+        programs=CONDA,
+    ),
     Suite("ipv6", _paths("overlay resolver nodeport node/connection tests/long/ipv6")),
     Suite("application", _paths(_ROLLOUTS, "resolver tests/long/application")),
     Suite("sim", _paths(_CONTROL, "node/statemachine worker/task tests/sim")),
