@@ -62,6 +62,7 @@ _GIT = "manager/git manager/controllers/git node/git worker/build/git"
 _ALERTS = "manager/alerts manager/controllers/alerts"
 _PROXY = "worker/proxy manager/proxy manager/certificates manager/controllers/certificates"
 _CONTAINERS = "worker/runtime worker/standalone worker/network"
+_RECIPES = ("docs/backups.md", "docs/backup-drills.md")
 _GUIDES = ("tests/docs/test_guides.py", "tests/long/migration/test_guides.py")
 
 # Short suites come first, so that a failure shows early.
@@ -103,7 +104,8 @@ REQUIRED = (
     # Only what needs a real kernel, systemd or the package; the suites above cover the rest.
     Suite(
         "vm-server",
-        _paths(_PACKAGE, _VM, "node disk overlay resolver worker/proxy worker/task", _CONTAINERS),
+        _paths(_PACKAGE, _VM, "tests/long/vm/test_server.py node disk overlay resolver")
+        + _paths(_CONTAINERS, "worker/backups worker/proxy worker/task"),
         programs=CONDA,
     ),
 )
@@ -130,6 +132,7 @@ OTHERS = (
     Suite(
         "machines",
         _paths(_PACKAGE, "ansible tools/repository tools/system tests/long/machines"),
+        pages=("docs/tutorial.md", "node/install/README.md"),
         programs=CONDA,
         ignored=("tests/long/machines/test_pythons.py",),
     ),
@@ -138,6 +141,7 @@ OTHERS = (
         _paths("engine/routes engine/convert engine/build worker/build worker/options stack")
         + _paths("manager/trust manager/scanning manager/controllers/storage tests/long/peers")
         + _paths(_REGISTRY),
+        pages=("docs/differences.md", "engine/DESIGN.md"),
         packages=("iptables", "mmdebstrap", "time"),
         programs=CONDA,
     ),
@@ -150,7 +154,7 @@ OTHERS = (
     Suite(
         "backup-peers",
         _paths(_BACKUPS, "tests/long/restores"),
-        pages=("docs/backups.md",),
+        pages=_RECIPES,
         programs=CONDA,
     ),
     Suite("git-peers", _paths(_GIT, "tests/long/following"), programs=CONDA),
@@ -195,6 +199,7 @@ OTHERS = (
         "restores",
         _paths(_BACKUPS, "tests/long/restores"),
         "COUNT=28",
+        pages=_RECIPES,
         ignored=("tests/long/restores/test_disaster.py",),
     ),
     Suite("failovers", _paths(_REPLICATION, "tests/long/failovers"), "COUNT=6"),
