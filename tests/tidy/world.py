@@ -14,6 +14,7 @@ OUTSIDE = {
         manager/controllers/certificates/acmeclient.py manager/controllers/certificates/dns01.py
         manager/controllers/certificates/program.py manager/controllers/storage/s3child.py
         node/install/ node/process/shutdown.py node/standin/program.py raft/sim/
+        worker/backups/pump.py
     """,
     "the data plane, which `node.main` creates and passes to the node": """
         overlay/ resolver/ node/reserves/ worker/history/ worker/images/ worker/proxy/

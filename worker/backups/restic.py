@@ -10,6 +10,7 @@ import contextlib
 import re
 import shutil
 import socket
+import sys
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
@@ -22,6 +23,7 @@ from typing_extensions import override
 from proto.errors import PreconditionError, RuntimeFailedError, SwarmError
 from proto.system.waiting import cancel_tasks
 from proto.text import printable
+from worker.backups import pump
 from worker.backups.activity import (
     note_progress,
 )
@@ -203,7 +205,7 @@ class Restic:
                 code = await process.wait()
             finally:
                 reading.cancel()
-                with contextlib.suppress(OSError):  # This ends the two `cat` processes.
+                with contextlib.suppress(OSError):  # This ends `pump`.
                     repository.shutdown(socket.SHUT_RDWR)
                 await end_tool(process)
         if code == _INCOMPLETE and source is not None:
@@ -217,7 +219,8 @@ class Restic:
     ) -> asyncio.subprocess.Process:
         repository.setblocking(True)
         number = repository.fileno()
-        pipe = f"rclone.program=bash -c 'cat <&{number} 2>/dev/null & exec cat >&{number}'"
+        # restic splits the option at commas and quotes, so the paths are in variables.
+        pipe = f"rclone.program=sh -c 'IFS=; set -f; exec $SWARM_PYTHON -SP $SWARM_PUMP {number}'"
         caching = "--no-cache" if self.cache is None else "--cleanup-cache"
         command = ("restic", "--option", pipe, caching, *arguments)
         variables = {
@@ -225,6 +228,8 @@ class Restic:
             "RESTIC_PASSWORD": self._password,
             "RESTIC_CACHE_DIR": str(self.cache or ""),
             "RESTIC_PROGRESS_FPS": "1",
+            "SWARM_PUMP": pump.__file__,
+            "SWARM_PYTHON": sys.executable,
             "TMPDIR": str(self._directory),
         }
         process = await start_tool(

@@ -5,6 +5,7 @@ import contextlib
 import hashlib
 import os
 import stat
+import sys
 from functools import partial
 from pathlib import Path
 
@@ -25,7 +26,14 @@ from proto.volumes.backupwire import TargetAccess
 from tests.support import needs
 from tests.support.providers import DENIED, PROVIDERS, serve_bucket
 from tests.support.sshd import SFTPServer, create_key
-from tests.support.targets import REPOSITORY, build_sftp_target, run_life_cycle
+from tests.support.targets import (
+    REPOSITORY,
+    build_sftp_target,
+    load,
+    open_restic,
+    run_life_cycle,
+    save,
+)
 from worker.backups.activity import Activity
 
 NAME = hashlib.sha256(b"content").hexdigest()
@@ -282,3 +290,18 @@ async def test_deletions_wait_on_a_server_without_extensions(sshd, monkeypatch):
     monkeypatch.setattr(durability, "DELAY_SECONDS", 0.1)
     await delete()
     assert await storage.list_sizes("") == {}
+
+
+async def test_restic_runs_with_a_cat_that_splices(tmp_path, monkeypatch):
+    """That of uutils 0.8 holds the pipe's lock while the socket is silent. Paths may be odd."""
+    (programs := tmp_path / 'a, "b" *').mkdir()
+    loop = "import os\nwhile os.splice(0, 1, 1 << 20): pass\n"
+    (programs / "cat").write_text(f"#!{sys.executable}\n{loop}")
+    (programs / "cat").chmod(0o755)
+    (programs / "python").symlink_to(sys.executable)
+    monkeypatch.setenv("PATH", f"{programs}:{os.environ['PATH']}")
+    monkeypatch.setattr(sys, "executable", str(programs / "python"))
+    restic = open_restic(Storage(BackupTarget(url=str(tmp_path / "target"))), tmp_path)
+    async with asyncio.timeout(120):
+        await restic.run("init")
+        assert await load(restic, await save(restic, data := os.urandom(3 << 20))) == data
