@@ -245,6 +245,10 @@ class ProviderError(SwarmError):
     http_status = 502
 
 
+class TargetAwayError(ProviderError):
+    """A backup target cannot be reached or is overloaded, so a later attempt may succeed."""
+
+
 class NotImplementedYetError(SwarmError):
     """A part of the Engine API that this version does not serve."""
 

@@ -89,8 +89,9 @@ async def recover(request: web.Request) -> web.StreamResponse:
     async with receive_blobs(image_backend_of(request).cluster_images.copies) as received:
         if len(restored.view.images) and not (spec.no_images or source[1].flaw):
             try:
+                storage = Storage(target, awaits_target=True)
                 missing = await load_images(
-                    Storage(target), _find_state_dir(request), source, restored.view, received
+                    storage, _find_state_dir(request), source, restored.view, received
                 )
             except SwarmError as error:
                 advice = "fix this and try again, or leave the images out with --no-images"

@@ -273,13 +273,8 @@ def record_failure(tx: Transaction, job_id: str, error: str) -> None:
     if row is None:
         return
     if job.kind == BACKUP or (job.kind == RESTORE and row.is_awaited):
-        needs_prune = row.needs_prune or (row.is_dirty and row.foreign is not None)
-        failures = row.failures + 1
-        tx.update(
-            replace(
-                row, attempted_at=tx.now, failures=failures, error=error, needs_prune=needs_prune
-            )
-        )
+        # No prune follows, since the next attempt uses what this one has sent.
+        tx.update(replace(row, attempted_at=tx.now, failures=row.failures + 1, error=error))
     elif job.kind == VERIFY:
         tx.update(replace(row, verify_attempted_at=tx.now, verify_error=error))
     elif job.kind == PRUNE:

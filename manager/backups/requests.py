@@ -116,8 +116,8 @@ def request_for_set(
 ) -> BackupJob | None:
     """Queue a set's part of `backup-target run` or `verify`; None if it has none."""
     require_target(tx, kind)
-    # A repository can also be damaged before its first backup, and then restic cannot prune it.
-    is_verifiable = row.entries or row.prune_error.startswith("restic ")
+    # Damage to a repository can also be why its first backup fails.
+    is_verifiable = row.entries or (row.error and row.foreign is not None)
     if not (is_verifiable if kind == VERIFY else find_schedule(tx, row)):
         return None
     job = _find_queued(tx, row, kind) or BackupJob(id=new_id(rng), kind=kind, is_manual=True)

@@ -42,6 +42,18 @@ def apply_retention(
     return tuple(entry for entry in entries if entry in kept)
 
 
+def reapply_retention(
+    entries: Sequence[BackupEntry],
+    retention: Retention,
+    now: float,
+    shared: BackupEntry | None = None,
+) -> tuple[BackupEntry, ...]:
+    """Return what the last backup would have kept by these rules; none expires by age since."""
+    if not entries:
+        return ()
+    return apply_retention(entries, retention, min(now, entries[-1].taken_at), shared)
+
+
 def _select_by_time(
     entries: Sequence[BackupEntry], retention: Retention, now: float, shared: BackupEntry | None
 ) -> tuple[BackupEntry, ...]:

@@ -24,6 +24,14 @@ _EXPLANATIONS = {
 }
 
 
+def is_s3_outage(status: int, code: str) -> bool:
+    """Tell whether a failure may pass by itself; `status` is 0 if there was no response."""
+    if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+        return status not in {HTTPStatus.NOT_IMPLEMENTED, HTTPStatus.INSUFFICIENT_STORAGE}
+    passing = {0, HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS}
+    return status in passing or code in {"RequestTimeout", "OperationAborted"}
+
+
 def explain_s3_error(bucket: str, verb: str, status: int, code: str, text: str) -> str:
     """Return the reason of a failure to list, read, write or delete."""
     if code == "NoSuchBucket":

@@ -37,6 +37,7 @@ _EXPLANATIONS = {
     "subsystem request failed": "the SSH server has no SFTP: turn it on for this user",
     "exchange_identification": "the SSH server has closed the connection: it may have too many",
 }
+_REFUSALS = (*_EXPLANATIONS.keys() - {"exchange_identification"}, "Unable to negotiate")
 # "openssh-key-v1" and the cipher "none", in Base64.
 _UNENCRYPTED = "b3BlbnNzaC1rZXktdjEAAAAABG5vbmU"
 
@@ -89,6 +90,11 @@ def build_ssh_command(login: Login, key_path: str, host_keys_path: str) -> list[
         *("ssh", "-F", "/dev/null", *(f"-o{option}" for option in options)),
         *("-p", str(where.port), "-l", where.user, "-s", "--", where.host, "sftp"),
     ]
+
+
+def is_ssh_outage(lines: Sequence[str]) -> bool:
+    """Tell whether another attempt may succeed. Repeating a rejected login could get us banned."""
+    return not any(part in line for part in _REFUSALS for line in lines)
 
 
 def explain_ssh_error(login: Login, lines: Sequence[str]) -> str:

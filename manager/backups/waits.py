@@ -48,6 +48,13 @@ def describe_stall(step: str, seconds: float) -> str:
     )
 
 
+def describe_delay(idle_seconds: float, obstacle: str) -> str:
+    """Return what follows the step of a running job; `obstacle` is an error that it waits out."""
+    minutes = int(idle_seconds // 60)
+    note = f"; no progress for {minutes}m" if minutes else ""
+    return f"{note}; waiting, since {obstacle}" if obstacle else note
+
+
 def blocks_restore(view: View, running: Collection[BackupJob]) -> bool:
     """Tell whether jobs that run as one have to give way to a restore.
 

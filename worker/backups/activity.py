@@ -33,6 +33,7 @@ class Activity:
         count: grows with each sign of progress.
         idle_seconds: the time since the last one, without pauses of the daemon itself.
         unmeasured: how many steps are running that count as progress for as long as they take.
+        obstacles: the errors of the target for those requests that are being repeated.
     """
 
     def __init__(self) -> None:
@@ -40,6 +41,7 @@ class Activity:
         self.count = 0
         self.idle_seconds = 0.0
         self.unmeasured = 0
+        self.obstacles: dict[object, str] = {}
         self._tools: dict[asyncio.subprocess.Process, EffortMeter] = {}
 
     def note(self) -> None:
@@ -82,15 +84,20 @@ def note_progress() -> None:
         activity.note()
 
 
+def get_activity() -> Activity:
+    """Return that of the present job; outside of a job, one that nobody reads."""
+    return _CURRENT.get() or Activity()
+
+
 def get_idle_seconds() -> float:
     """Return for how long the present job has made no progress; 0 outside of a job."""
-    return (_CURRENT.get() or Activity()).idle_seconds
+    return get_activity().idle_seconds
 
 
 @contextlib.contextmanager
 def assume_progress() -> Iterator[None]:
     """Count a block as progress: work on the node's own disk, or a wait with a limit of its own."""
-    activity = _CURRENT.get() or Activity()
+    activity = get_activity()
     activity.unmeasured += 1
     try:
         yield

@@ -24,7 +24,8 @@ from worker.backups.activity import (
     Activity,
 )
 from worker.backups.messages import Answer, FromLeader, NeedRepository, Ping, Request, StopTasks
-from worker.backups.restic import Restic
+from worker.backups.restic import DIRECTORY, Restic
+from worker.backups.spool import Spool
 from worker.standalone.containers import StandaloneContainers
 from worker.task.machine import TaskMachine
 from worker.task.summary import ContainerSummary
@@ -133,6 +134,12 @@ class Session:
     def open_restic(self, password: str, name: str = "") -> Restic:
         """Return the commands for the repository of this order, or of one of its volumes."""
         return Restic(self.host.state_dir, password, partial(self._connect, name))
+
+    async def open_spool(self, name: str, stack: contextlib.AsyncExitStack) -> Spool:
+        """Return a spool for the repository of a volume, which lasts until `stack` is closed."""
+        spool = Spool(self.host.state_dir / DIRECTORY, partial(self._connect, name), stack)
+        await spool.prepare()
+        return spool
 
     @contextlib.asynccontextmanager
     async def _connect(self, name: str) -> AsyncIterator[socket.socket]:

@@ -27,6 +27,7 @@ from worker.backups.commands import run_command
 from worker.backups.messages import Snapshot, Snapshots, TakeBackup, TakeBackups, describe_failure
 from worker.backups.restic import VANISHED, Outcome, Restic, copy_stream
 from worker.backups.session import LOOK_SECONDS, Host, Session
+from worker.backups.spool import Spool
 from worker.copying.freezer import freeze_containers
 from worker.copying.volumes import find_obstacle
 from worker.runtime.api import Execution
@@ -134,6 +135,7 @@ class _Reader:
         self._replica_id = ""
         self._since_ns = 0
         self._passes: list[Outcome] = []
+        self._spool: Spool | None = None
 
     async def attempt(self, step: Callable[[], Awaitable[None]]) -> None:
         """Take a step unless an earlier one has failed, and keep its error."""
@@ -166,6 +168,12 @@ class _Reader:
             look = partial(changes.has_changed, self._path, self._since_ns)
             self.is_changed = await run_on_disk(look)
 
+    async def open_spool(self, stack: contextlib.AsyncExitStack) -> None:
+        """Let the second pass write to the node's disk, so that no task waits for the network."""
+        if not self._replica_id:
+            self._spool = await self._session.open_spool(self.order.name, stack)
+            self._restic = Restic(self._host.state_dir, self.order.password, self._spool.connect)
+
     async def check_interruptible(self) -> None:
         """Raise what would otherwise end the interruption for all volumes."""
         _find_content(self._host, self.order)
@@ -186,7 +194,10 @@ class _Reader:
                 await self._read(self._passes[0].snapshot.id)
 
     async def finish(self) -> None:
-        """Read a replicated volume's snapshot, and set `snapshot`."""
+        """Upload the second pass or read a replicated volume's snapshot, and set `snapshot`."""
+        if self._spool is not None:
+            self._session.begin_step("sending the changes")
+            await self._spool.upload(self._session.report)
         if self._replica_id:
             self._session.begin_step("reading a snapshot")
             await self._read("")  # All files, as in `_save_replica`.
@@ -227,8 +238,7 @@ async def _save_together(
         await reader.attempt(reader.find_changes)
     async with contextlib.AsyncExitStack() as snapshots:
         if any(reader.is_changed and reader.error is None for reader in readers):
-            for reader in readers:
-                await reader.attempt(reader.check_interruptible)
+            await _prepare_captures(readers, snapshots)
             if not is_wanted():
                 return taken_at
             healthy = [reader for reader in readers if reader.error is None]
@@ -236,6 +246,13 @@ async def _save_together(
         for reader in readers:
             await reader.attempt(reader.finish)
     return taken_at
+
+
+async def _prepare_captures(readers: Sequence[_Reader], stack: contextlib.AsyncExitStack) -> None:
+    for reader in readers:
+        await reader.attempt(partial(reader.open_spool, stack))
+    for reader in readers:
+        await reader.attempt(reader.check_interruptible)
 
 
 @contextlib.asynccontextmanager
@@ -304,7 +321,7 @@ async def _wait_for_captures(
         await asyncio.wait([captures[reader] for reader in pending], timeout=LOOK_SECONDS)
         for reader in captures:
             _check_undisturbed(host, reader.order.name, frozen)
-        # restic also rests while the leader uploads what it has buffered.
+        # Without room for a spool, restic also rests while the leader uploads.
         idle = min(session.activity.idle_seconds, session.leader_idle_seconds)
         if has_users and idle >= idle_seconds:
             raise RuntimeFailedError(

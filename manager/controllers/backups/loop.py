@@ -47,6 +47,7 @@ INVENTORY_SECONDS = 600.0
 """How often a node is asked for its volumes while its tasks stay the same."""
 INVENTORY_RETRY_SECONDS = 60.0
 _DISPLACED = "it gave way to a restore"
+_RETARGETED = "its target was set again"
 
 
 async def keep_backups(context: Context) -> None:
@@ -157,7 +158,7 @@ class _Dispatcher:
         job, gathered = work.job, work.jobs
         try:
             error = await self._attempt(work)
-            if error == _DISPLACED:
+            if error in {_DISPLACED, _RETARGETED}:
                 log.info("backup_job_displaced", kind=job.kind, set=job.title)
                 await work.clean_up()
                 await self._store.batch([j.id for j in gathered], waits.requeue_job)
@@ -217,7 +218,7 @@ class _Dispatcher:
 
     async def _follow(self, work: Work, activity: Activity) -> str:
         """Store a job's progress; return why it has to end."""
-        stored, step = None, ""
+        stored, step, target = None, "", get_target(self._store.view())
         while True:
             await asyncio.sleep(PROGRESS_SECONDS)
             view = self._store.view()
@@ -228,15 +229,17 @@ class _Dispatcher:
                 return _DISPLACED
             if activity.unmeasured and waits.delays_request(view, work.job, self._running.values()):
                 return _DISPLACED
+            obstacle = next(iter(activity.obstacles.values()), "")
+            if obstacle and get_target(view) != target:
+                return _RETARGETED
             if work.progress.step != step:
                 step = work.progress.step
                 note_progress()
             if get_idle_seconds() >= (limit := waits.get_stall_seconds(view)):
-                return waits.describe_stall(step, limit)
-            minutes = int(get_idle_seconds() // 60)
-            if (work.progress, minutes) != stored:
-                stored = work.progress, minutes
-                note = f"; no progress for {minutes}m" if minutes else ""
+                return "; ".join(filter(None, (obstacle, waits.describe_stall(step, limit))))
+            note = waits.describe_delay(get_idle_seconds(), obstacle)
+            if (work.progress, note) != stored:
+                stored = work.progress, note
                 await self._store.update(
                     partial(_store_progress, work=work, is_first=False, note=note)
                 )

@@ -28,13 +28,14 @@ from manager.controllers.backups.backends.durability import DeletionDelay
 from manager.controllers.backups.backends.files import FileBackend
 from manager.controllers.backups.backends.http2 import serve_http2
 from manager.controllers.backups.backends.local import LocalFileSystem
+from manager.controllers.backups.backends.outages import Retrier, RetryingBackend
 from manager.controllers.backups.backends.s3 import S3Backend
 from manager.controllers.backups.backends.sftp import SFTPFileSystem
 from proto.errors import PreconditionError, ProviderError
 from proto.objects import BackupTarget
-from proto.system.machine import create_socket_pair
-from proto.system.waiting import cancel_tasks, run_together
+from proto.system.waiting import run_together
 from worker.backups.activity import limit_stall
+from worker.backups.http2 import serve_locally
 from worker.backups.restic import find_missing_program
 
 RECORDS, REPOSITORIES = "records", "repositories"
@@ -44,10 +45,10 @@ ERRORS_MAX = rest.ERRORS_MAX
 _FILES_AT_ONCE = 4
 
 
-def _open_backend(target: BackupTarget) -> Backend:
+def _open_backend(target: BackupTarget, retrier: Retrier) -> Backend:
     location = parse_location(target.url)
     if location.kind == S3:
-        return S3Backend(target.bucket, location.path)
+        return S3Backend(target.bucket, location.path, retrier)
     if location.kind == DIRECTORY:
         return FileBackend(LocalFileSystem(), location.path)
     if shutil.which("ssh") is None:
@@ -80,12 +81,23 @@ async def _run_for_each(names: Iterable[str], work: Callable[[str], Awaitable[No
 class Storage:
     """The files of one target; paths are relative to it."""
 
-    def __init__(self, target: BackupTarget) -> None:
-        """Raise `PreconditionError` if a program is not installed."""
+    def __init__(
+        self,
+        target: BackupTarget,
+        *,
+        awaits_target: bool = False,
+        confirm: Callable[[], Awaitable[object]] | None = None,
+    ) -> None:
+        """With `awaits_target`, requests are repeated while it is away, each time after `confirm`.
+
+        Raises:
+            PreconditionError: a program is not installed.
+        """
         if missing := find_missing_program("restic"):
             raise PreconditionError(f"this manager cannot reach the backup target: {missing}")
         self.location = parse_location(target.url)
-        self.backend = _open_backend(target)
+        self._retrier = Retrier(is_enabled=awaits_target, confirm=confirm)
+        self.backend = RetryingBackend(_open_backend(target, self._retrier), self._retrier)
         self._delay = DeletionDelay(self.backend, target.url)
         self._last_runs: dict[str, rest.RepositoryServer] = {}
 
@@ -146,7 +158,7 @@ class Storage:
                 yield data[start : start + step]
 
         async with _limit_operation():
-            await self.backend.write(path, len(data), split())
+            await self._retrier.run(lambda: self.backend.write(path, len(data), split()))
             await self._delay.note_write(path)
 
     async def delete_files(self, path: str, names: Collection[str]) -> None:
@@ -218,24 +230,10 @@ class Storage:
         self, directory: str, access: Access, confirm: Callable[[], Awaitable[object]]
     ) -> AsyncIterator[socket.socket]:
         """Provide a repository to a restic of this manager; afterwards raise the target's error."""
-        client, server = create_socket_pair()
 
-        async def serve() -> None:
-            try:
-                await self.serve(server, directory, access, is_trusted=True, confirm=confirm)
-            finally:
-                server.close()
+        async def serve(server: socket.socket) -> None:
+            await self.serve(server, directory, access, is_trusted=True, confirm=confirm)
 
-        with client, server:
-            serving = asyncio.create_task(serve())
-            try:
-                yield client
-            finally:
-                await _end_serving(serving)
+        async with serve_locally(serve) as client:
+            yield client
         self._check_last_run(directory)
-
-
-async def _end_serving(serving: asyncio.Task[None]) -> None:
-    await cancel_tasks([serving])
-    if not serving.cancelled():
-        serving.result()

@@ -12,6 +12,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from manager.backups import room
 from manager.backups.damage import list_damaged
 from manager.backups.requestfilter import Access
 from manager.backups.settings import parse_record_number
@@ -19,10 +20,11 @@ from manager.controllers.backups.keyfiles import find_lost_key_files, read_key_f
 from manager.controllers.backups.layout import SPARE_RECORDS, STATES
 from manager.controllers.backups.marker import confirm_owner
 from manager.controllers.backups.rclone import RECORDS, REPOSITORIES, Storage
+from manager.controllers.backups.reserve import fill_reserve, release_reserve, run_with_reserve
 from manager.controllers.context import Context
 from manager.store import Transaction, View
 from manager.store.backups import get_keys, get_target
-from proto.errors import ConflictError, RuntimeFailedError
+from proto.errors import ConflictError, ProviderError, RuntimeFailedError
 from proto.ids import new_id
 from proto.levels import RESTORES_LEVEL
 from proto.objects import BackupSet
@@ -57,7 +59,7 @@ class Repository:
         self._target, self.keys, self._set_id = target, keys, set_id
         self._directory = self.row.directory
         self.stores_marks = view.feature_level >= RESTORES_LEVEL
-        self.storage = Storage(target)
+        self.storage = Storage(target, awaits_target=True, confirm=self._store.newest)
 
     @property
     def row(self) -> BackupSet:
@@ -145,6 +147,18 @@ class Repository:
             await self.change(lambda row: replace(row, foreign=foreign))
         return not row.is_dirty
 
+    async def begin_backup(self) -> bool:
+        """Do `begin_writing`, and index what a failed backup has sent, which is then kept."""
+        is_clean, row = await self.begin_writing(), self.row
+        is_sound = not (row.verify_error or list_damaged(row))  # A repair needs the old index.
+        if not is_clean and is_sound and await self._has_grown():
+            await self.open_restic(Access.FULL).run("rebuild-index")
+        return is_clean
+
+    async def _has_grown(self) -> bool:
+        has_packs = await self.storage.list_files(f"{self.path}/data")
+        return bool(has_packs) and await self.measure_size() > self.row.stored_bytes
+
     async def _create(self, names: list[str]) -> None:
         if names:  # An earlier attempt was cut short.
             if await self.list_snapshots():
@@ -220,7 +234,7 @@ class Repository:
     async def prune(self) -> None:
         """Delete the records, snapshots and data that no backup needs."""
         is_clean = await self.begin_writing()
-        await self.tidy_records()
+        await run_with_reserve(self.storage, self.tidy_records)
         row = self.row
         kept = {entry.id for entry in row.entries}.union(row.foreign or ())
         unneeded = set(await self.list_snapshots()) - kept
@@ -230,12 +244,45 @@ class Repository:
         # restic cannot tell what a damaged backup still needs. A dirty set is pruned next time.
         is_postponed = bool(list_damaged(row))
         if (unneeded or not is_clean) and not is_postponed:
-            await self.open_restic(Access.FULL).run("prune")
+            await self._prune_data()
             size = await self.measure_size()
             await self.change(lambda row: replace(row, stored_bytes=size))
         await self.change(
             lambda row: replace(row, is_dirty=is_postponed, needs_prune=False, prune_error="")
         )
+        sizes = await self.storage.list_sizes(self.path)
+        await fill_reserve(self.storage, room.count_reserve_files(sizes))
+
+    async def _run_prune(self, *options: str) -> None:
+        await self.remove_leftovers()
+        await self.open_restic(Access.FULL).run("prune", *options)
+
+    async def _fits(self, *options: str) -> bool:
+        """Run restic's prune; tell whether the target had room for it."""
+        self.storage.backend.may_be_full = False
+        try:
+            await self.open_restic(Access.FULL).run("prune", *options)
+        except (ProviderError, RuntimeFailedError):
+            if not self.storage.backend.may_be_full:
+                raise
+            return False
+        return True
+
+    async def _prune_data(self) -> None:
+        """On a full target, delete whole packs first, and repack in the space that they leave."""
+        if await self._fits():
+            return
+        delete_packs = partial(self._run_prune, "--max-repack-size", "0")
+        capacity = await self.measure_size() + await release_reserve(self.storage)
+        await run_with_reserve(self.storage, delete_packs)
+        size = await self.measure_size()
+        for _ in range(room.TIGHT_PRUNES_MAX):
+            if not await self._fits("--max-repack-size", str(room.limit_repack(capacity - size))):
+                await run_with_reserve(self.storage, delete_packs)
+                return
+            former, size = size, await self.measure_size()
+            if former - size < room.RESERVE_FILE_BYTES:
+                return
 
     async def delete_all(self) -> None:
         """Delete the set from the target; its row remains, without backups."""

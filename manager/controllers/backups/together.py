@@ -16,6 +16,7 @@ from typing_extensions import override
 
 from manager.backups import jobs
 from manager.backups.requestfilter import Access
+from manager.backups.room import FULL_ADVICE
 from manager.controllers.backups.orders import TEXT_CHARACTERS_MAX, send_order
 from manager.controllers.backups.repository import Repository, require_set
 from manager.controllers.backups.work import Work
@@ -72,7 +73,19 @@ class JointBackup(Work):
         for name in sorted(snapshots, key=lambda name: self._members[name].is_manual):
             with self._note_error(name):
                 await self._record(orders[name], snapshots)
-        await self._end_rest()
+        if not await self._make_room_for_all():  # Otherwise the rest stays open, and runs next.
+            await self._end_rest()
+
+    async def _make_room_for_all(self) -> bool:
+        """If the target is full, prune each volume's backups; tell whether that has helped."""
+        repositories, has_room = self._repositories, False
+        full = [name for name in self._errors if name in repositories]
+        full = [name for name in full if repositories[name].storage.backend.may_be_full]
+        for name in full:
+            self._errors[name] += f"; {FULL_ADVICE}"
+        for repository in repositories.values() if full else ():
+            has_room |= await self._make_room(repository)
+        return has_room
 
     @contextlib.contextmanager
     def _note_error(self, name: str) -> Iterator[None]:

@@ -15,12 +15,14 @@ from manager.backups.moments import describe_others, find_shared_backup
 from manager.backups.namesakes import describe_unused
 from manager.backups.placement import adopt_volume
 from manager.backups.requestfilter import Access
-from manager.backups.retention import apply_retention
+from manager.backups.retention import apply_retention, reapply_retention
+from manager.backups.room import FULL_ADVICE
 from manager.backups.runners import find_replay_path, list_subpaths
 from manager.backups.sets import read_policy
 from manager.controllers.backups.inventory import update_sets
 from manager.controllers.backups.orders import TEXT_CHARACTERS_MAX, Assistance, send_order
 from manager.controllers.backups.repository import Repository, require_set
+from manager.controllers.backups.reserve import run_with_reserve
 from manager.controllers.backups.state import save_state
 from manager.controllers.backups.verification import SAMPLE_SHARE, Verification
 from manager.controllers.context import Context
@@ -31,6 +33,7 @@ from proto.channel.messages import Progress, Text
 from proto.errors import (
     ConflictError,
     DeniedError,
+    ProviderError,
     RuntimeFailedError,
     SwarmError,
     UnavailableError,
@@ -90,6 +93,28 @@ class Work:
                 raise
             raise RuntimeFailedError(f"{repository.storage.last_error}; {error.message}") from error
 
+    async def _make_room(self, repository: Repository) -> bool:
+        """On a full target, delete what a failed backup has sent and what a lower `keep` gives up.
+
+        Tell whether the next attempt has more room.
+        """
+        row, now = repository.row, self._context.clock.wall()
+        if row.verify_error or row.foreign is None:
+            return False
+        self._report(Progress("making room in the target"))
+        shared = find_shared_backup(self._store.view(), row)
+        kept = reapply_retention(row.entries, read_policy(row).retention, now, shared)
+        try:
+            if kept != row.entries:
+                await repository.check_owner()
+                expire = partial(repository.commit, partial(replace, entries=kept))
+                await run_with_reserve(repository.storage, expire)
+            await repository.prune()
+        except (ProviderError, RuntimeFailedError) as error:  # The backup's error is reported.
+            log.warning("backup_target_not_freed", set=row.title, error=error.message)
+            return False
+        return repository.row.stored_bytes < row.stored_bytes
+
     def _report(self, progress: Progress) -> None:
         self.progress = (
             replace(progress, step=printable(progress.step, 100))
@@ -139,10 +164,22 @@ class Work:
         return ""
 
     async def _back_up(self, repository: Repository) -> None:
+        try:
+            await self._save(repository)
+        except (ProviderError, RuntimeFailedError) as error:
+            if not repository.storage.backend.may_be_full:
+                raise
+            cause = repository.storage.last_error or error.message
+            if not await self._make_room(
+                repository
+            ):  # Otherwise the job stays open, and runs next.
+                raise ProviderError(f"{cause}; {FULL_ADVICE}") from error
+
+    async def _save(self, repository: Repository) -> None:
         started = self._context.clock.wall()
         if repository.row.id == CLUSTER_SET_ID:
             await self._open_verification(repository).prepare_backup()
-            await repository.begin_writing()
+            await repository.begin_backup()
             method, snapshot = "state", await save_state(self._context, repository, self._report)
         else:
             method, snapshot = await self._save_volume(repository)
@@ -220,7 +257,7 @@ class Work:
             raise ConflictError("the volume was removed")
         policy = parse_policy(row.labels)
         await self._open_verification(repository).prepare_backup()
-        is_clean, row = await repository.begin_writing(), repository.row
+        is_clean, row = await repository.begin_backup(), repository.row
         # Files count as unchanged only against a snapshot during which nothing was written.
         exact = {PAUSE, STOP, *((LIVE,) if policy.method == LIVE else ())}
         trusted = () if row.verify_error else row.entries
@@ -337,7 +374,7 @@ class Work:
     async def _prune(self, repository: Repository) -> None:
         if self.job.is_manual:  # It is for a new recipient.
             await repository.check_owner()
-            await repository.tidy_records()
+            await run_with_reserve(repository.storage, repository.tidy_records)
             message = "its record is encrypted for the recipient"
         else:
             self._report(Progress("deleting expired backups"))
@@ -351,10 +388,12 @@ class Work:
         self._report(Progress("deleting"))
         if entry_id := self.job.entry_id:
             await repository.check_owner()
-            await repository.commit(
+            commit = partial(
+                repository.commit,
                 lambda row: damage.remove_entry(row, entry_id),
                 lambda tx: self._finish(tx, f"backup {entry_id[:12]} was deleted"),
             )
+            await run_with_reserve(repository.storage, commit)
             return
         await repository.delete_all()
 

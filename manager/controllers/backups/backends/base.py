@@ -1,6 +1,7 @@
 """What each kind of target provides. Paths are relative to the target.
 
-A missing file is a result. Any other failure raises `ProviderError`.
+A missing file is a result. Any other failure raises `ProviderError`, and one that may pass by
+itself `TargetAwayError`. Listings leave out what `layout.is_foreign` names.
 """
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import NamedTuple, Protocol
 
-from proto.errors import ProviderError
+from proto.errors import ProviderError, TargetAwayError
 from proto.text import printable
 
 _ERROR_CHARACTERS = 600
@@ -51,9 +52,10 @@ class Backend(Protocol):
         """Tell whether the target can confirm that a file is on its disk."""
 
 
-def describe_failure(reason: str) -> ProviderError:
+def describe_failure(reason: str, *, is_away: bool = False) -> ProviderError:
     """Return the error for a failure of the target."""
-    return ProviderError(f"the backup target has failed: {printable(reason, _ERROR_CHARACTERS)}")
+    kind = TargetAwayError if is_away else ProviderError
+    return kind(f"the backup target has failed: {printable(reason, _ERROR_CHARACTERS)}")
 
 
 async def read_chunks(

@@ -7,11 +7,13 @@ a power cut leaves it whole or absent, and never takes a file whose write has re
 from __future__ import annotations
 
 import contextlib
+import errno
 import posixpath
 from collections.abc import AsyncIterator, Iterator
 from typing import Protocol
 
 from manager.controllers.backups.backends.base import Chunk, describe_failure
+from manager.controllers.backups.layout import is_foreign
 from proto.errors import reason_of
 from proto.system.waiting import run_together
 from proto.world import draw_name
@@ -19,6 +21,12 @@ from worker.backups.activity import note_progress
 
 _TEMPORARY_PREFIX = ".partial-"
 _LISTERS = 8
+_AWAY_ERRNOS = frozenset(
+    {errno.EIO, errno.ESTALE, errno.ETIMEDOUT, errno.EAGAIN, errno.ENOTCONN}
+    | {errno.ECONNABORTED, errno.ECONNREFUSED, errno.ECONNRESET}
+    | {errno.EHOSTDOWN, errno.EHOSTUNREACH, errno.ENETDOWN, errno.ENETUNREACH}
+)
+"""What mounts of NFS, SMB and FUSE report while their server is away."""
 _uploading: set[str] = set()
 
 
@@ -77,12 +85,13 @@ class FileBackend:
         except OSError as error:
             reason = error.strerror or reason_of(error)
             raise describe_failure(
-                f"cannot {verb} {full}: {reason[0].lower()}{reason[1:]}"
+                f"cannot {verb} {full}: {reason[0].lower()}{reason[1:]}",
+                is_away=error.errno in _AWAY_ERRNOS,
             ) from error
         note_progress()
 
     async def list_sizes(self, path: str, *, is_recursive: bool = False) -> dict[str, int]:
-        """Return the entries of a directory, without temporary files."""
+        """Return the entries of a directory, without temporary files and those of others."""
         sizes: dict[str, int] = {}
         with self._access("list", path) as full, contextlib.suppress(FileNotFoundError):
             sizes = await self._system.list_directory(full)
@@ -90,6 +99,7 @@ class FileBackend:
             del sizes[name]
             if name not in _uploading:
                 self._leftovers.add(posixpath.join(path, name))
+        sizes = {n: size for n, size in sizes.items() if not is_foreign(posixpath.join(path, n))}
         folders = [name for name in sizes if is_recursive and name.endswith("/")]
 
         async def descend() -> None:

@@ -22,9 +22,9 @@ import msgspec
 from manager.backups.requestfilter import Access
 from manager.controllers.backups.backends.base import Backend, read_chunks
 from manager.controllers.backups.backends.durability import DeletionDelay
-from manager.controllers.backups.backends.http2 import Exchange
 from proto.errors import DeniedError, ProviderError
 from worker.backups.activity import ignore_progress
+from worker.backups.http2 import LISTING_TYPE, Exchange
 
 ERRORS_MAX = 5
 """After so many errors for one request a run is given up; restic would retry for a long time."""
@@ -33,7 +33,6 @@ _FILE_BYTES_MAX = 1 << 30
 _FOLDERS = ("data", "index", "keys", "locks", "snapshots")
 _PATH = re.compile(rf"/config|/({'|'.join(_FOLDERS)})/([0-9a-f]{{64}})?")
 _RANGE = re.compile(r"bytes=([0-9]{1,15})-([0-9]{1,15})?")
-_LISTING_TYPE = "application/vnd.x.restic.rest.v2"
 
 
 class _Request(NamedTuple):
@@ -127,7 +126,7 @@ class RepositoryServer:
         sizes = await self._backend.list_sizes(path, is_recursive=True)
         rows = [{"name": n.rpartition("/")[2], "size": s} for n, s in sizes.items() if n.isascii()]
         body = msgspec.json.encode(rows)
-        exchange.respond(HTTPStatus.OK, len(body), ("content-type", _LISTING_TYPE))
+        exchange.respond(HTTPStatus.OK, len(body), ("content-type", LISTING_TYPE))
         await exchange.send(body)
 
     async def _read(self, exchange: Exchange, path: str, request: _Request) -> None:

@@ -11,14 +11,16 @@ import os
 import posixpath
 import tempfile
 from collections.abc import AsyncIterator
-from functools import lru_cache
+from functools import lru_cache, partial
 from http import HTTPStatus
 from typing import BinaryIO
 
 from msgspec.structs import replace
 
-from manager.backups.s3errors import explain_s3_error
+from manager.backups.s3errors import explain_s3_error, is_s3_outage
 from manager.controllers.backups.backends.base import Chunk, describe_failure
+from manager.controllers.backups.backends.outages import Retrier
+from manager.controllers.backups.layout import is_foreign
 from manager.controllers.storage import s3calls as calls
 from manager.controllers.storage.s3client import S3Client
 from proto.errors import ProviderError, reason_of
@@ -51,8 +53,9 @@ class S3Backend:
 
     chunk_bytes = 6 << 20
 
-    def __init__(self, bucket: Bucket, root: str) -> None:
-        """Use `root`, which is the bucket's name and the prefix."""
+    def __init__(self, bucket: Bucket, root: str, retrier: Retrier | None = None) -> None:
+        """Use `root`, which is the bucket's name and the prefix; `retrier` repeats uploads."""
+        self._retrier = retrier or Retrier(is_enabled=False)
         name, _, self._prefix = root.partition("/")
         self._bucket = replace(bucket, name=name, region=bucket.region or REGION_DEFAULT)
         self._uploads = asyncio.Semaphore(_UPLOADS_MAX)
@@ -69,7 +72,10 @@ class S3Backend:
 
     def _describe(self, verb: str, key: str, result: calls.Result) -> ProviderError:
         reason = explain_s3_error(self._bucket.name, verb, result.status, result.code, result.text)
-        return describe_failure(f"cannot {verb} {self._bucket.name}/{key}: {reason}")
+        is_away = is_s3_outage(result.status, result.code)
+        return describe_failure(
+            f"cannot {verb} {self._bucket.name}/{key}: {reason}", is_away=is_away
+        )
 
     async def _list_keys(self, prefix: str, delimiter: str) -> dict[str, int]:
         sizes, token = dict[str, int](), ""
@@ -82,7 +88,12 @@ class S3Backend:
                 return sizes
 
     async def list_sizes(self, path: str, *, is_recursive: bool = False) -> dict[str, int]:
-        """Return the entries of a directory. Consoles create empty objects for folders."""
+        """Return the entries of a directory, without those of other programs."""
+        sizes = await self._list_all(path, is_recursive=is_recursive)
+        return {n: size for n, size in sizes.items() if not is_foreign(posixpath.join(path, n))}
+
+    async def _list_all(self, path: str, *, is_recursive: bool) -> dict[str, int]:
+        """Consoles create empty objects for folders."""
         prefix = self._build_key(path, "")
         sizes = await self._list_keys(prefix, "" if is_recursive else "/")
         return {
@@ -120,12 +131,15 @@ class S3Backend:
                     buffer.flush()
                     source = f"/proc/{os.getpid()}/fd/{buffer.fileno()}"
                     file = os.fstat(buffer.fileno())
-                    result = await self._call(calls.Put(key, source, (file.st_dev, file.st_ino)))
+                    put = calls.Put(key, source, (file.st_dev, file.st_ino))
+                    await self._retrier.run(partial(self._put, put))
             except OSError as error:
                 reason = f"the leader cannot buffer {size} bytes for it: {reason_of(error)}"
                 raise describe_failure(reason) from error
-        if result.failure:
-            raise self._describe("write", key, result)
+
+    async def _put(self, put: calls.Put) -> None:
+        if (result := await self._call(put)).failure:
+            raise self._describe("write", put.key, result)
 
     async def delete(self, path: str, *, is_synced: bool = True) -> None:
         """Delete a file if it exists. In a versioned bucket, this adds a delete marker."""
@@ -136,7 +150,7 @@ class S3Backend:
 
     async def delete_directory(self, path: str) -> None:
         """Delete all files below a path; a repository's snapshots and index go before its data."""
-        names = sorted(await self.list_sizes(path, is_recursive=True))
+        names = sorted(await self._list_all(path, is_recursive=True))
 
         async def delete_next() -> None:
             while names:

@@ -107,7 +107,7 @@ class Reply:
                 raise OSError(*_ERRORS[code])
             said = self.read_bytes().decode(errors="replace")
             hint = ": its disk may be full" if code == _FAILURE else ""
-            raise OSError(errno.EIO, f'the SFTP server reports "{said}"{hint}')
+            raise OSError(errno.EREMOTEIO, f'the SFTP server reports "{said}"{hint}')
         if self._kind != kind:
             raise OSError(errno.EPROTO, "the SFTP server has sent an unexpected packet")
         return self

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from manager.backups.sshlogin import Login, build_ssh_command, explain_ssh_error
+from manager.backups.sshlogin import Login, build_ssh_command, explain_ssh_error, is_ssh_outage
 from manager.controllers.backups.backends import sftpwire as wire
 from manager.controllers.backups.backends.base import describe_failure
 from proto.errors import reason_of
@@ -39,7 +39,7 @@ class Connection:
         self._sink: asyncio.StreamWriter | None = None
         self._waiting: dict[int, asyncio.Future[wire.Reply | None]] = {}
         self._number = self._users = self._silent_seconds = 0
-        self._failure = ""
+        self._failure, self._is_away = "", False
         self._is_settled = asyncio.Event()
         # It does not belong to the job that happens to open it.
         self._task = asyncio.create_task(self._run(), context=create_context())
@@ -51,7 +51,7 @@ class Connection:
         try:
             await self._is_settled.wait()
             if self._failure:
-                raise describe_failure(self._failure)
+                raise describe_failure(self._failure, is_away=self._is_away)
             yield self
         finally:
             self._users -= 1
@@ -79,16 +79,18 @@ class Connection:
         """Return a reply, or raise `ProviderError` if the connection has ended."""
         reply = await pending
         if reply is None:
-            raise describe_failure(self._failure)
+            raise describe_failure(self._failure, is_away=self._is_away)
         return reply
 
     async def call(self, kind: wire.Kind, *fields: wire.Field) -> wire.Reply:
         """Send a request, and return its reply."""
         return await self.receive(self.send(kind, *fields))
 
-    def _close(self, reason: str = "the SSH connection was closed") -> None:
+    def _close(
+        self, reason: str = "the SSH connection was closed", *, is_away: bool = True
+    ) -> None:
         if not self._failure:
-            self._failure = reason
+            self._failure, self._is_away = reason, is_away
             del _connections[self._login]
             self._is_settled.set()
             for pending in self._waiting.values():
@@ -108,7 +110,7 @@ class Connection:
                 finally:
                     await end_tool(process)
         except OSError as error:
-            self._close(error.strerror or reason_of(error))
+            self._close(error.strerror or reason_of(error), is_away=False)
         finally:
             self._close()
 
@@ -137,7 +139,8 @@ class Connection:
                     pending.set_result(reply)
         except asyncio.IncompleteReadError:
             await reading
-            self._close(explain_ssh_error(self._login, errors.lines))
+            reason = explain_ssh_error(self._login, errors.lines)
+            self._close(reason, is_away=is_ssh_outage(errors.lines))
         finally:
             await cancel_tasks([reading])
 
