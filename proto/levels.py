@@ -122,6 +122,8 @@ COMPOSE_LEVEL = 18
 """From this level on a stack can have Compose's meaning, and secrets can be variables."""
 UNCONFIRMED_LEVEL = 19
 """From this level on a restored cluster asks its nodes whether they still have their volumes."""
+FORMER_TARGETS_LEVEL = 20
+"""From this level on a cluster remembers the keys of the backup targets that it has left."""
 
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
@@ -287,6 +289,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
         worker_level_min=1,
     ),
     19: FeatureLevel(additions=("LocalVolume.is_unconfirmed",), worker_level_min=1),
+    20: FeatureLevel(additions=("BackupKeys.former", "FormerTarget"), worker_level_min=1),
 }
 
 FEATURE_LEVEL = max(LEVELS)

@@ -17,6 +17,7 @@ from engine.requests import (
     volume_backend_of,
 )
 from manager.backups import coverage, settings
+from manager.backups.formertargets import list_former
 from manager.backups.jobs import require_target
 from manager.backups.requests import cancel_by_id, request_for_set
 from manager.backups.targets import list_fingerprints
@@ -47,6 +48,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
             schedule=target.schedule,
             drill_schedule=target.drill_schedule,
             is_restored=awaits_takeover(view),
+            former=tuple(former.url for former in list_former(view) if former.url),
             cluster=convert_set(view, cluster, request.app[CLOCK].wall()),
         )
     )

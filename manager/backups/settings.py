@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.backups.damage import forget_verifications
+from manager.backups.formertargets import adopt_records, remember_target
 from manager.backups.jobs import CANCELLED, READ_ONLY, VERIFY_SECONDS, end_job, list_open, queue_job
 from manager.backups.sets import create_set
 from manager.backups.tasks import remove_helper
@@ -81,48 +82,68 @@ def expect_losses(tx: Transaction) -> None:
         tx.update(replace(row, verify_attempted_at=tx.now - VERIFY_SECONDS))
 
 
+def is_present_target(view: View, marker: Marker | None) -> bool:
+    """Tell whether a marker is that of the cluster's last target, or of a copy of it."""
+    keys = get_keys(view)
+    return keys is not None and marker is not None and marker.lineage == keys.lineage
+
+
 def choose_keys(
-    view: View, marker: Marker | None, rng: SecureRandom, *, is_forced: bool, is_empty: bool
+    view: View,
+    marker: Marker | None,
+    rng: SecureRandom,
+    *,
+    is_forced: bool,
+    is_empty: bool,
+    former: BackupKeys | None = None,
 ) -> BackupKeys:
     """Return the keys for a target that is being set: the present ones if it has our backups.
+
+    `former` are those for a target that the cluster has left, and has recognised.
 
     Raises:
         ConflictError: it has the backups of another cluster, or ours would be forgotten.
     """
     keys = get_keys(view)
-    if keys is not None and marker is not None and marker.lineage == keys.lineage:
+    if keys is not None and is_present_target(view, marker):
         if not keys.is_restored:
             check_owner(marker, keys)
         return keys
     if awaits_takeover(view):
         raise PreconditionError(READ_ONLY)
-    if not is_empty:
+    if not is_empty and former is None:
         raise ConflictError(
             "the target has the backups of another cluster: choose another path, or bring that "
-            "cluster back with swarm restore --from"
+            "cluster back with swarm restore --from; if this cluster has made them, add "
+            "--identity with their private key"
         )
     if not is_forced and any(row.entries for row in view.table(BackupSet) if row.name):
         raise ConflictError(
-            "the cluster would forget the backups in its former target: copy that target's files "
-            "to the new one first, or use --force, which leaves them where they are"
+            "the cluster would forget the backups in its former target until that is set again: "
+            + ("" if former else "copy that target's files to the new one first, or ")
+            + "use --force, which leaves them where they are"
         )
-    return BackupKeys(key=rng.randbytes(BACKUP_KEY_BYTES), lineage=new_id(rng), owner=new_id(rng))
+    return former or BackupKeys(
+        key=rng.randbytes(BACKUP_KEY_BYTES), lineage=new_id(rng), owner=new_id(rng)
+    )
 
 
 def store_target(
-    tx: Transaction, target: BackupTarget, keys: BackupKeys, rng: SecureRandom
+    tx: Transaction,
+    target: BackupTarget,
+    keys: BackupKeys,
+    rng: SecureRandom,
+    records: Sequence[BackupSet] = (),
 ) -> None:
-    """Store a target that was tested. With new keys, the sets of the former one are forgotten."""
+    """Store a target that was tested. With other keys, the sets are those of its `records`."""
     former, former_keys = get_target(tx), get_keys(tx)
     if former_keys is None or former_keys.lineage != keys.lineage:
-        _require_idle(tx)
-        tx.allow_parts()
-        for row in list(tx.table(BackupSet)):
-            tx.delete(BackupSet, row.id)
-        if former_keys is not None:
-            tx.delete(BackupKeys, former_keys.id)
-        tx.create(keys)
-        create_set(tx, rng)
+        _replace_keys(tx, keys)
+        adopt_records(tx, records, target.recipient)
+        if tx.table(BackupSet).get(CLUSTER_SET_ID) is None:
+            fresh = create_set(tx, rng)
+            if records:  # The target may have a repository of this name, whose password is lost.
+                tx.update(replace(fresh, directory=f"{fresh.directory}-{keys.owner[:8]}"))
     elif former is None or former.recipient != target.recipient:
         # A backup of the state is then due, so that a restored cluster has this recipient.
         cluster = tx.table(BackupSet).get(CLUSTER_SET_ID)
@@ -142,6 +163,18 @@ def store_target(
         expect_losses(tx)  # A copy may be incomplete.
         for row in list(tx.table(BackupSet)):
             tx.update(forget_verifications(row))
+
+
+def _replace_keys(tx: Transaction, keys: BackupKeys) -> None:
+    """Forget the sets of the present target, and remember its keys."""
+    _require_idle(tx)
+    tx.allow_parts()
+    for row in list(tx.table(BackupSet)):
+        tx.delete(BackupSet, row.id)
+    keys = remember_target(tx, keys)
+    if (former := get_keys(tx)) is not None:
+        tx.delete(BackupKeys, former.id)
+    tx.create(keys)
 
 
 def queue_rewrites(tx: Transaction, rng: random.Random) -> None:

@@ -47,6 +47,20 @@ class BackupTarget(Stored, frozen=True):
         return f"BackupTarget(url={self.url!r})"
 
 
+class FormerTarget(Stored, frozen=True):
+    """A target that the cluster has left, with what `BackupKeys` had then; `url` may be ""."""
+
+    key: bytes
+    lineage: str
+    owner: str
+    url: str = ""
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the key."""
+        return f"FormerTarget(url={self.url!r})"
+
+
 class BackupKeys(Stored, frozen=True):
     """What ties the cluster to the content of its target. It outlives the target's row.
 
@@ -55,6 +69,7 @@ class BackupKeys(Stored, frozen=True):
         lineage: identifies the content of a target, wherever that is copied.
         owner: this cluster writes to a target only while the marker there has this text.
         is_restored: whether the state is from a backup, and no administrator has taken over.
+        former: the targets that the cluster can return to, the last one first.
     """
 
     id: str = KEYS_ID
@@ -65,6 +80,7 @@ class BackupKeys(Stored, frozen=True):
     lineage: str = ""
     owner: str = ""
     is_restored: bool = False
+    former: tuple[FormerTarget, ...] = ()
 
     @override
     def __repr__(self) -> str:

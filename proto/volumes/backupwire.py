@@ -11,6 +11,8 @@ VOLUMES_PATH = "/backups/v1/volumes"
 JOBS_PATH = "/backups/v1/jobs"
 RECOVERY_PATH = "/backups/v1/recovery"
 NODE_PATH = "/backups/v1/node"
+TRIAL_SECONDS_MAX = 180.0
+"""How long the test of a target may take with restic, and with reading a former one."""
 
 
 class _Wire(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
@@ -42,8 +44,9 @@ class TargetAccess(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
 class TargetSpec(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Sets the target. What is left out stays as it is; credentials only if the URL does.
 
-    `Force` forgets the backups in a former target. A job fails after `StallSeconds` without
-    progress. `DrillSchedule` is a cron expression, or `off`.
+    `Force` leaves the backups in the present target behind. A job fails after `StallSeconds`
+    without progress. `DrillSchedule` is a cron expression, or `off`. `Key` is that of the records,
+    in hexadecimal, for a former target of this cluster that it does not remember.
     """
 
     access: TargetAccess
@@ -52,6 +55,12 @@ class TargetSpec(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
     schedule: str = ""
     force: bool = False
     drill_schedule: str = ""
+    key: str = ""
+
+    @override
+    def __repr__(self) -> str:
+        """Hide the key."""
+        return "TargetSpec()"
 
 
 class WireBackup(_Wire, frozen=True, kw_only=True):
@@ -105,7 +114,8 @@ class WireBackupStatus(_Wire, frozen=True, kw_only=True):
 class WireTarget(_Wire, frozen=True, kw_only=True):
     """The target without its credentials; `URL` is "" if there is none.
 
-    While `IsRestored`, the cluster only reads the target, and sends no alerts.
+    While `IsRestored`, the cluster only reads the target, and sends no alerts. `Former` has the
+    URLs of the targets that it has left and can return to, the last one first.
     """
 
     url: str = msgspec.field(default="", name="URL")
@@ -116,6 +126,7 @@ class WireTarget(_Wire, frozen=True, kw_only=True):
     is_restored: bool = False
     cluster: WireBackupSet | None = None
     drill_schedule: str = ""
+    former: tuple[str, ...] = ()
 
 
 class WireJob(_Wire, frozen=True, kw_only=True):

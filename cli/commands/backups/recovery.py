@@ -36,15 +36,20 @@ def _open_key(wrapped: list[str], identity: str) -> bytes:
     return by_identity(headers[0], identity)
 
 
+def fetch_key(console: Console, access: dict[str, object], identity: str) -> str:
+    """Return the key of a target's records, in hexadecimal. The private key stays here."""
+    wrapped = console.engine.post(f"{RECOVERY_PATH}/keys", access)["Wrapped"]
+    return _open_key(wrapped, identity).hex()
+
+
 def restore_from_target(console: Console, flags: Flags) -> None:
     """Restore the state and the images, and follow the restore of the volumes."""
     if "identity" not in flags:
         raise CommandError("--from needs the private key: specify it with --identity FILE")
     identity, access = given_text(flags["identity"]), read_access(flags["from"], flags)
-    wrapped = console.engine.post(f"{RECOVERY_PATH}/keys", access)["Wrapped"]
     spec = {
         "Access": access,
-        "Key": _open_key(wrapped, identity).hex(),
+        "Key": fetch_key(console, access, identity),
         "Trial": flags.is_on("trial"),
         "KeepNodes": flags.many("keep-node"),
         "Ignore": flags.many("ignore"),

@@ -33,12 +33,17 @@ def _set(console: Console, flags: Flags, arguments: list[str]) -> None:
     recipient = given_text(flags["recipient"]) if "recipient" in flags else ""
     if "PRIVATE KEY" in recipient:  # It must not even reach the daemon.
         raise CommandError("--recipient is the private key: give the public one, FILE.pub")
+    access = read_access(arguments[0], flags)
     body: dict[str, object] = {
-        "Access": read_access(arguments[0], flags),
+        "Access": access,
         "Recipient": recipient,
         "Schedule": flags.text("schedule"),
         "Force": flags.is_on("force"),
     }
+    if "identity" in flags:
+        from cli.commands.backups.recovery import fetch_key
+
+        body["Key"] = fetch_key(console, access, given_text(flags["identity"]))
     if "drill-schedule" in flags:
         body["DrillSchedule"] = flags["drill-schedule"] or "off"
     if "stall-timeout" in flags:
@@ -94,6 +99,7 @@ def _inspect(console: Console, flags: Flags, _arguments: list[str]) -> None:
         ("Target", target["URL"]),
         ("Endpoint", target["Endpoint"]),
         *(("Host key", key) for key in target["HostKeys"]),
+        *(("Former", url) for url in target.get("Former", ())),
         ("Schedule", f"{target['Schedule']} (UTC)"),
         ("Next", target["Cluster"]["NextAt"]),
         (
@@ -165,7 +171,8 @@ SET = Spec(
     (
         *ACCESS_FLAGS,
         Flag("drill-schedule", "string", 'Cron expression in UTC for drills (default "off")'),
-        Flag("force", "", "Forget the backups in the former target, which keeps its files"),
+        Flag("force", "", "Leave the backups in the present target behind; it keeps its files"),
+        Flag("identity", "file", "Private key of a former target that the cluster has forgotten"),
         Flag("recipient", "file", "Encrypt for this public key (see swarm backup-key)"),
         Flag("schedule", "string", 'Cron expression in UTC (default "0 3 * * *")'),
         Flag(

@@ -209,7 +209,7 @@ class Storage:
 
         Args:
             client: the socket of restic.
-            directory: the name of the repository.
+            directory: the name of the repository, or its path if it is no set's.
             access: what the client may do.
             is_trusted: whether it runs on this manager, so that its files need no check.
             confirm: raises unless this manager still leads; it is called before each deletion.
@@ -218,7 +218,7 @@ class Storage:
             ProviderError: the target keeps failing.
             DeniedError: the client has asked for more than it may.
         """
-        root = f"{REPOSITORIES}/{directory}"
+        root = directory if "/" in directory else f"{REPOSITORIES}/{directory}"
         server = rest.RepositoryServer(
             self.backend, root, access, self._delay, confirm, is_trusted=is_trusted
         )

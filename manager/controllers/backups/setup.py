@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary
 
 from msgspec.structs import replace
 
@@ -17,6 +19,7 @@ from manager.backups.sshlogin import build_login
 from manager.backups.targets import DIRECTORY, S3, SFTP, build_target, parse_location
 from manager.backups.waits import choose_stall_seconds
 from manager.controllers.backups.backends.ssh import learn_host_key
+from manager.controllers.backups.former import parse_key, recognise_former
 from manager.controllers.backups.marker import (
     has_backups,
     has_own_backups,
@@ -25,9 +28,10 @@ from manager.controllers.backups.marker import (
     write_marker,
 )
 from manager.controllers.backups.orders import send_order
-from manager.controllers.backups.probe import probe_target
+from manager.controllers.backups.probe import probe_target, try_backup
 from manager.controllers.backups.rclone import Storage
 from manager.controllers.backups.recovery import fetch_set_records, open_records
+from manager.controllers.backups.reserve import run_with_reserve
 from manager.store import Store, Transaction
 from manager.store.backups import get_keys, get_target
 from proto.channel.messages import Text
@@ -38,7 +42,7 @@ from proto.objects import BackupKeys, BackupSet, BackupTarget, NodeRole, NodeSta
 from proto.objects.backups import CLUSTER_SET_ID
 from proto.volumes.backuplabels import SCHEDULE_DEFAULT, parse_schedule
 from proto.volumes.backuprecords import wrap_key
-from proto.volumes.backupwire import TargetAccess, TargetSpec
+from proto.volumes.backupwire import TRIAL_SECONDS_MAX, TargetAccess, TargetSpec
 from proto.world import get_world
 from worker.backups.messages import ReadMarker
 from worker.backups.restic import find_missing_program
@@ -48,16 +52,19 @@ if TYPE_CHECKING:
 
 TEST_SECONDS_MAX = 20.0
 """Less than the time for which another manager waits for the leader's response."""
+_testing: WeakKeyDictionary[Store, asyncio.Lock] = WeakKeyDictionary()
+"""Two tests at a time would delete each other's files."""
 
 
 @contextlib.asynccontextmanager
-async def _limit_test() -> AsyncIterator[None]:
+async def _limit_test(
+    seconds: float | None = None, failure: str = "the backup target has not responded"
+) -> AsyncIterator[None]:
     try:
-        async with asyncio.timeout(TEST_SECONDS_MAX):
+        async with asyncio.timeout(seconds := seconds or TEST_SECONDS_MAX):
             yield
     except TimeoutError:
-        message = f"the backup target has not responded within {TEST_SECONDS_MAX:g} s"
-        raise ProviderError(message) from None
+        raise ProviderError(f"{failure} within {seconds:g} s") from None
 
 
 async def complete_target(access: TargetAccess, former: BackupTarget | None) -> BackupTarget:
@@ -77,6 +84,11 @@ async def set_target(store: Store, links: BackupLinks, spec: TargetSpec) -> None
     Raises:
         SwarmError: it cannot be used; the cluster keeps its former one.
     """
+    async with _testing.setdefault(store, asyncio.Lock()):
+        await _set_target(store, links, spec)
+
+
+async def _set_target(store: Store, links: BackupLinks, spec: TargetSpec) -> None:
     view = await store.newest()
     if view.feature_level < BACKUPS_LEVEL:
         raise PreconditionError(
@@ -86,6 +98,7 @@ async def set_target(store: Store, links: BackupLinks, spec: TargetSpec) -> None
     recipient, schedule = spec.recipient or former.recipient, spec.schedule or former.schedule
     stall_seconds = choose_stall_seconds(view, spec.stall_seconds)
     drill_schedule = choose_drill_schedule(view, spec.drill_schedule)
+    given_key = parse_key(spec.key)
     wrap_key(b"", recipient)
     parse_schedule(schedule).check()
     async with _limit_test():
@@ -99,11 +112,17 @@ async def set_target(store: Store, links: BackupLinks, spec: TargetSpec) -> None
         found = await read_marker(storage)
         marker = found or await infer_marker(storage, store)
         is_empty = not await has_backups(storage)
+    async with _limit_test(TRIAL_SECONDS_MAX, "the test of the backup target has not ended"):
+        is_other = not (is_empty or settings.is_present_target(view, marker))
+        left = await recognise_former(storage, view, marker, given_key) if is_other else None
         keys = settings.choose_keys(
-            view, marker, get_world().secure_rng, is_forced=spec.force, is_empty=is_empty
+            *(view, marker, get_world().secure_rng),
+            is_forced=spec.force,
+            is_empty=is_empty,
+            former=left.keys if left else None,
         )
         if not keys.is_restored:
-            await probe_target(storage)
+            await run_with_reserve(storage, partial(_test_writes, storage))
             if found != settings.build_marker(keys):
                 await write_marker(storage, keys)
         if is_directory:
@@ -117,12 +136,20 @@ async def set_target(store: Store, links: BackupLinks, spec: TargetSpec) -> None
     )
 
     def finish(tx: Transaction) -> None:
-        settings.store_target(tx, target, keys, get_world().secure_rng)
+        settings.store_target(
+            tx, target, keys, get_world().secure_rng, left.records if left else ()
+        )
         settings.queue_rewrites(tx, get_world().rng)
         if found is None:
             settings.expect_losses(tx)
 
     await store.update(finish)
+
+
+async def _test_writes(storage: Storage) -> None:
+    async with _limit_test():
+        await probe_target(storage)
+    await try_backup(storage)
 
 
 async def _check_managers(store: Store, links: BackupLinks, path: Path, keys: BackupKeys) -> None:
