@@ -50,7 +50,8 @@ def derive_owner(view: View, lineage: str) -> str:
 def adopt_records(tx: Transaction, records: Sequence[BackupSet], recipient: str) -> None:
     """Create the sets of a former target. The nodes then report which volumes still exist.
 
-    Nothing is due before its next scheduled time, since a new backup lets old ones expire.
+    Nothing is due before its next scheduled time: a new backup lets old ones expire, and any job
+    would delay a user who only came for a restore.
     """
     for record in records:
         tx.create(
@@ -65,6 +66,7 @@ def adopt_records(tx: Transaction, records: Sequence[BackupSet], recipient: str)
                 is_dirty=True,
                 needs_prune=False,
                 attempted_at=tx.now,
+                verify_attempted_at=tx.now,
                 failures=0,
                 error="",
             )

@@ -156,10 +156,8 @@ def store_target(
         tx.create(target)
     else:
         tx.update(replace(target, version=former.version))
-    if former is None or (former.url, former.bucket.endpoint) != (
-        target.url,
-        target.bucket.endpoint,
-    ):
+    place = target.url, target.bucket.endpoint
+    if not records and (former is None or (former.url, former.bucket.endpoint) != place):
         expect_losses(tx)  # A copy may be incomplete.
         for row in list(tx.table(BackupSet)):
             tx.update(forget_verifications(row))

@@ -12,7 +12,6 @@ WAITS = {"sleep", "wait", "wait_for", "row_changed", "role_changed", "until_firs
 OWN_LOOPS = {
     "start controllers": ["runner:run_controller", "runner:until_any", "supervisor:_supervise"],
     "keep one connection": [
-        "backups/backends/http2:send",
         "backups/backends/ssh:_watch_silence",
         "backups/orders:_ping",
         "replication/nodes:_send_changes",
@@ -25,6 +24,7 @@ OWN_LOOPS = {
         "replication/migrations:_follow",
     ],
     "wait for one result, which a caller needs": [
+        "backups/backends/outages:run",
         "backups/work:_ask_node",
         "backups/work:_wait_for_helper",
         "git/repository:check_out",

@@ -151,13 +151,17 @@ class Repository:
         """Do `begin_writing`, and index what a failed backup has sent, which is then kept."""
         is_clean, row = await self.begin_writing(), self.row
         is_sound = not (row.verify_error or list_damaged(row))  # A repair needs the old index.
-        if not is_clean and is_sound and await self._has_grown():
+        if not is_clean and is_sound and await self._has_new_packs():
             await self.open_restic(Access.FULL).run("rebuild-index")
         return is_clean
 
-    async def _has_grown(self) -> bool:
-        has_packs = await self.storage.list_files(f"{self.path}/data")
-        return bool(has_packs) and await self.measure_size() > self.row.stored_bytes
+    async def _has_new_packs(self) -> bool:
+        """Tell whether there are new packs, which no power cut can have damaged."""
+        return (
+            await self.storage.backend.can_sync()
+            and bool(await self.storage.list_files(f"{self.path}/data"))
+            and await self.measure_size() > self.row.stored_bytes
+        )
 
     async def _create(self, names: list[str]) -> None:
         if names:  # An earlier attempt was cut short.

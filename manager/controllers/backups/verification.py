@@ -177,8 +177,12 @@ class Verification:
             row.stored_bytes and await repository.measure_size() < row.stored_bytes
         ):
             await self.run(is_full=is_unrepaired)
-            if self._is_closed:
-                await repository.start_over()
+        elif row.is_dirty and row.foreign is not None and not row.entries:
+            # The set has no copy of the key before its first backup, and nothing verifies it.
+            await repository.check_owner()
+            self._is_closed = await self._repair.read_key() is None
+        if self._is_closed:
+            await repository.start_over()
 
     async def review_backup(self, snapshot_id: str) -> Callable[[BackupSet], BackupSet]:
         """Check the first backup after damage; return the change for what it has healed.

@@ -1401,6 +1401,7 @@ export interface Target {
   IsRestored: boolean;
   Cluster: BackupSet | null;
   DrillSchedule: string;
+  Former: string[];
 }
 
 export interface Targets {

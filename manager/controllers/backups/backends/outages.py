@@ -31,6 +31,10 @@ class Retrier:
         """Show waits in the present job's `Activity`. `confirm` raises if that has to end."""
         self._is_enabled, self._confirm, self._activity = is_enabled, confirm, get_activity()
 
+    def disable(self) -> None:
+        """Let all further errors stand."""
+        self._is_enabled = False
+
     async def run(
         self, request: Callable[[], Awaitable[_T]], can_repeat: Callable[[], bool] = lambda: True
     ) -> _T:
@@ -70,7 +74,7 @@ class RetryingBackend:
 
     def __init__(self, backend: Backend, retrier: Retrier) -> None:
         """Pass all operations on; each of them may be repeated."""
-        self._backend, self._retry = backend, retrier.run
+        self._backend, self._retrier, self._retry = backend, retrier, retrier.run
         self.chunk_bytes = backend.chunk_bytes
         self.may_be_full = False
 
@@ -103,6 +107,8 @@ class RetryingBackend:
             return self._backend.write(path, size, take())
 
         await self._retry(partial(self._add, attempt), lambda: is_untouched)
+        if not await self.can_sync():  # An outage may be a power cut, which takes this file.
+            self._retrier.disable()
 
     async def delete(self, path: str, *, is_synced: bool = True) -> None:
         """Delete a file if it exists."""

@@ -9,6 +9,8 @@ from types import SimpleNamespace
 from unittest import mock
 
 from disk import jobthread
+from manager.controllers.backups import rclone
+from manager.controllers.backups.backends.base import describe_failure
 from manager.controllers.storage.s3client import S3Client
 from proto.world import get_world
 from tests.sim.cluster.models.files import read_tree
@@ -17,6 +19,7 @@ from tests.sim.cluster.models.sftp import HOST_KEY, serve_sftp
 from tests.sim.cluster.outside import Outage
 from tests.support.buckets import ACCESS_KEY, SECRET_KEY
 
+OTHER_ADDRESS = "/proc/self/cwd/other-backups"
 _SSH_KEY = "-----BEGIN EC PRIVATE KEY-----\nAAAA\n-----END EC PRIVATE KEY-----\n"
 ADDRESSES = {
     # The path is stored and backed up, so it must not differ from run to run.
@@ -38,24 +41,31 @@ class _DaemonDict(UserDict):
 
 
 class Target:
-    """`address` has the URL and the flags for it, with files in the working directory."""
+    """`address` has the URL and the flags for it, with files in the working directory.
+
+    `capacity_bytes` limits the size of all files together, unless it is None.
+    """
 
     def __init__(self, cluster, kind):
         self._root, self._s3 = cluster.root, get_s3(cluster)
         self._directory, self._bucket = self._root / "backups", {}
         self._s3.buckets["backups"], self.address = self._bucket, ADDRESSES[kind]
         self.outage = self._s3.outage if kind == "s3" else Outage(cluster.loop)
+        self.capacity_bytes, self._open_backend = None, rclone._open_backend
         self.programs = self._s3.programs | {"ssh": partial(serve_sftp, self._root, self.outage)}
 
     @contextlib.contextmanager
     def install(self):
         self._directory.mkdir()
+        (self._root / OTHER_ADDRESS.rpartition("/")[2]).mkdir()
         texts = {"nas.key": _SSH_KEY, "nas.hosts": HOST_KEY, "s3.key": SECRET_KEY}
         for name, text in texts.items():
             (self._root / name).write_text(text)
         clients = defaultdict(S3Client)
         models = {
             "rclone.shutil": SimpleNamespace(which=str),
+            "rclone._open_backend": self._limit_backend,
+            "reserve.room.RESERVE_FILE_BYTES": 1 << 16,
             "backends.durability._written_at": _DaemonDict(),
             "backends.files._uploading": set(),
             "backends.local.jobthread": SimpleNamespace(
@@ -68,6 +78,21 @@ class Target:
             for name, model in models.items():
                 stack.enter_context(mock.patch(f"manager.controllers.backups.{name}", model))
             yield
+
+    def _limit_backend(self, *arguments):
+        backend = self._open_backend(*arguments)
+        write = backend.write
+
+        async def write_if_it_fits(path, size, pieces):
+            if self.capacity_bytes is not None and self.measure_size() + size > self.capacity_bytes:
+                raise describe_failure(f"cannot write {path}: no space left on device")
+            await write(path, size, pieces)
+
+        backend.write = write_if_it_fits
+        return backend
+
+    def measure_size(self):
+        return sum(map(len, self.read_files("").values()))
 
     async def _use_mount(self, job):
         if await self.outage.refuses():

@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from tests.sim.cluster.data.database import read_writes
 from tests.sim.cluster.data.history import is_one_moment
 from tests.sim.cluster.data.rehearsal import rehearse_recovery
-from tests.sim.cluster.data.targets import ADDRESSES, Target
+from tests.sim.cluster.data.targets import ADDRESSES, OTHER_ADDRESS, Target
 from tests.sim.cluster.data.user import VolumeUser
 from tests.sim.cluster.models.restic import Restic
 from tests.sim.cluster.outside import Outage
@@ -66,6 +66,9 @@ class Backup(VolumeUser):
         "a dump is restored",
         "a restore fails",
         "a cluster is restored from its target",
+        "a backup outlasts an outage of its target",
+        "a full target is freed",
+        "a cluster returns to a former target",
     )
     refusals = (
         *("has no backup", "no consistent backup", "has expired meanwhile", "tasks resumed after"),
@@ -78,6 +81,7 @@ class Backup(VolumeUser):
         "backup-drill": _prepare(f"try backup-target drill {_DATA}"),
         "backup-repair": _prepare("damage corrupt /data/ 0", "try backup-target verify"),
         "backup-delete": _prepare(f"delete {_DATA} all"),
+        "backup-return": _prepare("leave", "rest", "set"),
     }
 
     @staticmethod
@@ -97,6 +101,7 @@ class Backup(VolumeUser):
                 f"try backup-target {job} {rng.choice(('', '-d'))}": 3,
                 f"set {rng.choice(_SETTINGS)}": 2,
                 f"outage target {Outage.draw_words(rng)}": 2,
+                f"outage target fails {rng.choice((40, 300, 700))}": 0.3,
                 f"outage commands {Outage.draw_words(rng)}": 1,
                 f"damage {rng.choice(('delete', 'corrupt'))} {rng.choice(_FILES)} {number}": 4,
                 f"skip {rng.choice((1, 1, 25, 170))}": 1,
@@ -186,6 +191,64 @@ class Backup(VolumeUser):
 
     def do_set(self, *flags):
         return self.run(f"backup-target set {self.target.address} {' '.join(flags)}")
+
+    def do_leave(self):
+        """Set another target. The next `set` returns, unless a volume was backed up meanwhile."""
+        self._await_jobs()
+        return self.run(f"backup-target set {OTHER_ADDRESS} --force")
+
+    def _await_jobs(self):
+        for _ in range(40):
+            self.cluster.wait(6)  # The next job may not be queued yet.
+            if "[job" not in self.run("backup-target inspect").output:
+                return
+
+    def _list_ids(self):
+        return {
+            (name, row["ID"])
+            for name in _VOLUMES
+            for row in self.list_rows(f"volume backups {name}")
+        }
+
+    def _have_bad_day(self):
+        days = self._outlast_outage, self._free_full_target, self._return_to_target
+        if (day := self.rng.randrange(8)) < len(days) and not self._is_relocated:
+            days[day]()
+
+    def _outlast_outage(self):
+        before = self._list_ids()
+        self.insist(self.run(f"volume backup -d {_DATA}"))
+        self.cluster.wait(self.rng.uniform(0, 5))
+        self.target.outage.begin("fails", 300)
+        self.cluster.wait(300)
+        self._await_jobs()
+        if _DATA not in dict(self._list_ids() - before):
+            self.cluster.violate("an outage of five minutes fails a backup")
+        self.cluster.reach("a backup outlasts an outage of its target")
+
+    def _free_full_target(self):
+        self.insist(self.do_take(_DATA))
+        self._await_jobs()
+        self.target.capacity_bytes = self.target.measure_size()
+        oldest = self.list_rows(f"volume backups {_DATA}")[-1]["ID"]
+        self.insist(self.run(f"volume rm-backups -f --id {oldest} {_DATA}"))
+        self._await_jobs()
+        if self.target.read_files(f"/snapshots/{oldest}"):
+            self.cluster.violate(f"a full target keeps a deleted backup: {oldest}")
+        self.target.capacity_bytes = None
+        self.cluster.reach("a full target is freed")
+
+    def _return_to_target(self):
+        before = self._list_ids()
+        self.insist(self.do_leave())
+        self.insist(self.do_take(_DATA))
+        self._await_jobs()
+        self.insist(self.do_set("--force"))
+        if self._list_ids() != before:
+            self.cluster.violate("a former target has other backups than it was left with")
+        self.insist(self.do_copy(_LOG, 0, self.rng.choice(list(self.cluster.hosts))))
+        self.insist(self.run("backup-target run"))
+        self.cluster.reach("a cluster returns to a former target")
 
     def do_reset(self):
         self.run("backup-target rm")
@@ -339,6 +402,7 @@ class Backup(VolumeUser):
                 self.insist(self.run("backup-target drill --identity first.key"))
             case 3 if not self._is_relocated:
                 self._restore_removed()
+        self._have_bad_day()
         is_aged = self._rehearsal == "aged" or (self._rehearsal and self.rng.random() < 0.6)
         if is_aged and not self._is_relocated:
             self._outdate_state()

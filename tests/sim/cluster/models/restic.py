@@ -105,6 +105,8 @@ class _Command:
 
     async def _load_snapshot(self, name):
         """Return a snapshot, and the blobs of its files."""
+        if len(name) < 64:
+            (name,) = (n for n in await self._repository.list("snapshots") if n.startswith(name))
         snapshot = await self._repository.load(f"snapshots/{name}")
         tree = msgspec.json.decode(await self._repository.load_blob(snapshot["tree"]))
         return snapshot, {node["name"]: node["content"][0] for node in tree["nodes"]}
