@@ -19,6 +19,7 @@ from proto.volumes.backupwire import (
     RECOVERY_PATH,
     STATUS_PATH,
     TARGET_PATH,
+    TRIAL_SECONDS_MAX,
     VOLUMES_PATH,
     Coverage,
     DrillSpec,
@@ -52,13 +53,16 @@ def _describe_choice(_request: web.Request, choice: VolumeChoice) -> Mapping[str
     return {key: text for key, text in given.items() if text}
 
 
-def _configure(method: str, path: str, handler: Handler, doc: Doc) -> Route:
+def _configure(
+    method: str, path: str, handler: Handler, doc: Doc, extra_seconds: float = 0.0
+) -> Route:
     return Route(
         *(method, f"{TARGET_PATH}{path}", call_late(handler), "backup.configure", SWARM),
         place=Place.LEADER,
         retry=Kind.REPEATABLE,
         body=Body(body_decoder(TargetSpec), _BODY_BYTES_MAX) if doc.request else Body(),
         doc=doc,
+        extra_seconds=extra_seconds,
     )
 
 
@@ -86,6 +90,7 @@ ROUTES = (
     _configure(
         *("POST", "", engine.backups.target.set_target),
         Doc("Test and set the backup target.", request=TargetSpec, response=Coverage),
+        TRIAL_SECONDS_MAX,
     ),
     _configure(
         *("DELETE", "", engine.backups.target.remove),

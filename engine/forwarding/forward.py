@@ -46,7 +46,6 @@ from proto.ids import NodeID, new_id
 from proto.images.trust import REVIEW_SECONDS_MAX
 from proto.json_text import JsonError, decode_json
 from proto.sessions.managers import ManagerPeer
-from proto.volumes.backupwire import TARGET_PATH, TRIAL_SECONDS_MAX
 
 # Source: moby daemon/cluster/cluster.go (swarmRequestTimeout).
 PAUSE_SECONDS_MAX = 20.0
@@ -274,13 +273,12 @@ async def _answer_here(
 
 
 def _answer_seconds(request: web.Request) -> float:
-    """Give the leader time to read a repository, to test a target, or to check images."""
-    if declared(request).path == TARGET_PATH:
-        return ANSWER_SECONDS_MAX + TRIAL_SECONDS_MAX
+    """Give the leader time for slow work, such as checking images if there is a policy."""
     if declared(request).path == REVIEW_PATH:
         return ANSWER_SECONDS_MAX + READING_SECONDS_MAX
     is_reviewed = declared(request).action in _REVIEWED and has_policies(request)
-    return ANSWER_SECONDS_MAX + (REVIEW_SECONDS_MAX if is_reviewed else 0.0)
+    extra_seconds = REVIEW_SECONDS_MAX if is_reviewed else declared(request).extra_seconds
+    return ANSWER_SECONDS_MAX + extra_seconds
 
 
 def _is_for_joining(request: web.Request) -> bool:

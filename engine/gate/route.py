@@ -123,6 +123,7 @@ class Route(msgspec.Struct, frozen=True):
         reaches_nodes: whether a manager sends it to the node that `NODE_PARAMETER` names.
         is_stream: whether the response may last as long as the client likes. Like an upload, it
             does not count towards the limit of requests in progress.
+        extra_seconds: how much longer than usual a manager waits for the leader's response.
     """
 
     method: str
@@ -146,6 +147,7 @@ class Route(msgspec.Struct, frozen=True):
     aliases: tuple[str, ...] = ()
     reaches_nodes: bool = False
     is_stream: bool = False
+    extra_seconds: float = 0.0
 
     def __post_init__(self) -> None:
         """Reject a declaration that is incomplete or contradicts itself."""
