@@ -132,7 +132,7 @@ OTHERS = (
     Suite(
         "machines",
         _paths(_PACKAGE, "ansible tools/repository tools/system tests/long/machines"),
-        pages=("docs/tutorial.md", "node/install/README.md"),
+        pages=("docs/access.md", "docs/tutorial.md", "node/install/README.md"),
         programs=CONDA,
         ignored=("tests/long/machines/test_pythons.py",),
     ),

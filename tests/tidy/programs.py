@@ -25,6 +25,7 @@ _BUILTINS = frozenset(
     test trap true umask unset""".split()  # noqa: SIM905
 )
 _OURS = re.compile(r"swarmd?|python3|scheduled-backup|db_\w+|log_\w+_msg|status_of_proc")
+_SCRIPT = re.compile(r"\$([@({0-9]|[A-Z].*[;|]|root)|sh -c ")
 _INNERMOST = re.compile(r"\$\(\([^()]*\)\)|\$\(((?:'[^']*'|[^()'])*)\)")
 _TOKEN = re.compile(
     r"""(?P<ignored>\#.*|\d*[<>]+&?\s*(?:"[^"]*"|[^\s;|&()])+)
@@ -124,8 +125,6 @@ def list_module_commands(module):
             commands += [[word] for word in words if word in MOVERS]
             if words and words[0] in LIST["coreutils"]:
                 commands.append(words)
-        elif node not in skipped and re.search(
-            r"\$[@({\w](?<!\$_)|sh -c ", text := _read_text(node)
-        ):
+        elif node not in skipped and _SCRIPT.search(text := _read_text(node)):
             commands += list_script_commands(re.sub(r"^[\w.]+=(?=\w*sh -c)", "", text))
     return commands
