@@ -60,6 +60,8 @@ WantedBy=sysinit.target
 END
 chroot "$1" systemctl --quiet enable lab-seed.service systemd-networkd.service
 chroot "$1" systemctl --quiet mask apt-daily.timer apt-daily-upgrade.timer e2scrub_reap.service
+# qemu always loads the initramfs of this tree, and building another takes minutes under emulation.
+echo update_initramfs=no >>"$1/etc/initramfs-tools/update-initramfs.conf"
 echo '/dev/vda / ext4 defaults 0 0' >"$1/etc/fstab"
 rm -f "$1"/etc/ssh/ssh_host_* "$1/etc/hostname"
 """
