@@ -1,19 +1,16 @@
-"""An arm64 VM is installed by the README's steps, and works for an x86-64 manager.
+"""An arm64 VM with the arm64 package works for an x86-64 manager: `make vm-arm64`.
 
+The lab installs the package while it builds the disk. The arm64 apt, the package's scripts and its
+Python run under qemu's user-mode emulator there, which is several times faster than a VM.
 These tests have a lab of their own. With SWARM_VM_LAB=NAME it is NAME-arm, and stays up.
 """
 
-import os
-import re
-
 import pytest
 
-from lab.lab import known_names
-from tests.long.vm.cluster import APT, HOSTS, MESH_PORT, Cluster, eventually, on_both
-from tests.support import needs
-from tests.support.labnames import own_name, remove_leftovers
+from tests.long.vm.cluster import HOSTS, MESH_PORT, eventually, on_both, open_lab, read_kept_name
 
 MACHINES = {"m1": "x86_64", "w1": "aarch64"}
+TASK_PORT = 8082
 FILES = {
     "Dockerfile": "FROM web:1\nRUN uname -m >/www/index.html\n",
     "compose.yml": f"""
@@ -38,25 +35,9 @@ END
 @pytest.fixture(scope="module")
 def mixed():
     """The cluster. Each node has `web:1` for its own architecture."""
-    needs.root()
-    remove_leftovers()
-    kept = os.environ.get("SWARM_VM_LAB")
-    lab = Cluster(f"{kept}-arm" if kept else own_name("arm"))
-    if lab.name not in known_names():
-        options = ["--vm", "--accel=tcg", "--arch=amd64,arm64", "--no-install"]
-        if packages := os.environ.get("SWARM_PACKAGES"):
-            options.append(f"--package={packages}")
-        lab.lab("up", "--managers=1", "--workers=1", *options, seconds=7200)
-    try:
-        if lab.host("w1").daemon_status() == "no daemon":
-            install = f"{APT} update; {APT} install ./swarm-orchestrator_*.deb"
-            on_both(lambda host: lab.sh(host, install))
-            lab.sh("w1", re.search(r"swarm join --token .*", lab.sh("m1", "swarm init"))[0])
-            on_both(lambda host: lab.sh(host, "swarm image load --input images/web.tar"))
+    options = ("--arch=amd64,arm64", "--managers=1", "--workers=1")
+    with open_lab("arm", *options, kept=read_kept_name("-arm")) as lab:
         yield lab
-    finally:
-        if not kept:
-            lab.lab("down")
 
 
 def test_arm64_node_joins_an_x86_manager(mixed):
@@ -73,6 +54,19 @@ def test_arm64_node_joins_an_x86_manager(mixed):
     assert mixed.sh("w1", "systemctl --failed --no-legend") == ""
     found = on_both(lambda host: {check["What"] for check in mixed.complaints(host)})
     assert found["w1"] <= found["m1"]
+
+
+def test_task_on_the_arm64_node_answers_through_both_nodes(mixed):
+    """The manager's routing mesh forwards the request to it."""
+    create = ("service", "create", "--detach", "--no-resolve-image", "--name=machine")
+    options = ("--constraint=node.hostname==w1", f"--publish={TASK_PORT}:80")
+    serve = "uname -m >/www/index.html; exec httpd -f -p 80 -h /www"
+    mixed.swarm("m1", *create, *options, "--init", "web:1", "sh", "-c", serve)
+    try:
+        addresses = [mixed.host(host).address for host in HOSTS]
+        eventually(lambda: [mixed.fetch(ip, TASK_PORT) for ip in addresses], ["aarch64\n"] * 2)
+    finally:
+        mixed.swarm("m1", "service", "rm", "machine")
 
 
 def test_compiled_modules_of_the_arm64_package_load(mixed):
