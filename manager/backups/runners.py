@@ -30,15 +30,18 @@ from proto.objects import (
     ownership_of,
 )
 from proto.services.choices import BACKUP_CHECK_LABEL
+from proto.states import TaskState
+from proto.volumes.backuplabels import RESTORE_LABEL
 
 
 class Runner(NamedTuple):
-    """A service with the template that serves; `check` is "" if the volume has none."""
+    """A service with the template that serves; a command is "" if the volume has none."""
 
     service: Service
     task: TaskSpec
     slot: int
     check: str = ""
+    restore: str = ""
 
 
 def _list_runners(view: View, row: BackupSet) -> list[Runner]:
@@ -65,13 +68,26 @@ def find_runner(view: View, row: BackupSet) -> Runner | None:
         is_reader = all(mount.read_only for mount in mounts)
         is_brief = service.is_one_off or is_job(service.spec.mode)
         rank = (is_reader, is_brief, not declared, service.spec.name)
-        found.append((rank, runner._replace(check=check)))
+        restore = _choose_restore_command(view, row, service, mounts)
+        found.append((rank, runner._replace(check=check, restore=restore)))
     return min(found, key=lambda pair: pair[0])[1] if found else None
+
+
+def _choose_restore_command(
+    view: View, row: BackupSet, service: Service, mounts: list[Mount]
+) -> str:
+    """A service's labels reach the volume when a task starts, which may need this very restore."""
+    is_labelled = not row.is_awaited and any(
+        task.node_id == row.node_id and task.status.state is task.desired_state is TaskState.RUNNING
+        for task in view.tasks.find("service_id", service.id)
+    )
+    declared = max(mount.volume_labels.get(RESTORE_LABEL, "") for mount in mounts).strip()
+    return (row.restore_command or declared) if is_labelled else (declared or row.restore_command)
 
 
 def find_replay_path(row: BackupSet, runner: Runner | None) -> str:
     """Return where a service writes to the volume; "" if it cannot replay a dump of it."""
-    mounts = list_mounts(row, runner) if runner and row.restore_command else []
+    mounts = list_mounts(row, runner) if runner and (runner.restore or row.restore_command) else []
     return next((mount.target for mount in mounts if not mount.read_only), "")
 
 

@@ -25,6 +25,7 @@ from proto.objects import (
     BackupJob,
     BackupSet,
     Driver,
+    HealthConfig,
     Mount,
     Placement,
     ResourceRequirements,
@@ -37,6 +38,9 @@ from proto.states import TaskState
 from scheduler import volumes_on_nodes
 from worker.backups.messages import name_staging_volume
 from worker.copying.volumes import UNSCHEDULED
+
+_NEVER_UNHEALTHY = 2**31 - 1
+"""The retries of a helper's health check, which may read the data that the command replaces."""
 
 
 def stop_tasks(
@@ -93,7 +97,7 @@ def choose_replay(view: View, job: BackupJob, source: BackupSet) -> tuple[Backup
         source,
     ):
         if (runner := find_runner(view, row)) and find_replay_path(row, runner):
-            return row, runner
+            return replace(row, restore_command=runner.restore), runner
     raise PreconditionError(
         "this backup is a dump, which is restored in a task of the volume's service: deploy that "
         "service first, with the volume's labels"
@@ -128,8 +132,10 @@ def add_helper(tx: Transaction, job_id: str, node_id: NodeID, runner: Runner) ->
     if (node := tx.nodes.get(node_id)) is None:
         raise PreconditionError("the node is not in the cluster any more")
     name, task = name_staging_volume(job_id), expand_templates(runner, node, TaskID(job_id))
+    health = replace(task.container.healthcheck or HealthConfig(), retries=_NEVER_UNHEALTHY)
     template = replace(
         task,
+        container=replace(task.container, healthcheck=health),
         placement=Placement(constraints=(f"node.id=={node_id}",)),
         resources=ResourceRequirements(limits=task.resources.limits),
         restart=RestartPolicy(condition=RestartCondition.NONE),

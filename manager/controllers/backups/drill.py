@@ -225,7 +225,8 @@ def _build_order(view: View, sources: Sequence[Source], runner: Runner | None) -
     first = sources[0]
     is_dump = first.entry.method == DUMP
     only_reads = not plans.can_restore(view, *first)
-    command = first.row.restore_command if is_dump else ""
+    restore = runner.restore if runner else first.row.restore_command
+    command = restore if is_dump else ""
     check = runner.check if runner and not only_reads else ""
     copies = tuple(
         m.RestoreBackup(

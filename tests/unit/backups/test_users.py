@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from manager.backups import tasks
 from proto.errors import PreconditionError
 from proto.objects import BackupJob, BackupSet, Mount, Ownership, Service, VolumeUser
+from proto.states import TaskState
 from tests.unit.access.conftest import BANK, SHOP, spec_of
 from tests.unit.backups.test_decisions import place_awaited, recover
 
@@ -66,3 +67,23 @@ def test_dump_is_restored_in_a_service_that_is_deployed_afterwards(story):
         find_replaying(story, set_id)
     story.put(Service(id="third", spec=build_spec("db", SHOP)))
     assert find_replaying(story, set_id) == "third"
+
+
+@pytest.mark.parametrize(
+    ("situation", "command"), [("running", "load"), ("stopped", "fixed"), ("awaited", "fixed")]
+)
+def test_restore_command_can_be_corrected_without_a_running_task(story, situation, command):
+    """While a task runs, the volume's own label is the newer one."""
+    set_id = story.deploy_volume("db", collection=SHOP, labels=DUMP)
+    story.add_backup(set_id, method="dump")
+    if situation == "stopped":
+        for task in story.view.tasks.find("service_id", "db"):
+            story.put(replace(task, desired_state=TaskState.SHUTDOWN))
+    elif situation == "awaited":
+        recover(story, story.view)
+    labels = DUMP | {"swarm.backup.restore": "fixed"}
+    mounts = (Mount(source="db", target="/data", volume_labels=labels),)
+    spec = spec_of("db", task={"ownership": Ownership(collection=SHOP)}, mounts=mounts)
+    story.change(Service, "db", spec=spec)
+    job = BackupJob(id="job", kind="restore", node_id="new", name="db")
+    assert tasks.find_replay(story.view, job, story.get(set_id))[0] == command
