@@ -18,8 +18,9 @@ _PATH = "PATH=/usr/lib/postgresql/15/bin:/usr/bin:/bin"
 # As in the official image, a temporary server without TCP does not count as ready.
 _POSTGRES = """#!/bin/sh
 set -eu
-export PGDATA=/var/lib/postgresql/data
-mkdir -p /var/run/postgresql
+export PGDATA=/var/lib/postgresql/18/docker
+if mountpoint -q /var/lib/postgresql/data; then echo "mount /var/lib/postgresql" >&2; exit 1; fi
+mkdir -p $PGDATA /var/run/postgresql
 chown postgres $PGDATA /var/run/postgresql
 chmod 700 $PGDATA
 if [ ! -s $PGDATA/PG_VERSION ]; then
@@ -49,9 +50,9 @@ def _make_registry(directory):
     registry, archive = MockRegistry(), directory / "root.tar"
     pack = partial(gzip.compress, compresslevel=1)
     make_image(archive, ["postgresql-15"], programs={"start": _POSTGRES}, users={"postgres": 999})
-    volumes = {"/var/lib/postgresql/data": {}}
+    volumes = {"/var/lib/postgresql": {}}
     config = {"Env": [_PATH], "Cmd": ["/start"], "StopSignal": "SIGINT", "Volumes": volumes}
-    registry.image("17", [archive.read_bytes()], config, pack=pack)
+    registry.image("18", [archive.read_bytes()], config, pack=pack)
     files = {"bin/pip": _PIP, "usr/lib/python3/dist-packages/usercustomize.py": _FIND_LIBPQ}
     make_image(archive, ["python3-psycopg", "libpq5"], programs=files)
     registry.image("3.13-slim", [archive.read_bytes()], {"Env": [_PATH]}, pack=pack)
@@ -61,7 +62,7 @@ def _make_registry(directory):
 
 @contextlib.contextmanager
 def run_mirror(lab, directory):
-    """Serve `postgres:17` and `python:3.13-slim`, which are made of Debian's packages."""
+    """Serve `postgres:18` and `python:3.13-slim`, which are made of Debian's packages."""
     switch = SimpleNamespace(init_pid=lab.switch().pid)
     with _make_registry(directory).serving(listener_in(switch, PORT)):
         yield
