@@ -20,7 +20,14 @@ _PACKAGES = {
     "redis": "redis-server",
     "sqlite": "sqlite3",
 }
-_HEADINGS = {"postgres": "PostgreSQL", "mariadb": "MariaDB", "redis": "Redis", "sqlite": "SQLite"}
+_HEADINGS = {
+    "postgres": "PostgreSQL",
+    "mariadb": "MariaDB",
+    "mysql": "MySQL",
+    "one database": "One database of MariaDB or MySQL",
+    "redis": "Redis",
+    "sqlite": "SQLite",
+}
 _VARIABLES = (
     "PATH=/usr/lib/postgresql/15/bin:/usr/sbin:/usr/bin:/bin",
     f"POSTGRES_USER={POSTGRES_USER}",
@@ -69,7 +76,7 @@ def read_recipe(kind, name="backups"):
     """Return the labels of the volume in a section of the manual."""
     page = (HERE.parents[2] / f"docs/{name}.md").read_text()
     found = re.search(
-        rf"^### {_HEADINGS[kind]}\n\n```yaml\n(.*?)^```", page, re.MULTILINE | re.DOTALL
+        rf"^### {_HEADINGS[kind]}\n.*?^```yaml\n(.*?)^```", page, re.MULTILINE | re.DOTALL
     )
     return yaml.safe_load(found[1])["volumes"]["db"]["labels"]
 
