@@ -38,6 +38,7 @@ from manager.store.replicated import is_up
 from proto.channel.messages import Progress
 from proto.errors import (
     NotLeaderError,
+    PreconditionError,
     ResourceExhaustedError,
     RuntimeFailedError,
     UnavailableError,
@@ -122,10 +123,17 @@ class Drill(Work):
             if is_up(self._store.view(), node.id):
                 await self._ask_node(node)
                 return
-            if clock.monotonic() >= deadline:
+            if clock.monotonic() >= deadline or (self.job.is_manual and self._has_node(row)):
                 return
             self._report(Progress(f"waiting for node {node.name}"))
             await asyncio.sleep(1)
+
+    def _has_node(self, row: BackupSet) -> bool:
+        """Tell whether another node can take the copy, so that the user need not wait."""
+        try:
+            return bool(plans.list_nodes(self._store.view(), row))
+        except PreconditionError:
+            return False
 
     async def _drill_state(self, repository: Repository, records: Sequence[BackupSet]) -> str:
         storage, services = repository.storage, self._context.services
