@@ -7,7 +7,7 @@ import pytest
 from tests.long.machines.conftest import _root, keyring
 from tests.long.machines.test_installer import serve
 from tests.long.machines.test_packages import lab, test_the_life_of_an_installation
-from tests.long.machines.whole import build_package, whole_lab
+from tests.long.machines.whole import build_package, eventually, whole_lab
 
 __all__ = ["_root", "keyring", "lab", "test_the_life_of_an_installation"]
 
@@ -46,12 +46,14 @@ def test_the_installer_and_the_units_lead_to_a_backup(keyring, suite, tmp_path):
         assert machines.nodes("m1") == [("m1", "Ready", True), ("w1", "Ready", False)]
 
         shell("swarm image load -i /root/images/web.tar; swarm backup-key /root/key")
-        run = "swarm run --rm --network none --volume data:/data web:1 sh -c"
-        shell(f"{run} 'echo kept >/data/note'; mkdir /srv/backups")
+        options = "--name db --init --constraint node.role==manager --mount src=data,dst=/data"
+        shell(f"timeout 120 swarm service create {options} web:1 sleep 1d")
+        shell("swarm exec db sh -c 'echo kept >/data/note'; mkdir /srv/backups")
         shell("swarm backup-target set /srv/backups --recipient /root/key.pub")
-        shell("timeout 120 swarm volume backup data")
-        shell(f"{run} 'rm /data/note'; timeout 120 swarm volume restore data")
-        assert shell(f"{run} 'cat /data/note'") == "kept\n"
+        shell("timeout 300 swarm backup-target run")
+        shell("swarm exec db rm /data/note; timeout 300 swarm volume restore data")
+        read = "swarm exec db cat /data/note || true"
+        eventually(lambda: shell(read) == "kept\n", "the task has the restored file")
         assert "SWMTKN" in shell("systemctl reload swarmd; swarm join-token -q worker")
 
 
