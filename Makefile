@@ -238,7 +238,8 @@ registry-peers: setup
 
 ## Backups to SeaweedFS, MinIO, OpenSSH and mock providers; the database recipes
 backup-peers: setup
-	$(PY) -m pytest -rs tests/long/restores/test_providers.py tests/long/restores/test_targets.py tests/long/restores/test_recipes.py tests/long/restores/test_checks.py
+	$(PY) -m pytest -rs tests/long/restores/test_providers.py tests/long/restores/test_targets.py tests/long/restores/test_recipes.py tests/long/restores/test_checks.py \
+		tests/long/restores/test_entrypoints.py
 
 ## Stacks from git with Gitea and OpenSSH, and through changes of the leader
 git-peers: setup
