@@ -12,6 +12,10 @@ FULL_ADVICE = (
     "if it is full, delete backups with swarm volume rm-backups, or lower the label "
     "swarm.backup.keep"
 )
+NO_RESERVE_ADVICE = (
+    "if it is full, its reserve is used up too: free a few MB there, or delete all backups of a "
+    "volume, which needs no space"
+)
 RESERVE_FILE_BYTES = 4 << 20
 _REPACK_SHARE, _REPACK_BYTES_MAX = 0.04, 128 << 20
 _PACK_BYTES = 24 << 20

@@ -229,10 +229,14 @@ def mark_restored(tx: Transaction) -> None:
     _forget_snapshots(tx)
 
 
+def find_recipient(records: Sequence[BackupSet]) -> str:
+    """Return the recipient of the newest of some records; "" for those of version 0.2."""
+    return next((row.recipient for row in records if row.recipient), "")
+
+
 def adopt_recipient(tx: Transaction, records: Sequence[BackupSet]) -> None:
     """Go on with the key of the newest record; that of an earlier state may be discarded."""
-    target = get_target(tx)
-    recipient = next((row.recipient for row in records if row.recipient), "")
+    target, recipient = get_target(tx), find_recipient(records)
     if target is not None and recipient:
         tx.update(replace(target, recipient=recipient))
 

@@ -127,6 +127,8 @@ async def _set_target(store: Store, links: BackupLinks, spec: TargetSpec) -> Non
                 await write_marker(storage, keys)
         if is_directory:
             await _check_managers(store, links, path, keys)
+    if left is not None:  # A visit must not give one target's backups to the key of another.
+        recipient = spec.recipient or settings.find_recipient(left.records) or recipient
     target = replace(
         target,
         recipient=recipient,

@@ -42,6 +42,7 @@ class JointBackup(Work):
         self._members: dict[str, BackupJob] = {}
         self._repositories: dict[str, Repository] = {}
         self._errors: dict[str, str] = {}
+        self._pruned: set[str] = set()
 
     @override
     async def run(self) -> None:
@@ -69,22 +70,24 @@ class JointBackup(Work):
         wanted = [name for name, job in self._members.items() if jobs.is_wanted(view, job, started)]
         order = m.TakeBackups(tuple(orders.values()), tuple(wanted or orders))
         snapshots = await self._take_snapshots(node, order, started) if orders else {}
+        if await self._make_room_for_failed():
+            return  # All jobs stay open, and run again to share a moment.
         # A job that a user waits for ends last, so that it can report on the others.
         for name in sorted(snapshots, key=lambda name: self._members[name].is_manual):
             with self._note_error(name):
                 await self._record(orders[name], snapshots)
-        if not await self._make_room_for_all():  # Otherwise the rest stays open, and runs next.
-            await self._end_rest()
+        await self._make_room_for_failed()
+        await self._end_rest()
 
-    async def _make_room_for_all(self) -> bool:
-        """If the target is full, prune each volume's backups; tell whether that has helped."""
-        repositories, has_room = self._repositories, False
-        full = [name for name in self._errors if name in repositories]
-        full = [name for name in full if repositories[name].storage.backend.may_be_full]
-        for name in full:
-            self._errors[name] += f"; {FULL_ADVICE}"
-        for repository in repositories.values() if full else ():
-            has_room |= await self._make_room(repository)
+    async def _make_room_for_failed(self) -> bool:
+        """Prune the backups of the volumes that have not fitted; tell whether that has helped."""
+        has_room = False
+        for name, repository in self._repositories.items():
+            is_full = name in self._errors and repository.storage.backend.may_be_full
+            if is_full and name not in self._pruned:
+                self._pruned.add(name)
+                self._errors[name] += f"; {FULL_ADVICE}"
+                has_room |= await self._make_room(repository)
         return has_room
 
     @contextlib.contextmanager

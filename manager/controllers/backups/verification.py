@@ -6,6 +6,7 @@ Damage is a result, and is stored in the set. Whatever is raised says nothing ab
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -15,6 +16,7 @@ from manager.controllers.backups.keyfiles import find_lost_key_files
 from manager.controllers.backups.layout import STATES
 from manager.controllers.backups.repair import Findings, Repair
 from manager.controllers.backups.repository import Repository
+from manager.controllers.backups.reserve import run_with_reserve
 from manager.controllers.backups.statereader import extract_state, read_copy
 from proto.channel.messages import Progress
 from proto.errors import RuntimeFailedError
@@ -60,7 +62,8 @@ class Verification:
         if self._may_write:
             if not self._is_closed:
                 await repository.copy_key_files()
-            await repository.commit(lambda row: row)  # This also replaces lost records.
+            commit = partial(repository.commit, lambda row: row)  # It also replaces lost records.
+            await run_with_reserve(repository.storage, commit)
             await repository.tidy_records()
             await self._copy_states(damaged or {})
         if error := repository.row.verify_error:

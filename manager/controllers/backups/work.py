@@ -16,7 +16,7 @@ from manager.backups.namesakes import describe_unused
 from manager.backups.placement import adopt_volume
 from manager.backups.requestfilter import Access
 from manager.backups.retention import apply_retention, reapply_retention
-from manager.backups.room import FULL_ADVICE
+from manager.backups.room import FULL_ADVICE, NO_RESERVE_ADVICE
 from manager.backups.runners import find_replay_path, list_subpaths
 from manager.backups.sets import read_policy
 from manager.controllers.backups.inventory import update_sets
@@ -393,7 +393,12 @@ class Work:
                 lambda row: damage.remove_entry(row, entry_id),
                 lambda tx: self._finish(tx, f"backup {entry_id[:12]} was deleted"),
             )
-            await run_with_reserve(repository.storage, commit)
+            try:
+                await run_with_reserve(repository.storage, commit)
+            except ProviderError as error:
+                if not repository.storage.backend.may_be_full:
+                    raise
+                raise ProviderError(f"{error.message}; {NO_RESERVE_ADVICE}") from error
             return
         await repository.delete_all()
 

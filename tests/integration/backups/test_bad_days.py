@@ -215,15 +215,37 @@ def test_full_target_is_freed_by_a_deletion_and_by_a_lower_keep(site):
         assert "no damage" in site.swarm("backup-target", "verify").stdout
 
 
+def test_volumes_of_one_task_share_a_moment_after_one_has_made_room(site):
+    """The other would have fitted. A verification needs no room."""
+    second = "source=pair-log,target=/log"
+    create_service(site.cluster, "pair", "w1", "", "--mount", second)
+    file = find_content(site.cluster, "w1", "pair-log") / "file"
+    for _ in range(3):
+        file.write_bytes(os.urandom(12 * MIB))
+        site.swarm("volume", "backup", "pair")
+    site.await_jobs()
+    site.fill()
+    assert "no damage" in site.swarm("backup-target", "verify").stdout
+    site.await_jobs()
+    site.fill()
+    os.truncate(filler := site.server.home / "filler", filler.stat().st_size - 2 * MIB)
+    file.write_bytes(os.urandom(12 * MIB))
+    site.cluster.docker("w1", "volume", "create", "--label", "swarm.backup.keep=last=1", "pair-log")
+    assert "together with pair-log" in site.swarm("volume", "backup", "pair").stdout
+    filler.unlink()
+    site.swarm("service", "rm", "pair")
+
+
 def test_cluster_returns_to_a_former_target_that_is_full(site):
-    """The backups of each are listed while it is set. The private key is not needed."""
+    """The backups of each are listed while it is set. Each keeps its recipient."""
     (other := site.directory / "other").mkdir()
     with site.run_service("left") as content:
         (content / "file").write_text("orders")
         site.swarm("backup-target", "run")
         site.await_jobs()
         site.fill()
-        site.swarm("backup-target", "set", other, "--force")
+        site.swarm("backup-key", other_key := site.directory / "other.key")
+        site.swarm("backup-target", "set", other, "--force", "--recipient", f"{other_key}.pub")
         (content / "file").write_text("mistake")
         site.swarm("backup-target", "run")
         site.await_jobs()
@@ -234,12 +256,15 @@ def test_cluster_returns_to_a_former_target_that_is_full(site):
         site.await_jobs()
         site.swarm("backup-target", "set", other, "--force")
         assert site.read_copy("left", "file") == b"mistake"
+        for record in other.glob("records/*"):
+            site.swarm("backup-target", "password", "--identity", other_key, record)
 
 
 def test_private_key_opens_no_target_of_another_cluster(site, tmp_path):
     """One key may serve both."""
     key = site.directory / "key"
-    site.swarm("backup-target", "set", tmp_path, "--force")
+    site.await_jobs()
+    site.swarm("backup-target", "set", tmp_path, "--force", "--recipient", f"{key}.pub")
     site.swarm("backup-target", "run")
     with run_cluster("other", 1, 0) as cluster:
         options = ("--recipient", f"{key}.pub", "--identity", key, "--force")
