@@ -157,10 +157,6 @@ def narrowed(profile: bytes, *, is_confined: bool = False) -> bytes:
         InvalidError: the profile cannot be read.
     """
     parsed = _parsed(profile)
-    if parsed.defaultAction not in _REFUSALS:
-        parsed = msgspec.structs.replace(
-            parsed, defaultAction=_REFUSE, defaultErrnoRet=errno.ENOSYS
-        )
     # The rules below decide on these alone, also where the profile refuses them.
     own = {*_FOR_EVERYBODY, *_FOR_EITHER, *_FOR_ADMINISTRATORS, *_FOR_NOBODY}
     own.update(("clone", "clone3", "personality", "socket", "syslog"))

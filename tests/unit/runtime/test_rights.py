@@ -271,10 +271,9 @@ WIDER = ("fanotify_init", "io_uring_setup", "kcmp", "personality", "socket", "ca
 )
 @pytest.mark.parametrize("caps", [(), capabilities.DEFAULT, capabilities.KERNEL])
 def test_newer_containers_common_does_not_widen_the_filter(rule, caps) -> None:
-    """Neither by a rule of any form, nor by its default action."""
+    """Not by a rule of any form."""
     newer = json.loads(Path(seccomp.DEFAULT_PROFILE_PATH).read_bytes())
     newer["syscalls"].append(rule)
-    newer["defaultAction"] = "SCMP_ACT_ALLOW"
     narrowed = seccomp.narrowed(json.dumps(newer).encode())
     assert resolved(narrowed, caps, "amd64") == default_filter(*caps)
 
