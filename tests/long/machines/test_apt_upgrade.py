@@ -1,4 +1,4 @@
-"""`apt upgrade` from release 0.2, whose package used the system's Python."""
+"""`apt upgrade` from the last release, and from 0.2, whose package used the system's Python."""
 
 import pytest
 
@@ -6,9 +6,11 @@ from tests.long.machines.publishing import ADD_SOURCE, SERVE, publish
 from tests.long.machines.whole import APT, PAGE, build_package, eventually, run, whole_lab
 from tests.support.mockregistry import MACHINE
 from tests.support.packages import ROOT
+from tests.support.releases import list_release_parameters
 
 pytestmark = pytest.mark.integration
-RELEASE = "de41b6a1"
+WITH_SYSTEM_PYTHON = "de41b6a1"
+COMMIT = "swarm version --format '{{.Server.GitCommit}}'"
 TASKS = "swarm service ps --format '{{.ID}} {{.DesiredState}}' web"
 # The old daemon starts its stand-in from this file while it stops.
 NOTE_MODULES = """
@@ -27,19 +29,22 @@ done </dev/null >/root/answers 2>&1 &
 """
 
 
-def build_release(suite, scratch):
-    """Return the package of the release, which is built once and kept."""
-    kept, pattern = ROOT / "dist/systems" / RELEASE, f"*~{suite}_{MACHINE}.deb"
+def build_release(release, suite, scratch):
+    """Return the package of a release, which is built once and kept."""
+    # Release 0.2 has a package for each suite.
+    suites, suffix = ("bookworm trixie", f"~{suite}") if release == WITH_SYSTEM_PYTHON else ("", "")
+    kept, pattern = ROOT / "dist/systems" / release, f"*{suffix}_{MACHINE}.deb"
     if not any(kept.glob(pattern)):
         run("git", "clone", "--quiet", "--no-checkout", ROOT, scratch)
-        run("git", "checkout", "--quiet", RELEASE, cwd=scratch)
-        run(scratch / "tools/deb", "bookworm trixie", kept)
+        run("git", "checkout", "--quiet", release, cwd=scratch)
+        run(scratch / "tools/deb", suites, kept)
     return next(kept.glob(pattern))
 
 
-def test_a_service_answers_throughout_the_upgrade(keyring, suite, tmp_path):
-    """Its only task is on the worker. Afterwards the system's Python can be removed."""
-    released = build_release(suite, tmp_path / "release")
+@pytest.mark.parametrize("release", list_release_parameters(WITH_SYSTEM_PYTHON))
+def test_a_service_answers_throughout_the_upgrade(keyring, release, suite, tmp_path):
+    """Its only task is on the worker. Afterwards the system's Python is not needed."""
+    released = build_release(release, suite, tmp_path / "release")
     with whole_lab("old", tmp_path, "--managers", 1, "--workers", 1, suite=suite) as lab:
         for host in ("m1", "w1"):
             lab.give_systemd(host)
@@ -59,10 +64,11 @@ def test_a_service_answers_throughout_the_upgrade(keyring, suite, tmp_path):
 
         lab.on("m1", REQUEST)
         for host in ("m1", "w1"):
+            assert lab.on(host, COMMIT).startswith(release[:7])
             lab.on(host, f"{APT} update; {APT} upgrade --with-new-pkgs")
             lab.on(host, f"{APT} autopurge -o APT::AutoRemove::SuggestsImportant=false")
             lab.on(host, "test -s /root/kept; test ! -e /usr/bin/python3")
-            assert "0.2.0" not in lab.on(host, "swarm version --format '{{.Server.Version}}'")
+            assert not lab.on(host, COMMIT).startswith(release[:7])
             assert len(lab.on(host, "ls -d /usr/lib/swarm/lib/python*").split()) == 1
             assert lab.on(host, "ls /usr/lib/swarm").split() == ["bin", "lib", "share", "ssl"]
             journal = lab.on(host, "journalctl -u swarmd")
