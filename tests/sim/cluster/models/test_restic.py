@@ -10,6 +10,7 @@ from unittest import mock
 import pytest
 
 from manager.backups.requestfilter import Access
+from manager.backups.targets import parse_location
 from manager.controllers.backups.backends import ssh
 from manager.controllers.backups.backends.files import FileBackend
 from manager.controllers.backups.backends.sftp import SFTPFileSystem
@@ -77,7 +78,8 @@ async def test_sftp_server_stores_lists_and_deletes(is_model, tmp_path):
     needs.program("rclone")
     command = ["rclone", "--config=/dev/null", "serve", "sftp", "--stdio", str(tmp_path)]
     model = partial(serve_sftp, tmp_path, Outage(asyncio.get_running_loop()))
-    storage, login = Storage(BackupTarget(url="/unused")), ssh.Login(None, "", "")
+    storage = Storage(BackupTarget(url="/unused"))
+    login = ssh.Login(parse_location("sftp://user@nas.example.com/top"), "", "")
     storage.backend = FileBackend(SFTPFileSystem(login), "/top")
     with (
         replace_programs({"rclone": model} if is_model else {}),
