@@ -19,6 +19,7 @@ from proto.objects import (
     BackupJob,
     BackupSet,
     LocalVolume,
+    ReplicatedMode,
     Service,
     Task,
     VolumeBinding,
@@ -59,6 +60,12 @@ def note_status(tx: Transaction, old: Task, new: Task) -> None:
         places = {row.id for row in _list_held(tx, service, bound)}
         if is_started and (places or _has_successor_elsewhere(tx, new)):
             continue
+        if (
+            not places
+            and new.desired_state > TaskState.RUNNING
+            and _is_shared_elsewhere(tx, service, bound)
+        ):
+            continue
         # A node may report a task long after its successor has started elsewhere.
         if is_started or (is_first and (new.desired_state <= TaskState.RUNNING or not places)):
             bind_slot(tx, service, bound)
@@ -77,6 +84,21 @@ def _has_successor_elsewhere(tx: Transaction, task: Task) -> bool:
         and other.node_id != task.node_id
         for other in tx.tasks.find("slot", (task.service_id, task.slot))
     )
+
+
+def _is_shared_elsewhere(tx: Transaction, service: Service, bound: BoundVolume) -> bool:
+    """Tell whether other services use a name only on other nodes; replicas have a volume each."""
+    mode = service.spec.mode
+    if not bound.slot or (isinstance(mode, ReplicatedMode) and mode.replicas > 1):
+        return False
+    nodes = {
+        row.node_id
+        for row in rows.list_named(tx, bound.volume.name)
+        if row.collection == bound.volume.collection
+        for user in rows.list_volume_users(tx, row)
+        if user.spec.name != service.spec.name and not is_job(user.spec.mode)
+    }
+    return bool(nodes) and bound.volume.node_id not in nodes
 
 
 def _join_sharers(tx: Transaction, service: Service, late: Task) -> None:
