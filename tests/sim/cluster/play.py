@@ -9,6 +9,7 @@ from functools import partial
 from typing import NamedTuple
 from unittest import mock
 
+from manager.alerts.rules.services import RECENT_SECONDS
 from manager.store import Store
 from proto.world import get_world
 from tests.sim.node.loop import START
@@ -215,6 +216,8 @@ class Player:
         cluster.settle(conformance.check_addresses, conformance.check_tasks)
         for feature in reversed(cluster.features.values()):
             feature.tear_down(cluster.find_leader().name)
+        # Three power cuts are a crash loop until the first of them is no longer recent.
+        cluster.settle(checks.check_alerts, seconds_max=RECENT_SECONDS)
         cluster.settle(checks.check_alerts, self._check_quiet, records.check_replicas)
         if names := cluster.require(manager, "service ls -q").split():
             cluster.require(manager, f"service rm {' '.join(names)}")
