@@ -79,10 +79,14 @@ def after_failure(
     error: str,
     reason: str,
     retry_seconds: float = 0.0,
+    is_account_lost: bool = False,
 ) -> AcmeRetry:
-    """Count a failure with these settings; `retry_seconds` is the server's `Retry-After`."""
+    """Count a failure with these settings; `retry_seconds` is the server's `Retry-After`.
+
+    A lost account is no failed validation, and the next attempt registers another.
+    """
     failures = retry.failures if retry.settings_version == settings.version else 0
-    steps = INTERRUPTED_SECONDS if reason == "unavailable" else REJECTED_SECONDS
+    steps = INTERRUPTED_SECONDS if reason == "unavailable" or is_account_lost else REJECTED_SECONDS
     backoff = 0 if retry_seconds and not failures else steps[min(failures, len(steps) - 1)]
     blocked_until = now + min(retry_seconds, RETRY_AFTER_SECONDS_MAX) if retry_seconds else 0.0
     return AcmeRetry(

@@ -65,6 +65,7 @@ def _retry(retry: AcmeRetry, job: Job, failed: Failed, now: float) -> AcmeRetry:
         error=printable(failed.message, ERROR_CHARACTERS_MAX),
         reason="rate_limited" if failed.is_rate_limit else reason,
         retry_seconds=failed.retry_seconds,
+        is_account_lost=failed.is_account_lost,
     )
 
 
