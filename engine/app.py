@@ -91,6 +91,7 @@ if TYPE_CHECKING:
     import engine.routes.taskapi
     import engine.routes.tasks
     import engine.routes.volumes
+    import engine.routes.waits
     import engine.scanning.table
     import engine.signin.table
     import engine.space.table
@@ -122,6 +123,7 @@ _GROUPS = (
     RouteGroup(engine.routes.clients.ROUTES, "clients"),
     RouteGroup(engine.routes.nodes.ROUTES, "nodes"),
     RouteGroup(engine.routes.balance.ROUTES, "doctor", "services"),
+    RouteGroup(engine.routes.waits.ROUTES, "services"),
     RouteGroup(engine.routes.attach.ROUTES, "containers"),
     RouteGroup(engine.routes.runs.ROUTES, "containers"),
     RouteGroup(engine.routes.inside.ROUTES, "commit", "containers"),

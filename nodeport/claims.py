@@ -212,12 +212,17 @@ def checked_status(status: TaskStatus, *, since: float, now: float) -> TaskStatu
             raise InvalidError("the name of one of the task's ports is malformed")
     if len(status.files or ()) > FILES_MAX or not all(map(_FILE_ID.fullmatch, status.files or ())):
         raise InvalidError("the list of the task's secrets and configs is malformed")
+    closed = (port for port in status.closed_ports[:PORTS_MAX] if 0 < port <= PORT_MAX)
+    is_short = sum(len(path) + 1 for path in status.image_volumes or ()) <= TEXT_CHARACTERS_MAX
     return msgspec.structs.replace(
         status,
         timestamp=moment_between(since, status.timestamp, now),
         running_at=status.running_at and moment_between(since, status.running_at, now),
         message=printable(status.message, TEXT_CHARACTERS_MAX),
         err=printable(status.err, TEXT_CHARACTERS_MAX),
+        closed_ports=tuple(closed),
+        wait=None,  # Only the leader lets a task wait.
+        image_volumes=status.image_volumes if is_short else None,
     )
 
 

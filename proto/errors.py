@@ -98,6 +98,10 @@ class PreconditionError(ConflictError):
     http_status = 400
 
 
+class PortTakenError(PreconditionError):
+    """A port cannot be published, because the cluster or another service has it."""
+
+
 class SequenceConflictError(ConflictError):
     """An update was made against an older version than the stored one."""
 
@@ -133,6 +137,20 @@ class InvalidError(SwarmError):
     """The request is malformed or breaks a rule; nothing was done."""
 
     http_status = 400
+
+
+class ImageVolumesError(InvalidError):
+    """A service's mounts do not match the `VOLUME`s of its image, which are at `paths`."""
+
+    def __init__(self, message: str, paths: tuple[str, ...]) -> None:
+        """Keep the paths as one text, since the fields of errors are texts or numbers."""
+        super().__init__(message)
+        self.joined_paths = "".join(f"{path}\0" for path in paths)
+
+    @property
+    def paths(self) -> tuple[str, ...]:
+        """The paths of the image's volumes."""
+        return tuple(self.joined_paths.split("\0")[:-1])
 
 
 class DockerfileError(InvalidError):

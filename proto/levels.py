@@ -124,6 +124,8 @@ UNCONFIRMED_LEVEL = 19
 """From this level on a restored cluster asks its nodes whether they still have their volumes."""
 FORMER_TARGETS_LEVEL = 20
 """From this level on a cluster remembers the keys of the backup targets that it has left."""
+CAUSES_LEVEL = 20
+"""From this level on rows have typed causes beside their messages."""
 
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
@@ -289,7 +291,22 @@ LEVELS: Mapping[int, FeatureLevel] = {
         worker_level_min=1,
     ),
     19: FeatureLevel(additions=("LocalVolume.is_unconfirmed",), worker_level_min=1),
-    20: FeatureLevel(additions=("BackupKeys.former", "FormerTarget"), worker_level_min=1),
+    20: FeatureLevel(
+        additions=(
+            *("BackupKeys.former", "FormerTarget"),
+            # Typed causes.
+            *("Task.stop_reason", "StopReason", "TaskStatus.wait", "WaitKind"),
+            *("TaskStatus.failure", "FailureCause", "TaskStatus.closed_ports"),
+            *("TaskStatus.image_volumes", "NodeStatus.departure"),
+            *("UpdateStatus.report", "UpdateReport", "UpdateCause"),
+        ),
+        worker_level_min=1,
+        unneeded_by_workers=(
+            *("Task.stop_reason", "StopReason", "TaskStatus.wait", "WaitKind"),
+            *("TaskStatus.failure", "FailureCause", "TaskStatus.closed_ports"),
+            "TaskStatus.image_volumes",
+        ),
+    ),
 }
 
 FEATURE_LEVEL = max(LEVELS)

@@ -218,8 +218,40 @@ MODULES = {
     "engine.tlsbridge": "engine.transport.tlsbridge",
     "engine.websocket": "engine.transport.websocket",
     "manager.controllers.git.workers": "node.released.workers",
+    "manager.orchestrator.autoscaling": "manager.orchestrator.scaling.autoscaling",
+    "manager.orchestrator.canary": "manager.orchestrator.updates.canary",
+    "manager.orchestrator.dependencies": "manager.orchestrator.waits.dependencies",
+    "manager.orchestrator.errorrates": "manager.orchestrator.updates.errorrates",
+    "manager.orchestrator.errorwatch": "manager.orchestrator.updates.errorwatch",
+    "manager.orchestrator.evicting": "manager.orchestrator.replacing.evicting",
+    "manager.orchestrator.former": "manager.orchestrator.updates.former",
+    "manager.orchestrator.giving_way": "manager.orchestrator.replacing.giving_way",
+    "manager.orchestrator.handover": "manager.orchestrator.replacing.handover",
+    "manager.orchestrator.holdups": "manager.orchestrator.updates.holdups",
+    "manager.orchestrator.homes": "manager.orchestrator.placement.homes",
+    "manager.orchestrator.kept": "manager.orchestrator.large.kept",
+    "manager.orchestrator.moving": "manager.orchestrator.replacing.moving",
+    "manager.orchestrator.oneoff": "manager.orchestrator.jobs.oneoff",
+    "manager.orchestrator.pins": "manager.orchestrator.placement.pins",
+    "manager.orchestrator.port_swaps": "manager.orchestrator.updates.port_swaps",
+    "manager.orchestrator.preemption": "manager.orchestrator.placement.preemption",
+    "manager.orchestrator.quiet": "manager.orchestrator.large.quiet",
+    "manager.orchestrator.reaper": "manager.orchestrator.replacing.reaper",
+    "manager.orchestrator.retire": "manager.orchestrator.replacing.retire",
+    "manager.orchestrator.retiring": "manager.orchestrator.waits.retiring",
+    "manager.orchestrator.runs": "manager.orchestrator.jobs.runs",
+    "manager.orchestrator.scaler": "manager.orchestrator.scaling.scaler",
+    "manager.orchestrator.scheduled": "manager.orchestrator.jobs.scheduled",
+    "manager.orchestrator.serving": "manager.orchestrator.replacing.serving",
+    "manager.orchestrator.slots": "manager.orchestrator.replacing.slots",
+    "manager.orchestrator.standby": "manager.orchestrator.large.standby",
+    "manager.orchestrator.step": "manager.orchestrator.placement.scheduling",
+    "manager.orchestrator.swap": "manager.orchestrator.updates.swap",
+    "manager.orchestrator.update": "manager.orchestrator.updates.update",
+    "manager.orchestrator.volumes": "manager.orchestrator.placement.volumes",
     "manager.proxy.certificates": "manager.certificates.hosts",
     "manager.proxy.tls": "manager.certificates",
+    "manager.store.left_data": "manager.store.volumes.legacy",
     "manager.vulns": "manager.scanning",
     "node.addresses": "node.host.addresses",
     "node.attempts": "node.statemachine.attempts",
@@ -456,6 +488,64 @@ NAMES = {
         "manager.dispatcher.overload.lateness.PATIENCE_FACTOR"
     ),
     "manager.controllers.storage.loop.run": "node.released.managerloops.run_storage",
+    "manager.orchestrator.jobs.oneoff.LOST_RUN_SECONDS": (
+        "manager.orchestrator.waits.gates.LOST_RUN_SECONDS"
+    ),
+    "manager.orchestrator.jobs.oneoff.explain_lost_run": (
+        "node.released.orchestrator.explain_lost_run"
+    ),
+    "manager.orchestrator.jobs.oneoff.find_gate": "manager.orchestrator.waits.gates.find_gate",
+    "manager.orchestrator.jobs.oneoff.is_abandoned": (
+        "manager.orchestrator.waits.gates.is_abandoned"
+    ),
+    "manager.orchestrator.jobs.oneoff.is_gated": "manager.orchestrator.waits.gates.is_gated",
+    "manager.orchestrator.placement.scheduling.NO_LABELS": "manager.orchestrator.passes.NO_LABELS",
+    "manager.orchestrator.placement.scheduling.step": "manager.orchestrator.passes.step",
+    "manager.orchestrator.recovery.returns.WAITING": "node.released.orchestrator.WAITING",
+    "manager.orchestrator.replacing.evicting.EVICTION_SECONDS_MAX": (
+        "manager.orchestrator.replacing.procedure.EVICTION_SECONDS_MAX"
+    ),
+    "manager.orchestrator.replacing.giving_way.GIVEN_WAY": "proto.states.GIVEN_WAY",
+    "manager.orchestrator.replacing.retire.CONSTRAINTS_BROKEN": (
+        "manager.store.stops.CONSTRAINTS_BROKEN"
+    ),
+    "manager.orchestrator.replacing.retire.NODE_FORBIDDEN": "manager.store.stops.NODE_FORBIDDEN",
+    "manager.orchestrator.replacing.slots.version_after": (
+        "manager.orchestrator.replacing.serving.version_after"
+    ),
+    "manager.orchestrator.updates.canary.keeps_versions": (
+        "manager.orchestrator.rollout.keeps_versions"
+    ),
+    "manager.orchestrator.updates.holdups.describe_holdup": (
+        "node.released.orchestrator.describe_holdup"
+    ),
+    "manager.orchestrator.updates.update.ROLLBACK_REFUSED": (
+        "proto.services.updatereports.ROLLBACK_REFUSED"
+    ),
+    "manager.orchestrator.updates.update.has_lone_volume": (
+        "manager.orchestrator.rollout.has_lone_volume"
+    ),
+    "manager.orchestrator.updates.update.is_failure": (
+        "manager.orchestrator.updates.verdict.is_failure"
+    ),
+    "manager.orchestrator.updates.update.rollback_refused": (
+        "manager.orchestrator.updates.status.rollback_refused"
+    ),
+    "manager.orchestrator.waits.dependencies.Obstacle": "node.released.orchestrator.Obstacle",
+    "manager.orchestrator.waits.dependencies.obstacle_of": "node.released.orchestrator.obstacle_of",
+    "manager.orchestrator.waits.dependencies.update_obstacle_of": (
+        "node.released.orchestrator.update_obstacle_of"
+    ),
+    "manager.store.volumes.legacy.has_volumes": "manager.store.volume_places.has_volumes",
+    "manager.store.volumes.legacy.homes_of": "manager.store.volume_places.homes_of",
+    "manager.store.volumes.legacy.leave_data": "manager.store.volume_places.leave_data",
+    "manager.store.volumes.legacy.left_data_for": "node.released.orchestrator.left_data_for",
+    "manager.store.volumes.legacy.list_data_nodes": "manager.store.volume_places.list_data_nodes",
+    "manager.store.volumes.legacy.move_homes": "manager.store.volume_places.move_homes",
+    "manager.store.volumes.legacy.note_volume_use": "manager.store.volume_places.note_volume_use",
+    "proto.routing.routes.closed_ports": "proto.services.causes.parse_closed_ports",
+    "proto.services.restarts.NOT_MONITORED": "proto.states.NOT_MONITORED",
+    "proto.volumes.anonymous.parse_image_volumes": "node.released.orchestrator.parse_image_volumes",
     "node.process.memory.clean_areas": "node.released.memory.clean_areas",
     "worker.runtime.directory.START_FIFO": "node.released.runtime.START_FIFO",
     "worker.runtime.starting.release": "node.released.runtime.release",

@@ -16,6 +16,14 @@ MEMORY_LIMIT_REACHED = "its memory limit was reached"
 NODE_OUT_OF_MEMORY = "its node ran out of memory"
 """The same, if the task had not reached a limit of its own."""
 OOM_CAUSES = (MEMORY_LIMIT_REACHED, NODE_OUT_OF_MEMORY)
+NOT_MONITORED = "while it was not monitored"
+"""Ends the error of a task that a starting daemon has found dead, as after a power failure."""
+GIVEN_WAY = "stopped before its replacement started, to free its port or its capacity on the node"
+"""The error of a task whose successor could not be prepared or started beside it."""
+IMAGE_VOLUMES_MISMATCH = "the service's mounts do not match the volumes of its image: "
+"""Begins the error of a task that lacks mounts for its image's `VOLUME`s; they follow as JSON."""
+CLOSED_PORTS = " without listening on routed port "
+"""Comes before the closed ports in a task's message."""
 
 
 class TaskState(IntEnum):

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from proto.ids import NodeID, ServiceID
-from proto.objects import Task
-from proto.services.restarts import NOT_MONITORED
+from proto.objects import FailureCause, Task
+from proto.services.causes import read_failure_cause
 from proto.states import TaskState
 
 FAILURES = 5
@@ -39,7 +39,7 @@ class FailureCounts:
             return
         if old is not None and old.status.state in _FAILED:
             return
-        if NOT_MONITORED in new.status.err:
+        if read_failure_cause(new.status) is FailureCause.UNMONITORED:
             return  # One power failure ends all tasks, and the node should get its share again.
         at = new.status.timestamp
         if len(self._times) >= _KEPT_MAX:

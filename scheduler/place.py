@@ -19,7 +19,7 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 
 from proto.ids import NodeID, TaskID
-from proto.objects import GenericResource, Node, TaskSpec
+from proto.objects import GenericResource, Node, TaskSpec, WaitKind
 from scheduler.constraints import attribute
 from scheduler.emptiest import emptiest
 from scheduler.filters import (
@@ -52,6 +52,7 @@ class Refusal(msgspec.Struct, frozen=True):
 
     task_id: TaskID
     reason: str
+    kind: WaitKind = WaitKind.NODE
 
 
 Decision = NodeChoice | Refusal

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 
 from proto.errors import SwarmError
 from proto.services.choices import STOPPED
-from proto.services.updates import UPDATE_IN_PROGRESS, UPDATE_LEFT_PENDING, UPDATE_PAUSED_AS_ASKED
+from proto.services.updates import UPDATE_IN_PROGRESS
 
 SECOND = 1_000_000_000
 MONITOR_SECONDS_DEFAULT = 5.0
@@ -137,8 +137,8 @@ class Convergence:
                     self._note = message
             case "completed":
                 return self._converged_at is None and self._started
-            case "paused" | "rollback_paused" as state:
-                lines.append(_asked_pause(state, message))
+            case "paused" | "rollback_paused":
+                lines.append(_asked_pause(update))
                 return True
             case "rollback_started":
                 if not self._rolling_back and message:
@@ -218,26 +218,37 @@ class Convergence:
 
 def _explain_early_end(view: ServiceSnapshot) -> str:
     """Return why a service has no more tasks to wait for; "" if it has."""
-    message = str((view.service.get("UpdateStatus") or {}).get("Message", ""))
-    if UPDATE_LEFT_PENDING in message and any(map(_is_pending, view.tasks)):
-        return message
+    update = view.service.get("UpdateStatus") or {}
+    if any(map(_is_pending, view.tasks)) and _read_cause(update) == "left-pending":
+        return str(update["Message"])
     if view.service.get("RunSkipped"):
         return "the service does not run again before the next deployment that needs it"
     due = _next_run(view.service)
     return "" if due is None else f"the job runs next at {due}"
 
 
+def _read_cause(update: Mapping[str, Any]) -> str:
+    """Return why an update is in its state, which a status of an earlier release does not say."""
+    if "Cause" in update or not update.get("Message"):
+        return str(update.get("Cause", ""))
+    from proto.objects import UpdateState  # noqa: PLC0415 -- only then
+    from proto.services.causes import parse_update_message  # noqa: PLC0415
+
+    return parse_update_message(update["Message"], UpdateState(update["State"])).cause
+
+
 def _is_pending(task: Mapping[str, Any]) -> bool:
     return task["Status"].get("State") in {"new", "pending"} and task["DesiredState"] == "running"
 
 
-def _asked_pause(state: str, message: str) -> Line:
+def _asked_pause(update: Mapping[str, Any]) -> Line:
     """Return the line about a pause that the user has asked for.
 
     Raises:
         UpdateStoppedError: the update has paused for another reason.
     """
-    if message.startswith(UPDATE_PAUSED_AS_ASKED):
+    state, message = update["State"], update.get("Message", "")
+    if _read_cause(update) == "step-pause":
         return Line("update", message)
     verb = "rollback" if state == "rollback_paused" else "update"
     raise UpdateStoppedError(f"service {verb} paused: {message}")

@@ -211,6 +211,8 @@ def _update_status_to_json(status: UpdateStatus) -> Json:
     if status.completed_at is not None:
         members["CompletedAt"] = rfc3339(status.completed_at)
     members["Message"] = status.message
+    if status.report is not None:
+        members["Cause"] = status.report.cause
     if status.late_nodes:
         members["Message"] += (
             f"; {', '.join(status.late_nodes)} did not confirm in time that traffic is no longer "

@@ -22,8 +22,9 @@ from proto.ids import ServiceID
 from proto.levels import PROXY_PORTS_LEVEL
 from proto.objects import ProxySettings, Task
 from proto.routing.proxywire import WireRoute, WireTraffic
-from proto.routing.routes import Route, closed_ports, option_words
+from proto.routing.routes import Route, option_words
 from proto.routing.traffic import RATE_SECONDS, Traffic
+from proto.services.causes import read_closed_ports
 
 _DISABLED = "the proxy is not enabled: an administrator can run swarm proxy enable"
 _NO_PROXY = "the proxy runs on no node: an administrator sees why with swarm proxy status"
@@ -49,7 +50,7 @@ def _serving_tasks(view: View, service_id: ServiceID) -> list[Task]:
 
 def _is_closed(view: View, task: Task, port: int, recent: Traffic) -> bool:
     """Tell whether a task does not listen. An older node only says so of the task's start."""
-    if port not in closed_ports(task.status.message):
+    if port not in read_closed_ports(task.status):
         return False
     node = view.nodes.get(task.node_id)
     is_current = node is not None and node.description.engine.feature_level >= PROXY_PORTS_LEVEL

@@ -23,8 +23,8 @@ from proto.objects import (
     Task,
     is_job,
 )
-from proto.objects.absence import DOWN_REASONS
-from proto.routing.routes import Route, closed_ports, read_routes
+from proto.routing.routes import Route, read_routes
+from proto.services.causes import read_closed_ports, read_departure
 from proto.services.choices import is_stopped
 from proto.services.restarts import STABLE_SECONDS
 from proto.states import TaskState
@@ -43,7 +43,7 @@ def is_in_maintenance(node: Node) -> bool:
     if node.spec.availability is NodeAvailability.DRAIN:
         return True
     if node.status.state is NodeState.DOWN:
-        return node.status.message in DOWN_REASONS.values()
+        return read_departure(node.status) is not None
     return node.absence is not None and node.absence.departure is not None
 
 
@@ -157,7 +157,7 @@ def _is_suspect(task: Task, absent: Mapping[NodeID, Node]) -> bool:
     return (
         status.state is not TaskState.RUNNING
         or has_failed_before
-        or bool(closed_ports(status.message))
+        or bool(read_closed_ports(status))
     )
 
 
@@ -214,7 +214,7 @@ def _is_needed(view: View, service: Service, newest: Task, absent: Mapping[NodeI
 
 
 def _is_well(view: View, task: Task) -> bool:
-    return is_known_serving(view, task) and not closed_ports(task.status.message)
+    return is_known_serving(view, task) and not read_closed_ports(task.status)
 
 
 def _find_dark_routes(view: View, service: Service) -> tuple[str, ...]:
@@ -243,7 +243,7 @@ def _is_served(view: View, route: Route, service_ids: Iterable[str]) -> bool:
     return any(
         is_known_serving(view, task)
         and not obstacle(view, task)
-        and route.port not in closed_ports(task.status.message)
+        and route.port not in read_closed_ports(task.status)
         for service_id in service_ids
         for task in view.tasks.find("service_id", ServiceID(service_id))
     )

@@ -17,7 +17,7 @@ import msgspec
 from manager.store import View
 from manager.store.tables import MANY_PORTS
 from proto.address import split_port
-from proto.errors import PreconditionError, ResourceExhaustedError
+from proto.errors import PortTakenError, PreconditionError, ResourceExhaustedError
 from proto.ids import ServiceID
 from proto.networking.networks import tunnel_ports
 from proto.networking.ports import with_allocated_numbers
@@ -59,7 +59,7 @@ def allocate_ports(
         key = (port.protocol, port.published_port)
         is_beside = any(_fits_beside(row, port.publish_mode) for row in proxies)
         if purpose := (reserved if is_beside else needed).get(key):
-            raise PreconditionError(
+            raise PortTakenError(
                 f"port {port.published_port}/{port.protocol} is {purpose}: publish a different port"
             )
         for owner, mode in owners.of(key):
@@ -214,6 +214,4 @@ def _check_shared(view: View, port: PortConfig, owner: Service, mode: PortMode) 
         who = (
             f"service '{owner.spec.name}' ({owner.id})" if view.shows(owner) else "another service"
         )
-        raise PreconditionError(
-            f"port '{port.published_port}' is already in use by {who} as {kind}"
-        )
+        raise PortTakenError(f"port '{port.published_port}' is already in use by {who} as {kind}")

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from manager.backups.sets import list_services
 from manager.store import Transaction, View
-from manager.store.left_data import move_homes
 from manager.store.replicated import find_volume, is_up
-from manager.store.volumes import rows
+from manager.store.volume_places import move_homes
+from manager.store.volumes import legacy, rows
 from manager.store.volumes.bindings import bind_slot
 from manager.store.volumes.slots import BoundVolume, find_bound_nodes, list_current_users
 from proto.ids import NodeID
@@ -26,10 +26,8 @@ def is_bound_set(view: View, row: BackupSet) -> bool:
         return False
     if any(binding.slots for binding in volume.bindings):
         return any(rows.list_active_slots(view, volume, binding) for binding in volume.bindings)
-    left = (old for old in view.require_cluster().left_data if row.name in old.volumes)
-    return bool(list_current_users(view, row.node_id, row.name, row.users)) or any(
-        row.node_id in old.homes.values() for old in left
-    )
+    is_used = bool(list_current_users(view, row.node_id, row.name, row.users))
+    return is_used or row.node_id in legacy.list_left_nodes(view, row.name)
 
 
 def list_outdated(view: View, sets: Sequence[BackupSet]) -> list[BackupSet]:

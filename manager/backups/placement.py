@@ -12,8 +12,8 @@ from manager.backups.moments import choose_recovery_backup
 from manager.backups.sets import describe_volume, find_set, list_services
 from manager.control.replicated import convert_restored
 from manager.store import Transaction, View
-from manager.store.left_data import move_homes
 from manager.store.replicated import is_up
+from manager.store.volume_places import move_homes
 from manager.store.volumes.bindings import record_content
 from manager.store.volumes.rows import get_volume
 from proto.ids import NodeID, new_id

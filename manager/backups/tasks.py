@@ -19,6 +19,7 @@ from manager.store.interruptions.successors import (
     list_templates,
     require_restart,
 )
+from manager.store.stops import stop_task
 from proto.errors import PreconditionError, RuntimeFailedError
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects import (
@@ -33,6 +34,7 @@ from proto.objects import (
     RestartPolicy,
     Service,
     ServiceSpec,
+    StopReason,
 )
 from proto.states import TaskState
 from scheduler import volumes_on_nodes
@@ -63,7 +65,7 @@ def stop_tasks(
     for job in filter(None, map(tx.table(BackupJob).get, job_ids)):
         tx.update(replace(job, interruption=begin_interruption(tx, running, job.interruption)))
     for task in stopped:
-        tx.update(replace(task, desired_state=TaskState.SHUTDOWN))
+        tx.update(stop_task(task, StopReason.BACKUP))
 
 
 def list_awaiting(view: View) -> list[str]:

@@ -8,10 +8,10 @@ from manager.access.rights import denial
 from manager.control.authoring import volume_names
 from manager.control.routes import warn_of_opened_routes
 from manager.store import View
-from manager.store.left_data import list_data_nodes
 from manager.store.missing_images import refuse_missing_image
 from manager.store.replicated import list_local_names
 from manager.store.volume_homes import follow_constraints, homing_for, is_bound, is_excluded
+from manager.store.volume_places import list_data_nodes
 from proto.access.collections import SYSTEM, collection_of_node
 from proto.objects import Node, Service, is_global, ownership_of
 from proto.states import TaskState

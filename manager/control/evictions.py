@@ -10,8 +10,8 @@ import msgspec
 from manager.access.caller import rights_in
 from manager.access.places import default_node_collections
 from manager.store import View
-from manager.store.left_data import list_data_nodes
 from manager.store.replicated import list_local_names, list_unsent
+from manager.store.volume_places import list_data_nodes
 from proto.access.collections import SHARED, SYSTEM, collection_of_node
 from proto.errors import PreconditionError
 from proto.monitoring.checks import some_of

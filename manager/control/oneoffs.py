@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from manager.store import Transaction, View
 from manager.store.completion import has_completed
 from proto.names import NAMESPACE_LABEL
-from proto.objects import RestartCondition, Service, ServiceSpec, is_job
+from proto.objects import RestartCondition, Service, ServiceSpec, UpdateCause, is_job
+from proto.services.causes import read_update_cause
 from proto.services.choices import SCHEDULE
 from proto.services.dependencies import Condition, dependencies_of, runs_once
-from proto.services.updates import UPDATE_GATE_FAILED, UPDATE_HELD_TOO_LONG
 from proto.states import TaskState
 from scheduler import Difference, difference_of, differs_in_contents
 
@@ -87,7 +87,6 @@ def skip_needless_run(view: View, service: Service, former: Service) -> Service:
 def retry_gated_updates(tx: Transaction, stack: str) -> None:
     """Let the updates of a stack wait again that were paused because of another service."""
     for service in sorted(tx.services.find("stack", stack), key=lambda row: row.id):
-        status = service.update_status
-        is_gated = status and status.message.startswith((UPDATE_GATE_FAILED, UPDATE_HELD_TOO_LONG))
-        if is_gated and tx.shows(service):
+        cause = read_update_cause(service.update_status)
+        if cause in {UpdateCause.SERVICE_FAILED, UpdateCause.HELD_TOO_LONG} and tx.shows(service):
             tx.update(replace(service, update_status=None))

@@ -29,6 +29,7 @@ from manager.store.replicated import (
     list_users,
     store_volume,
 )
+from manager.store.volumes.legacy import list_left_nodes
 from proto.access.collections import is_within
 from proto.access.volumeaccess import VolumeAccess
 from proto.errors import ConflictError, InvalidError, PreconditionError
@@ -98,8 +99,7 @@ def create_volume(
     if len(tx.table(ReplicatedVolume)) >= VOLUMES_MAX:
         raise PreconditionError(f"a cluster has at most {VOLUMES_MAX} replicated volumes")
     # A removed service may have left a local volume of this name. Its node then says so.
-    left = (old for old in tx.require_cluster().left_data if name in old.volumes)
-    homes = (node_id for old in left for node_id in old.homes.values() if node_id in tx.nodes)
+    homes = (node_id for node_id in list_left_nodes(tx, name) if node_id in tx.nodes)
     row = ReplicatedVolume(
         id=derive_id(tx, name),
         owner=min(homes, default=NO_NODE),

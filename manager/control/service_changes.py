@@ -32,15 +32,13 @@ from manager.control.registry_auth import AuthSource as AuthSource  # noqa: PLC0
 from manager.store import View
 from manager.store.completion import has_completed
 from manager.store.history import lasting_contents, present_version
-from manager.store.left_data import left_data_for
+from manager.store.volume_places import inherit_data
 from proto.errors import NotImplementedYetError, PreconditionError
 from proto.ids import ServiceID
 from proto.images.references import registry_of
-from proto.levels import HOMING_LEVEL
 from proto.objects import (
     GlobalJobMode,
     GlobalMode,
-    Homing,
     NodeState,
     RegistryAuth,
     ReplicatedJobMode,
@@ -49,6 +47,8 @@ from proto.objects import (
     ServiceSpec,
     ServiceSpecVersion,
     Task,
+    UpdateCause,
+    UpdateReport,
     UpdateState,
     UpdateStatus,
     contents_of,
@@ -56,9 +56,10 @@ from proto.objects import (
     spec_version_id,
     with_contents,
 )
+from proto.services.causes import read_update_report
 from proto.services.restarts import is_replaced, restart_delay_seconds
 from proto.services.schedules import is_in_progress
-from proto.services.updates import UPDATE_FAILED
+from proto.services.updatereports import with_report
 from proto.sessions.assignments import may_share_auth
 from proto.states import TaskState
 from scheduler import Difference, difference_of, differs_in_contents, eligible, must_be_replaced
@@ -102,18 +103,14 @@ def created(
     """
     spec = with_file_ids(view, with_network_ids(view, spec))
     endpoint = allocate_endpoint(view, service_id, spec)
-    left = left_data_for(view, spec)
-    return Service(
+    service = Service(
         id=service_id,
         spec=spec,
         spec_version=version,
         endpoint=endpoint,
         registry_auth=registry_auth,
-        homes=left.homes if left is not None else {},
-        homing=Homing(constraints=left.constraints)
-        if left is not None and view.feature_level >= HOMING_LEVEL
-        else None,
     )
+    return inherit_data(view, service)
 
 
 def refuse_identity_change(old: ServiceSpec, new: ServiceSpec) -> None:
@@ -234,7 +231,7 @@ def deployed(former: Service, service: Service) -> Service:
 def is_paused_by_failure(service: Service) -> bool:
     """Tell whether failed tasks have paused a service's update, and not a user."""
     status = service.update_status
-    return bool(status and status.state.is_paused and status.message.startswith(UPDATE_FAILED))
+    return bool(status and status.state.is_paused and read_update_report(status).cause.is_failure)
 
 
 def _keeps_tasks(old: ServiceSpec | None, new: ServiceSpec) -> bool:
@@ -405,11 +402,9 @@ def returned(
         )
         return _run_again(changed, service, version)
     lasting = lasting_contents(service)
-    status = UpdateStatus(
-        state=UpdateState.ROLLBACK_STARTED,
-        started_at=now,
-        message="manually requested rollback",
-        is_first_batch=True,
+    status = with_report(
+        UpdateStatus(state=UpdateState.ROLLBACK_STARTED, started_at=now, is_first_batch=True),
+        UpdateReport(cause=UpdateCause.ROLLBACK_REQUESTED),
     )
     return msgspec.structs.replace(
         service,

@@ -38,10 +38,10 @@ from manager.control.update_orders import UpdateOrder, ordered
 from manager.control.validation import check_service_spec, check_version
 from manager.store import Store, Transaction, View
 from manager.store.history import find_served_version
-from manager.store.left_data import has_volumes, leave_data
 from manager.store.privileges import refuse_disallowed
 from manager.store.retiring import end_conflicting
 from manager.store.revisions import forget_removed_stack
+from manager.store.volume_places import has_volumes, leave_data
 from proto.access.collections import ROOT
 from proto.errors import InvalidError
 from proto.ids import NodeID, ServiceID, new_id

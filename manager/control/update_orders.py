@@ -7,8 +7,8 @@ from enum import StrEnum
 import msgspec
 
 from proto.errors import PreconditionError
-from proto.objects import Service, UpdateState
-from proto.services.updates import UPDATE_RESUMED
+from proto.objects import Service, UpdateCause, UpdateReport, UpdateState
+from proto.services.updatereports import with_report
 
 
 class UpdateOrder(StrEnum):
@@ -19,9 +19,10 @@ class UpdateOrder(StrEnum):
     CANCEL = "cancel"
 
 
-_MESSAGES = {
-    UpdateOrder.PAUSE: "{} paused by a user",
-    UpdateOrder.CANCEL: "{} cancelled by a user; updated tasks are kept",
+_CAUSES = {
+    UpdateOrder.PAUSE: UpdateCause.PAUSED_BY_USER,
+    UpdateOrder.RESUME: UpdateCause.RESUMED,
+    UpdateOrder.CANCEL: UpdateCause.CANCELLED,
 }
 
 
@@ -47,7 +48,6 @@ def ordered(service: Service, order: UpdateOrder, *, now: float) -> Service:
             status,
             state=UpdateState.ROLLBACK_STARTED if is_rollback else UpdateState.UPDATING,
             started_at=now,
-            message="rollback resumed by a user" if is_rollback else UPDATE_RESUMED,
             failure="",
         )
     else:
@@ -60,6 +60,6 @@ def ordered(service: Service, order: UpdateOrder, *, now: float) -> Service:
         status = msgspec.structs.replace(
             status,
             state=UpdateState.ROLLBACK_PAUSED if is_rollback else UpdateState.PAUSED,
-            message=_MESSAGES[order].format("rollback" if is_rollback else "update"),
         )
+    status = with_report(status, UpdateReport(cause=_CAUSES[order]))
     return msgspec.structs.replace(service, update_status=status)

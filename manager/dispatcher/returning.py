@@ -45,7 +45,8 @@ def keep_tasks(tx: Transaction, node: Node, healthy: Collection[TaskID]) -> None
         if all(other.status.state < TaskState.ASSIGNED for other in rivals):
             for other in rivals:
                 tx.delete(Task, other.id)
-            tx.update(msgspec.structs.replace(task, desired_state=TaskState.RUNNING))
+            kept = msgspec.structs.replace(task, desired_state=TaskState.RUNNING, stop_reason=None)
+            tx.update(kept)
 
 
 def _can_continue(tx: Transaction, task: Task, down_since: float) -> bool:

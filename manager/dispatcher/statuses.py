@@ -10,8 +10,8 @@ from collections.abc import Iterable
 
 import msgspec
 
-from manager.store.left_data import note_volume_use
 from manager.store.transaction import Transaction
+from manager.store.volume_places import note_volume_use
 from nodeport.claims import checked_status
 from nodeport.throttle import KEYS_MAX, Throttle
 from proto.errors import InvalidError
@@ -24,6 +24,7 @@ COST_CHARACTERS = 256
 """How many characters of a status count as another status. A usual status has fewer."""
 
 _PORT_CHARACTERS = 32
+_NUMBER_CHARACTERS = 3
 
 
 def cost(update: StatusUpdate) -> int:
@@ -34,7 +35,8 @@ def cost(update: StatusUpdate) -> int:
     status = update.status
     characters = len(status.message) + len(status.err) + len(status.container_id)
     characters += sum(len(port.name) + _PORT_CHARACTERS for port in status.host_ports)
-    characters += sum(map(len, status.files or ()))
+    characters += sum(map(len, (*(status.files or ()), *(status.image_volumes or ()))))
+    characters += _NUMBER_CHARACTERS * len(status.closed_ports)
     return 1 + characters // COST_CHARACTERS
 
 

@@ -152,10 +152,13 @@ def mark_down(
         return True
     if is_present(node_id):
         return False
-    if node.absence is not None and node.absence.departure is not None:
-        reason = DOWN_REASONS[node.absence.departure]  # Also if it was announced to another leader.
+    departure = None if node.absence is None else node.absence.departure
+    if departure is not None:
+        reason = DOWN_REASONS[departure]  # Also if it was announced to another leader.
     if node.status.state is not NodeState.DOWN:
-        status = msgspec.structs.replace(node.status, state=NodeState.DOWN, message=reason)
+        status = msgspec.structs.replace(
+            node.status, state=NodeState.DOWN, message=reason, departure=departure
+        )
         since = node.away_since if node.is_held else tx.now  # The wait delays no alert.
         tx.update(
             msgspec.structs.replace(

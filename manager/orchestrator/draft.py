@@ -17,8 +17,14 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from manager.orchestrator.dependencies import Obstacle
-from manager.orchestrator.kept import KeptSlots
+from manager.orchestrator.large.kept import KeptSlots
+from manager.orchestrator.large.quiet import (
+    Partition,
+    Versions,
+    leftovers,
+    partition,
+    partition_of_job,
+)
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import (
     NO_NODE,
@@ -30,23 +36,28 @@ from manager.orchestrator.plan import (
     number_of,
     slot_of,
 )
-from manager.orchestrator.quiet import Partition, Versions, leftovers, partition, partition_of_job
 from manager.orchestrator.rules import ModeRules
 from manager.orchestrator.times import Times
 from manager.store.replicated import VolumePin
+from manager.store.stops import stop_task
 from proto.errors import InvariantViolationError
 from proto.ids import NodeID, TaskID, new_id
+from proto.levels import SERVING_LEVEL, VOLUMES_LEVEL
 from proto.objects import (
     Attempts,
     GenericResource,
     NetworkAddresses,
     RestartPolicy,
+    RetiringService,
     ServiceSpec,
+    StopReason,
     Task,
     TaskStatus,
+    WaitKind,
 )
 from proto.services.choices import DRAIN_DELAY
 from proto.services.restarts import attempts_after, policy_of_job
+from proto.services.waits import Wait
 from proto.states import DESIRED_STATES, Actor, TaskState, check_transition
 from scheduler import Difference, Resident, Residents
 
@@ -63,10 +74,55 @@ REMOVED_MAX = 200
 LEFTOVERS_MAX = 1000
 
 
+class Context(msgspec.Struct, frozen=True, kw_only=True):
+    """What a pass knows of the cluster, beyond its service and the nodes.
+
+    Attributes:
+        view: the state that has the cluster's volumes; without it, slots keep their homes.
+        feature_level: that of the cluster, which limits what a plan may store.
+        pin: what replicated or moving volumes demand of the tasks.
+        former_pins: the same for the versions with other volumes.
+        retiring: the row of a removed service whose tasks may serve on.
+        residents: the tasks of all services on a node; None unless some may preempt others.
+        queued: the tasks of lost nodes whose turn to be replaced has not come (`recovery`).
+    """
+
+    view: View | None = None
+    feature_level: int = VOLUMES_LEVEL
+    pin: VolumePin | None = None
+    former_pins: Mapping[int, VolumePin | None] = {}
+    retiring: RetiringService | None = None
+    residents: Residents | None = None
+    queued: Container[TaskID] = ()
+
+    @property
+    def keeps_serving(self) -> bool:
+        """Whether tasks can be tentative."""
+        return self.feature_level >= SERVING_LEVEL
+
+
+class Waits(msgspec.Struct):
+    """The waits of one pass.
+
+    Attributes:
+        start: what tasks wait for before they are placed or restarted.
+        update: what the update waits for before it replaces a task.
+        gate: what all tasks of the new version wait for.
+        of_task: what single tasks wait for, before they are placed or stopped.
+        met: each wait that has held something, with the task; None for the update.
+    """
+
+    start: Wait | None = None
+    update: Wait | None = None
+    gate: Wait | None = None
+    of_task: dict[TaskID, Wait] = {}
+    met: list[tuple[Wait, Task | None]] = []
+
+
 class Draft:
     """The tasks of one service, by slot, with the changes that the pass has made so far."""
 
-    def __init__(  # noqa: PLR0915 -- a statement for each attribute
+    def __init__(
         self,
         state: ServiceState,
         nodes: Nodes,
@@ -80,6 +136,7 @@ class Draft:
         cluster_labels: Mapping[str, str] | None = None,
         kept: KeptSlots | None = None,
         is_retiring: bool = False,
+        context: Context | None = None,
     ) -> None:
         """Begin a pass with the tasks as the store has them.
 
@@ -95,37 +152,28 @@ class Draft:
             cluster_labels: those of the cluster, which has defaults for its services.
             kept: the same tasks as those of `state`, as earlier passes have divided them.
             is_retiring: whether a removed service may serve on; all its tasks are then open.
+            context: what else the pass knows of the cluster.
         """
-        self.is_partial = False
-        # Whether the cluster's feature level has tentative tasks (`serving.py`).
-        self.keeps_serving = False
-        # The tasks of lost nodes whose turn to be replaced has not come (`recovery`).
-        self.queued: Container[TaskID] = ()
-        self.view: View | None = None
-        self.pin: VolumePin | None = None
-        self.former_pins: Mapping[int, VolumePin | None] = {}
-        # The service's local volumes, if the cluster stores bindings; why tasks wait for them.
-        self.volumes: ServiceVolumes | None = None
-        self.volume_waits: dict[TaskID, str] = {}
-        self.cluster_labels = cluster_labels or {}
-        self._rules = rules
         self.state = state
+        self.service = state.service
         self.nodes = nodes
         self.now = now
         self.times = times or Times(now)
-        self.service = state.service
         self.rng = rng
+        self.cluster_labels = cluster_labels or {}
+        self.context = context or Context()
+        self._rules = rules
         self.versions = Versions(state, nodes, rules)
-        # Slots of a job that have completed.
-        self.finished: frozenset[Slot] = frozenset()
+        self.waits = Waits()
+        # The service's local volumes, if the cluster stores bindings.
+        self.volumes: ServiceVolumes | None = None
+        self.is_partial = False
         if rules is None:
             limit = None if is_retiring else LEFTOVERS_MAX
             parts = Partition(open=list(islice(leftovers(state, nodes), limit)))
             self.is_partial = len(parts.open) == limit
         elif rules.is_job and not is_thorough:
-            parts, self.finished = partition_of_job(
-                state, nodes, self.versions, history_limit=history_limit
-            )
+            parts, _ = partition_of_job(state, nodes, self.versions, history_limit=history_limit)
         elif kept is not None and not is_thorough:
             kept.divide(state, nodes, rules, history_limit=history_limit)
             parts = kept.partition(state, nodes)
@@ -133,15 +181,8 @@ class Draft:
             parts = partition(
                 state, nodes, self.versions, history_limit=history_limit, is_thorough=is_thorough
             )
-        self.quiet = parts.quiet
-        self.stale = parts.stale
-        self.deferred = parts.deferred
-        # No task of a stale slot has begun to run after this time.
-        self.stale_since = parts.stale_since
-        self._history = parts.history
-        self._troubled = parts.troubled
-        self._starting = parts.starting
-        self._unplaced = parts.unplaced
+        # The slots that are only counted.
+        self.closed = parts
         self._before: dict[TaskID, Task] = {}
         self._tasks: dict[TaskID, Task] = {}
         self._slots: dict[Slot, dict[TaskID, None]] = {}
@@ -151,28 +192,15 @@ class Draft:
         for task in parts.open:
             self._take_in(task)
         self._created = 0
+        self._evicted: dict[TaskID, tuple[Task, Task]] = {}
         self._wake_at: float | None = None
+        self.is_short = False
         # Slots whose next task is created later: after a restart delay, or in the next pass.
         self.waiting: set[Slot] = set()
-        # What the service's update has to wait for before it replaces a task; "" if nothing.
-        self.update_waits = ""
-        # What all tasks of the present version wait for (`oneoff.py`); None if nothing.
-        self.gate: Obstacle | None = None
-        self.placed_versions: set[int] | None = None
-        # The tasks of a removed service that are not stopped yet (`retiring.py`).
-        self.serving_on: set[TaskID] = set()
-        # What tasks wait for before they are placed or restarted; None if nothing.
-        self.obstacle: Obstacle | None = None
-        # Whether there is an update, or something to update; None until somebody asks (`slots`).
-        self.has_update: bool | None = None
-        # Whether the present version has taken a slot; None until somebody asks (`serving`).
-        self.has_new_version: bool | None = None
-        # The tasks of all services on a node; None unless some may take the room of others.
-        self.residents: Residents | None = None
-        self._evicted: dict[TaskID, tuple[Task, Task]] = {}
-        self.is_short = False
         # The slots whose task may not stay on its node, and runs until its successor does.
         self.evicting: set[Slot] = set()
+        # Whether there is an update, or something to update; None until `serving` asks.
+        self.has_update: bool | None = None
 
     def _take_in(self, task: Task) -> None:
         self._before[task.id] = task
@@ -209,16 +237,20 @@ class Draft:
 
     def troubled(self) -> Iterator[Task]:
         """Iterate over former tasks of quiet and stale slots: all whose state is not SHUTDOWN."""
-        tasks = chain.from_iterable(self._history.get(slot, ()) for slot in self._troubled)
+        tasks = chain.from_iterable(
+            self.closed.history.get(slot, ()) for slot in self.closed.troubled
+        )
         return (task for task in tasks if task.status.state is not TaskState.SHUTDOWN)
 
     def starting(self, kind: Mapping[Slot, Task]) -> dict[Slot, Task]:
         """Return those of `quiet` or of `stale` whose task does not run yet."""
-        return {slot: kind[slot] for slot in self._starting if slot in kind}
+        return {slot: kind[slot] for slot in self.closed.starting if slot in kind}
 
     def unplaced(self) -> list[Task]:
         """Return the tasks of quiet slots that wait for a node."""
-        return [self.quiet[slot] for slot in self._unplaced if slot in self.quiet]
+        return [
+            self.closed.quiet[slot] for slot in self.closed.unplaced if slot in self.closed.quiet
+        ]
 
     def slots(self) -> dict[Slot, list[Task]]:
         """Return the tasks of open slots, sorted by slot, without those that are being removed."""
@@ -247,7 +279,7 @@ class Draft:
 
     def former(self, slot: Slot) -> list[Task]:
         """Return the tasks of a slot of any kind, at least those that have ended."""
-        return self.rows(slot) or self._history.get(slot, [])
+        return self.rows(slot) or self.closed.history.get(slot, [])
 
     def find_last_placed(self, task: Task) -> Task | None:
         """Return the newest other task of a task's slot that has had a node."""
@@ -256,16 +288,18 @@ class Draft:
 
     def open(self, slot: Slot) -> list[Task]:
         """Add a quiet or stale slot's tasks to the draft; return the slot's tasks, oldest first."""
-        task = self.quiet.pop(slot, None) or self.stale.pop(slot, None)
+        task = self.closed.quiet.pop(slot, None) or self.closed.stale.pop(slot, None)
         if task is not None:
-            for row in (*self._history.pop(slot, ()), task):
+            for row in (*self.closed.history.pop(slot, ()), task):
                 self._take_in(row)
         return self.rows(slot)
 
     def has_slot(self, slot: Slot) -> bool:
         """Tell whether a slot of any kind has a task that is not being removed."""
-        is_closed = slot in self.finished or slot in self.quiet or slot in self.stale
-        return is_closed or slot in self.deferred or bool(self.rows(slot))
+        is_closed = (
+            slot in self.closed.finished or slot in self.closed.quiet or slot in self.closed.stale
+        )
+        return is_closed or slot in self.closed.deferred or bool(self.rows(slot))
 
     def removed_slots(self) -> list[Slot]:
         """Return the slots that had a task, and have none any more but those being removed."""
@@ -277,7 +311,7 @@ class Draft:
 
     def get_pin(self, spec_version: int) -> VolumePin | None:
         """Return what the volumes of a version demand of its tasks."""
-        return self.former_pins.get(spec_version, self.pin)
+        return self.context.former_pins.get(spec_version, self.context.pin)
 
     def policy_of(self, task: Task) -> RestartPolicy:
         """Return the restart policy of a task; one of a job is not followed when it completes."""
@@ -380,8 +414,19 @@ class Draft:
         self._created += 1
         return task
 
+    def stop(self, task: Task, reason: StopReason) -> None:
+        """Order a task of the service to stop.
+
+        Raises:
+            InvariantViolationError: it is being removed, and the reason would keep it.
+        """
+        current = self._tasks[task.id]
+        stopped = stop_task(current, reason, drain_seconds=self._drain_seconds(current))
+        if stopped is not current:
+            self._put(stopped)
+
     def want(self, task: Task, desired: TaskState) -> None:
-        """Raise a task's desired state.
+        """Raise a task's desired state, without a reason. A pass stops tasks only with `stop`.
 
         Raises:
             InvariantViolationError: the present desired state is a later one.
@@ -395,7 +440,7 @@ class Draft:
             )
             raise InvariantViolationError(message)
         if desired is not current.desired_state:
-            drain_seconds = self._drain_seconds(current, desired)
+            drain_seconds = self._drain_seconds(current) if desired > TaskState.RUNNING else 0.0
             self._put(
                 msgspec.structs.replace(current, desired_state=desired, drain_seconds=drain_seconds)
             )
@@ -418,16 +463,14 @@ class Draft:
             status = msgspec.structs.replace(current.status, timestamp=self.now)
             self._put(msgspec.structs.replace(current, status=status))
 
-    def _drain_seconds(self, task: Task, desired: TaskState) -> float:
+    def _drain_seconds(self, task: Task) -> float:
         """Return how long a task runs on for its connections when it is to be stopped.
 
         The service's present labels count. A task of a removed service does not run on, nor does
         one whose node is down: another one runs in its place when the node is back. A host that
         shuts down does not wait either.
         """
-        if self.service is None or desired < TaskState.SHUTDOWN:
-            return 0.0
-        if task.node_id in self.nodes.departing:
+        if self.service is None or task.node_id in self.nodes.departing:
             return 0.0
         is_serving = task.status.state is TaskState.RUNNING and task.node_id in self.nodes.answering
         return DRAIN_DELAY.of(self.service.spec.labels) if is_serving else 0.0
@@ -441,7 +484,7 @@ class Draft:
         current = self._tasks[task.id]
         check_transition(actor, current.status.state, state, task.id)
         status = msgspec.structs.replace(
-            current.status, state=state, timestamp=self.now, message=message, err=""
+            current.status, state=state, timestamp=self.now, message=message, err="", wait=None
         )
         advanced = msgspec.structs.replace(current, status=status)
         self._put(advanced)
@@ -465,7 +508,8 @@ class Draft:
 
     def present_residents(self, node_id: NodeID) -> Iterator[Resident]:
         """Iterate over the tasks of all services on a node, as this pass has changed them."""
-        for one in self.residents(node_id) if self.residents is not None else ():
+        residents = self.context.residents
+        for one in residents(node_id) if residents is not None else ():
             task_id = one.task.id
             if task_id in self._evicted:
                 yield msgspec.structs.replace(one, task=self._evicted[task_id][1])
@@ -477,14 +521,8 @@ class Draft:
     def evict(self, victim: Resident, reason: str) -> Task:
         """Stop a task of another service; return the changed task."""
         old = victim.task
-        is_unknown = old.status.state < TaskState.ASSIGNED
-        is_serving = old.status.state is TaskState.RUNNING
-        new = msgspec.structs.replace(
-            old,
-            desired_state=TaskState.REMOVE if is_unknown else TaskState.SHUTDOWN,
-            drain_seconds=victim.drain_seconds if is_serving else 0.0,
-            status=msgspec.structs.replace(old.status, err=reason),
-        )
+        seconds = victim.drain_seconds if old.status.state is TaskState.RUNNING else 0.0
+        new = stop_task(old, StopReason.PREEMPTED, drain_seconds=seconds, err=reason)
         self._evicted[old.id] = (old, new)
         return new
 
@@ -516,12 +554,24 @@ class Draft:
         version = self.service.spec_version
         self._put(msgspec.structs.replace(self._tasks[task.id], spec_version=version))
 
-    def explain(self, task: Task, reason: str) -> None:
-        """Store in a task's status why it is not placed, or why it is stopped."""
+    def explain(self, task: Task, reason: str, kind: WaitKind | None = None) -> None:
+        """Store in the status of an open slot's task what it waits for."""
         current = self._tasks[task.id]
         if current.status.err != reason:
-            status = msgspec.structs.replace(current.status, err=reason)
+            status = msgspec.structs.replace(current.status, err=reason, wait=kind)
             self._put(msgspec.structs.replace(current, status=status))
+
+    def show_wait(self, task: Task, wait: Wait) -> None:
+        """Store a wait in the status of any task, unless that has its message already."""
+        if task.status.err != wait.reason:
+            self.open(slot_of(task))
+            self.explain(task, wait.reason, wait.kind)
+
+    def wait(self, wait: Wait, task: Task | None = None) -> None:
+        """Note that a task waits, or else the update, and ask for the pass that looks again."""
+        self.waits.met.append((wait, task))
+        if wait.recheck_at is not None:
+            self.wake(wait.recheck_at)
 
     def changed_at(self, task: Task) -> float:
         """Return when a task was changed last, perhaps by this pass."""

@@ -26,25 +26,17 @@ import structlog
 from manager.allocator.addresses import AddressAllocator
 from manager.allocator.endpoints import allocate_places
 from manager.allocator.growth import grow
-from manager.orchestrator.dependencies import (
-    Dependents,
-    HeardNodes,
-    join_names,
-    obstacle_of,
-    update_obstacle_of,
-)
-from manager.orchestrator.former import has_former_contents, renew_former
-from manager.orchestrator.kept import KeptSlots
+from manager.orchestrator.jobs.scheduled import has_due_run, next_run, write_runs
+from manager.orchestrator.large.kept import KeptSlots
+from manager.orchestrator.large.standby import COUNTED_MAX, Standby, count_usage
 from manager.orchestrator.latencies import TaskLatencies
 from manager.orchestrator.modes import mode_of
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.pins import list_affected
+from manager.orchestrator.passes import step
+from manager.orchestrator.placement.pins import list_affected
 from manager.orchestrator.plan import ServicePlan
 from manager.orchestrator.recovery.pacing import Pacer
 from manager.orchestrator.recovery.returns import ReturnWatch, Window, is_away
-from manager.orchestrator.scheduled import has_due_run, next_run, write_runs
-from manager.orchestrator.standby import COUNTED_MAX, Standby, count_usage
-from manager.orchestrator.step import step
 from manager.orchestrator.storing import (
     delete_unused_specs,
     history_limit_of,
@@ -53,6 +45,14 @@ from manager.orchestrator.storing import (
     write,
 )
 from manager.orchestrator.times import ClockWatch, Times
+from manager.orchestrator.updates.former import has_former_contents, renew_former
+from manager.orchestrator.waits.dependencies import (
+    Dependents,
+    HeardNodes,
+    find_start_wait,
+    find_update_wait,
+    join_names,
+)
 from manager.store.history import unused_specs
 from manager.store.occupancy import most_important_first, priority_in, residents_in
 from manager.store.replicated import find_pin
@@ -458,9 +458,11 @@ class Orchestrator:
         assert self._usage is not None
         began, times = self._clock.monotonic(), self._times()
         view = self._store.head()
-        obstacle = obstacle_of(view, service_id, times.now, partial(self._heard.has, now=began))
-        update_obstacle = update_obstacle_of(view, service_id)
-        self._dependents.set(service_id, join_names(obstacle, update_obstacle))
+        start_wait = find_start_wait(
+            view, service_id, times.now, partial(self._heard.has, now=began)
+        )
+        update_wait = find_update_wait(view, service_id)
+        self._dependents.set(service_id, join_names(start_wait, update_wait))
         nodes, addresses = self._nodes_of(view), AddressAllocator(view)
         service = view.services.get(service_id)
         window = self._follow_recovery(view, times.now)
@@ -472,8 +474,8 @@ class Orchestrator:
             now=times.now,
             rng=self._rng,
             addresses=partial(allocate_places, view, addresses),
-            obstacle=obstacle,
-            update_obstacle=update_obstacle,
+            obstacle=start_wait,
+            update_obstacle=update_wait,
             times=times,
             cluster_labels=view.cluster.spec.labels if view.cluster else {},
             residents=residents_in(view),
@@ -582,6 +584,7 @@ def _log_plan(service_id: ServiceID, plan: ServicePlan) -> None:
                 task_id=new.id,
                 service_id=new.service_id,
                 desired_state=new.desired_state.name,
+                reason=new.stop_reason or "",
             )
 
 

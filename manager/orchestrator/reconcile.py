@@ -18,15 +18,19 @@ other code for the start of a leader.
 from __future__ import annotations
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.handover import hand_over, mark_failed_attempts, review_tentative
+from manager.orchestrator.jobs.oneoff import run_one_off
 from manager.orchestrator.modes import Mode
-from manager.orchestrator.oneoff import run_one_off
-from manager.orchestrator.reaper import reap
-from manager.orchestrator.retire import orphan, retire
-from manager.orchestrator.slots import release
-from manager.orchestrator.swap import swap
-from manager.orchestrator.update import update
-from proto.states import TaskState
+from manager.orchestrator.replacing.handover import (
+    hand_over,
+    mark_failed_attempts,
+    review_tentative,
+)
+from manager.orchestrator.replacing.reaper import reap
+from manager.orchestrator.replacing.retire import orphan, retire
+from manager.orchestrator.replacing.slots import release
+from manager.orchestrator.updates.swap import swap
+from manager.orchestrator.updates.update import update
+from proto.objects import StopReason
 
 
 def reconcile(draft: Draft, mode: Mode | None, *, history_limit: int) -> None:
@@ -37,8 +41,10 @@ def reconcile(draft: Draft, mode: Mode | None, *, history_limit: int) -> None:
     orphan(draft)
     if mode is None:
         for task in draft.tasks():
-            if task.id not in draft.serving_on:
-                draft.want(task, TaskState.REMOVE)
+            if wait := draft.waits.of_task.get(task.id):
+                draft.wait(wait, task)
+            else:
+                draft.stop(task, StopReason.SERVICE_REMOVED)
     elif draft.service is not None and draft.service.is_one_off:
         retire(draft)
         run_one_off(draft, mode)

@@ -26,23 +26,23 @@ import msgspec
 from manager.allocator.addresses import AddressAllocator
 from manager.allocator.endpoints import allocate_places
 from manager.allocator.growth import grow
-from manager.orchestrator.dependencies import (
-    Dependents,
-    join_names,
-    obstacle_of,
-    update_obstacle_of,
-)
+from manager.orchestrator.jobs.scheduled import has_due_run, write_runs
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.pins import foresee_pin
+from manager.orchestrator.passes import step
+from manager.orchestrator.placement.pins import foresee_pin
 from manager.orchestrator.plan import ServicePlan, is_wanted, slot_of
-from manager.orchestrator.scheduled import has_due_run, write_runs
-from manager.orchestrator.serving import is_preflight
-from manager.orchestrator.step import step
+from manager.orchestrator.replacing.serving import is_preflight
 from manager.orchestrator.storing import history_limit_of, split, state_of, write
-from manager.store.left_data import note_volume_use
+from manager.orchestrator.waits.dependencies import (
+    Dependents,
+    find_start_wait,
+    find_update_wait,
+    join_names,
+)
 from manager.store.occupancy import most_important_first, needs_in, residents_in
 from manager.store.tables import View
 from manager.store.transaction import Transaction
+from manager.store.volume_places import note_volume_use
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects import NANOSECONDS, Node, NodeState, Task, TaskStatus, is_job, spec_version_id
 from proto.states import TaskState
@@ -211,9 +211,9 @@ class Simulation:
             self.view = tx.to_view()
             self._mark_dependents(service_id)
         view = self.view
-        obstacle = obstacle_of(view, service_id, self._now)
-        update_obstacle = update_obstacle_of(view, service_id)
-        self._dependents.set(service_id, join_names(obstacle, update_obstacle))
+        start_wait = find_start_wait(view, service_id, self._now)
+        update_wait = find_update_wait(view, service_id)
+        self._dependents.set(service_id, join_names(start_wait, update_wait))
         addresses = AddressAllocator(view)
         plan = step(
             state_of(view, service_id),
@@ -223,8 +223,8 @@ class Simulation:
             now=self._now,
             rng=self._rng,
             addresses=partial(allocate_places, view, addresses),
-            obstacle=obstacle,
-            update_obstacle=update_obstacle,
+            obstacle=start_wait,
+            update_obstacle=update_wait,
             cluster_labels=view.cluster.spec.labels if view.cluster else {},
             residents=residents_in(view),
             feature_level=view.feature_level,

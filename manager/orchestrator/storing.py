@@ -14,9 +14,9 @@ from typing import TypeVar
 import msgspec
 
 from manager.allocator.endpoints import allocate_endpoint
-from manager.orchestrator.canary import keeps_versions
 from manager.orchestrator.plan import ServicePlan, ServiceState
-from manager.orchestrator.update import rollback_refused
+from manager.orchestrator.rollout import keeps_versions
+from manager.orchestrator.updates.status import rollback_refused
 from manager.store.history import is_in_use, present_version, unused_specs
 from manager.store.missing_images import refuse_missing_image
 from manager.store.privileges import refuse_disallowed
@@ -27,6 +27,7 @@ from proto.errors import (
     ConflictError,
     InvalidError,
     NotFoundError,
+    PortTakenError,
     PreconditionError,
     ResourceExhaustedError,
 )
@@ -37,6 +38,7 @@ from proto.objects import (
     Service,
     ServiceSpecVersion,
     Task,
+    UpdateCause,
     spec_version_id,
 )
 from proto.services.dependencies import DEPENDS_ON
@@ -189,7 +191,7 @@ def _with_endpoint(tx: Transaction, service: Service) -> Service:
         refuse_disallowed(tx, service.spec, stored.spec)
         refuse_missing_image(tx, service.spec, stored.spec)
         if service.spec.endpoint != stored.spec.endpoint and tx.feature_level >= SERVING_LEVEL:
-            from manager.orchestrator.port_swaps import unblock_rollbacks  # noqa: PLC0415 -- rare
+            from manager.orchestrator.updates.port_swaps import unblock_rollbacks  # noqa: PLC0415 -- rare
 
             # A trial first: if this rollback is refused, the others must stay as they are.
             trial = Transaction(tx.to_view(), tx.now)
@@ -197,6 +199,8 @@ def _with_endpoint(tx: Transaction, service: Service) -> Service:
             allocate_endpoint(trial, service.id, service.spec, stored.endpoint)
             unblock_rollbacks(tx, stored, service.spec)
         endpoint = allocate_endpoint(tx, service.id, service.spec, stored.endpoint)
+    except PortTakenError as error:
+        return rollback_refused(stored, error.message, UpdateCause.PORT_TAKEN)
     except _ENDPOINT_REFUSED as error:
         return rollback_refused(stored, error.message)
     return msgspec.structs.replace(service, endpoint=endpoint)

@@ -13,12 +13,12 @@ from manager.store.interruptions.successors import (
     list_needed,
     list_templates,
 )
-from manager.store.left_data import homes_of
 from manager.store.replicated import (
     list_local_names,
     supports_replication,
 )
 from manager.store.volume_groups import find_linked
+from manager.store.volume_places import homes_of
 from proto.ids import NodeID
 from proto.objects import Node, ReplicatedVolume, Service, TaskSpec
 from proto.objects.replication import NO_NODE

@@ -27,8 +27,8 @@ from manager.store.interruptions.successors import (
     list_templates,
     require_restart,
 )
-from manager.store.left_data import homes_of, move_homes
 from manager.store.replicated import find_volume, list_users, supports_replication
+from manager.store.volume_places import homes_of, move_homes
 from manager.store.volumes.bindings import record_content
 from manager.store.volumes.rows import get_volume, list_named, list_volume_users
 from manager.store.volumes.slots import list_bound_users, list_current_users

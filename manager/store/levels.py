@@ -9,14 +9,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from enum import Enum
 from functools import cache
-from typing import Any, get_args
+from typing import Any, TypeVar, get_args
 
 import msgspec
 
 from proto.errors import PreconditionError
 from proto.ids import NodeID
 from proto.levels import LEVELS, level_needed
-from proto.objects import Node, NodeRole, NodeState, Object
+from proto.objects import Node, NodeRole, NodeState, Object, Service, Task
+
+_Row = TypeVar("_Row", bound=Object)
 
 
 def check_storable(row: Object, level: int) -> None:
@@ -34,6 +36,19 @@ def check_storable(row: Object, level: int) -> None:
                 f"{name} requires feature level {newer[name]}, but the cluster has level {level}: "
                 "finish the upgrade first; swarm doctor lists the nodes that still need it"
             )
+
+
+def drop_causes(row: _Row) -> _Row:
+    """Return a row as it is stored below `CAUSES_LEVEL`, where its messages stand for them."""
+    replace = msgspec.structs.replace
+    if isinstance(row, Task):
+        status = replace(row.status, wait=None, failure=None, closed_ports=(), image_volumes=None)
+        return replace(row, status=status, stop_reason=None)
+    if isinstance(row, Service) and row.update_status is not None:
+        return replace(row, update_status=replace(row.update_status, report=None))
+    if isinstance(row, Node):
+        return replace(row, status=replace(row.status, departure=None))
+    return row
 
 
 def holding_back(

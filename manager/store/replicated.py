@@ -19,6 +19,7 @@ from proto.objects import (
     Service,
     TaskSpec,
     VolumeOperation,
+    WaitKind,
 )
 from proto.objects.replication import (
     MIGRATE,
@@ -29,6 +30,7 @@ from proto.objects.replication import (
     WANTED,
     is_replicated_driver,
 )
+from proto.services.waits import Blocks, Wait, await_volume, make_wait
 from scheduler import eligible, suits, volumes_on_nodes
 
 PLUGIN = ("Volume", REPLICATED_DRIVER)
@@ -36,6 +38,8 @@ MOVE_RETRY_SECONDS = 60.0
 """How long after a failed move the cluster tries another by itself."""
 FENCING = "fencing"
 """The first phase of the promotion that follows an owner's silence."""
+
+_TASKS = Blocks.PLACE | Blocks.START
 
 
 class VolumePin(msgspec.Struct, frozen=True, kw_only=True):
@@ -50,6 +54,7 @@ class VolumePin(msgspec.Struct, frozen=True, kw_only=True):
         reason: why no task may start now; "" if they may.
         is_update_held: whether an update waits for that reason too.
         ignores_drain: whether tasks run and start on `node_id`, as its volumes could not leave.
+        cause: the wait whose message `reason` is.
     """
 
     names: tuple[str, ...] = ()
@@ -60,6 +65,12 @@ class VolumePin(msgspec.Struct, frozen=True, kw_only=True):
     reason: str = ""
     is_update_held: bool = False
     ignores_drain: bool = False
+    cause: Wait | None = None
+
+    @property
+    def wait(self) -> Wait | None:
+        """What keeps all tasks from starting now; None if nothing."""
+        return self.cause or (Wait(WaitKind.UNKNOWN, _TASKS, self.reason) if self.reason else None)
 
 
 def find_volume(view: View, name: str) -> ReplicatedVolume | None:
@@ -172,13 +183,14 @@ def find_pin(view: View, service: Service) -> VolumePin | None:
         return None
     rows = list_mounted(view, service.spec.task)
     related = (*rows, *list_stack_volumes(view, service.spec.labels.get(NAMESPACE_LABEL, "")))
-    held = next(filter(None, map(_describe_hold, related)), "")
+    held = next(filter(None, map(_find_hold, related)), None)
     if not rows:
-        return VolumePin(reason=held, is_update_held=True) if held else None
+        return VolumePin(reason=held.reason, cause=held, is_update_held=True) if held else None
     owner = rows[0].owner
     has_local = bool(list_local_names(view, service.spec.task))
     is_closed = any(_is_closed(view, row) or row.owner != owner for row in rows)
     is_kept = any(row.move_error for row in rows) and _may_stay(view, service, owner)
+    wait = held or next(filter(None, (_find_wait(view, row, owner) for row in rows)), None)
     return VolumePin(
         names=tuple(row.name for row in rows),
         node_id=owner,
@@ -186,7 +198,8 @@ def find_pin(view: View, service: Service) -> VolumePin | None:
         is_leaving=not has_local and (is_kept or all(_may_leave(view, service, r) for r in rows)),
         ignores_drain=is_kept and not has_local,
         has_local=has_local,
-        reason=held or next(filter(None, (_describe_wait(view, row, owner) for row in rows)), ""),
+        reason="" if wait is None else wait.reason,
+        cause=wait,
         is_update_held=bool(held),
     )
 
@@ -201,25 +214,31 @@ def _is_closed(view: View, row: ReplicatedVolume) -> bool:
     return row.is_closed or (row.is_revoked and not is_silent)
 
 
-def _describe_hold(row: ReplicatedVolume) -> str:
+def _find_hold(row: ReplicatedVolume) -> Wait | None:
+    """Return what holds all services of the volume's stack, and their updates."""
     if row.restoring or row.pending_restore:
-        return f"waiting for volume {row.name} to be restored from a snapshot"
-    if any(s.state == WANTED and s.id.startswith("update.") for s in row.snapshots):
-        return f"waiting for a snapshot of volume {row.name}"
-    return ""
+        kind = WaitKind.SNAPSHOT_RESTORE
+    elif any(s.state == WANTED and s.id.startswith("update.") for s in row.snapshots):
+        kind = WaitKind.SNAPSHOT
+    else:
+        return None
+    return make_wait(kind, _TASKS | Blocks.UPDATE, await_volume(row.name))
 
 
-def _describe_wait(view: View, row: ReplicatedVolume, owner: NodeID) -> str:
+def _find_wait(view: View, row: ReplicatedVolume, owner: NodeID) -> Wait | None:
+    problem = ""
     if row.is_revoked:
-        return f"waiting for a copy of volume {row.name} to be promoted"
-    if row.owner and not is_up(view, row.owner):
-        return f"the owner of volume {row.name} is down: see swarm volume inspect {row.name}"
-    if row.is_closed or row.owner != owner:
-        return f"waiting for volume {row.name} to move"
-    if not row.is_ready:
+        kind = WaitKind.PROMOTION
+    elif row.owner and not is_up(view, row.owner):
+        kind = WaitKind.VOLUME_OWNER
+    elif row.is_closed or row.owner != owner:
+        kind = WaitKind.VOLUME_MOVE
+    elif not row.is_ready:
+        kind = WaitKind.VOLUME_PREPARATION
         problem = f": {row.problems[0].summary}. {row.problems[0].advice}" if row.problems else ""
-        return f"waiting for volume {row.name} to be prepared{problem}"
-    return ""
+    else:
+        return None
+    return make_wait(kind, _TASKS, await_volume(row.name), detail=problem)
 
 
 def _list_templates(view: View, service: Service) -> list[TaskSpec]:

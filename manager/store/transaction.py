@@ -12,11 +12,11 @@ from typing import Any, TypeVar
 import msgspec
 
 from manager.store.codec import encode_entry, encode_operation
-from manager.store.levels import check_storable
+from manager.store.levels import check_storable, drop_causes
 from manager.store.tables import TableSpec, TableView, View, table_position
 from manager.store.watch import Change, Created, Deleted, Updated
 from proto.errors import ConflictError, NameConflictError, NotFoundError, SequenceConflictError
-from proto.levels import FEATURE_LEVEL, STACK_LEVEL
+from proto.levels import CAUSES_LEVEL, FEATURE_LEVEL, STACK_LEVEL
 from proto.objects import Cluster, Object, ObservedObject
 
 T = TypeVar("T", bound=Object)
@@ -90,6 +90,7 @@ class Transaction(View):
             ConflictError: there is an object with this ID already.
             NameConflictError: another object has a name that must be unique.
         """
+        row = self._fit_level(row)
         position = table_position(type(row))
         table = self._tables[position]
         if row.id in table:
@@ -130,6 +131,7 @@ class Transaction(View):
                 `row` is not that of the stored object.
             NameConflictError: another object has a name that must be unique.
         """
+        row = self._fit_level(row)
         position = table_position(type(row))
         table = self._tables[position]
         old = table.get(row.id)
@@ -160,6 +162,10 @@ class Transaction(View):
         if old is None:
             raise NotFoundError(table.spec.noun, row_id)
         self._put(position, old, None)
+
+    def _fit_level(self, row: T) -> T:
+        is_older = self._level < CAUSES_LEVEL and self.feature_level < CAUSES_LEVEL
+        return drop_causes(row) if is_older else row
 
     def _put(self, position: int, old: Any, new: Any) -> None:
         """Replace `old` by `new` in a table; None stands for an object that does not exist.

@@ -35,11 +35,11 @@ from manager.dispatcher.switch import DispatcherSwitch
 from manager.doctor.networks import NetworkDoctor
 from manager.logbroker.collector import Collector
 from manager.logbroker.connector import Connector
-from manager.orchestrator.errorwatch import watch_error_rates
+from manager.orchestrator.large.standby import Standby
 from manager.orchestrator.latencies import TaskLatencies
 from manager.orchestrator.loop import Orchestrator
-from manager.orchestrator.scaler import Autoscaler
-from manager.orchestrator.standby import Standby
+from manager.orchestrator.scaling.scaler import Autoscaler
+from manager.orchestrator.updates.errorwatch import watch_error_rates
 from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import IDLE, Result
 from manager.store import Transaction

@@ -16,7 +16,7 @@ import msgspec
 from engine.interfaces.backend import RestoreRequest
 from manager.authority.authority import CertificateAuthority
 from manager.control.nodes import demote_others, forget_states
-from manager.orchestrator.runs import without_overdue
+from manager.orchestrator.jobs.runs import without_overdue
 from manager.store import Store
 from manager.store.backup import load_state
 from node.stored.copies import certificate_at

@@ -21,6 +21,7 @@ from proto.objects.backups import (
     BackupTarget,
     VolumeUser,
 )
+from proto.objects.causes import FailureCause, StopReason, UpdateCause, UpdateReport, WaitKind
 from proto.objects.certificates import AcmeAccount, IssuerSettings, ManagedCertificate, PrivateCA
 from proto.objects.clients import ClientCertificate
 from proto.objects.cluster import (
@@ -258,6 +259,7 @@ __all__ = [
     "EngineDescription",
     "ExpiredName",
     "ExternalCA",
+    "FailureCause",
     "File",
     "FileSpec",
     "FileTarget",
@@ -349,6 +351,7 @@ __all__ = [
     "StackSource",
     "StackVariables",
     "StandaloneSpec",
+    "StopReason",
     "StorageSettings",
     "Stored",
     "SubnetConfig",
@@ -358,7 +361,9 @@ __all__ = [
     "TaskStatus",
     "TrustPolicy",
     "Ulimit",
+    "UpdateCause",
     "UpdateConfig",
+    "UpdateReport",
     "UpdateState",
     "UpdateStatus",
     "UploadedBlob",
@@ -372,6 +377,7 @@ __all__ = [
     "VolumeStandby",
     "VolumeUser",
     "VulnDatabase",
+    "WaitKind",
     "WebSettings",
     "Webhook",
     "are_addresses_apart",

@@ -25,6 +25,7 @@ from proto.objects.absence import Absence, Departure, ObservedDelay
 from proto.objects.access import AccessSettings, Account, Collection, Grant, Group, Membership, Role
 from proto.objects.alerts import Alert, AlertChannel, AlertSettings, AlertSilence, BackupStatus
 from proto.objects.backups import BackupJob, BackupKeys, BackupSet, BackupTarget
+from proto.objects.causes import FailureCause, StopReason, UpdateReport, WaitKind
 from proto.objects.certificates import AcmeAccount, IssuerSettings, ManagedCertificate, PrivateCA
 from proto.objects.clients import ClientCertificate
 from proto.objects.disk import DiskStatus
@@ -200,6 +201,8 @@ class NodeStatus(Stored, frozen=True):
     state: NodeState = NodeState.UNKNOWN
     message: str = ""
     addr: str = ""
+    # What a node that is DOWN had announced.
+    departure: Departure | None = None
 
 
 class ManagerStatus(Stored, frozen=True):
@@ -328,6 +331,7 @@ class UpdateStatus(Stored, frozen=True):
         step: how many steps the update has passed (`proto/services/updatesteps.py`).
         failure: why the leader has found the new version failing although its tasks run.
         rollback_cause: why the update was rolled back; "" if it was not, or by a user.
+        report: what `message` is rendered from.
     """
 
     state: UpdateState
@@ -339,6 +343,7 @@ class UpdateStatus(Stored, frozen=True):
     step: int = 0
     failure: str = ""
     rollback_cause: str = ""
+    report: UpdateReport | None = None
 
 
 class ServiceEndpoint(Stored, frozen=True):
@@ -530,6 +535,10 @@ class TaskStatus(Stored, frozen=True):
             was reported by a version of swarmd that did not say.
         is_outdated: whether the node cannot swap the present contents into the container, so that
             another task has to take its place; `err` has the reason.
+        wait: what the leader lets the task wait for; `err` has the message.
+        failure: the cause of its failure, if that is no ordinary one.
+        closed_ports: the routed ports on which it does not listen.
+        image_volumes: the `VOLUME`s of its image, if it was rejected for them.
     """
 
     state: TaskState = TaskState.NEW
@@ -544,6 +553,10 @@ class TaskStatus(Stored, frozen=True):
     running_at: float = 0.0
     files: tuple[str, ...] | None = None
     is_outdated: bool = False
+    wait: WaitKind | None = None
+    failure: FailureCause | None = None
+    closed_ports: tuple[int, ...] = ()
+    image_volumes: tuple[str, ...] | None = None
 
 
 class Attempts(Stored, frozen=True):
@@ -599,6 +612,8 @@ class Task(Stored, frozen=True):
     home: NodeID = NodeID("")
     # Whether it is to replace a working task of another version, and has not taken the slot over.
     is_tentative: bool = False
+    # Why its desired state is SHUTDOWN or REMOVE.
+    stop_reason: StopReason | None = None
 
 
 class JoinTokens(Stored, frozen=True):

@@ -12,12 +12,15 @@ import ipaddress
 import re
 import urllib.parse
 from collections.abc import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from proto.address import PORT_MAX
+from proto.aliases import module_getattr
 from proto.errors import InvalidError
 from proto.routing.forwardauth import parse_auth_address
+from proto.states import CLOSED_PORTS
 from proto.text import did_you_mean, quoted, whole_number
 from proto.units.durations import read_seconds
 
@@ -50,7 +53,6 @@ _SECRET_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 _TARGET = re.compile(r"([^/:]*)(/[^:]*)?:([^/:]*)(/[^:]*)?")
 _HEADER = re.compile(r"([A-Za-z][A-Za-z0-9-]{0,99}):([!-~]+)")
 _FRAMING_HEADERS = ("connection", "content-length", "keep-alive", "transfer-encoding", "upgrade")
-_CLOSED = " without listening on routed port "
 _EXAMPLE = "write HOST[/PATH]:PORT with the container's port, such as shop.example.com:8000"
 
 
@@ -287,13 +289,7 @@ def with_routes(
 def with_closed_ports(message: str, ports: Iterable[int]) -> str:
     """Add to a task's status message the routed ports on which it does not listen."""
     names = ",".join(map(str, ports))
-    return f"{message}{_CLOSED}{names}" if names else message
-
-
-def closed_ports(message: str) -> frozenset[int]:
-    """Return the ports that `with_closed_ports` has added to a message."""
-    match = re.search(re.escape(_CLOSED) + r"([0-9]{1,5}(?:,[0-9]{1,5})*)", message)
-    return frozenset(map(int, match[1].split(","))) if match else frozenset()
+    return f"{message}{CLOSED_PORTS}{names}" if names else message
 
 
 def option_words(route: Route) -> tuple[str, ...]:
@@ -472,3 +468,7 @@ _OPTIONS: Mapping[str, tuple[str, Callable[[str, str], object]]] = {
     "protocol": ("protocol", functools.partial(_word, PROTOCOLS)),
     "internal": ("is_internal", _flag),
 }
+
+
+if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
+    __getattr__ = module_getattr(__name__)

@@ -14,15 +14,15 @@ conditions: swarmkit manager/orchestrator/restart.
 from __future__ import annotations
 
 import zlib
+from typing import TYPE_CHECKING
 
 import msgspec
 
+from proto.aliases import module_getattr
 from proto.backoff import compute_pause
-from proto.objects import NANOSECONDS, Attempts, RestartCondition, RestartPolicy, Task
+from proto.objects import NANOSECONDS, Attempts, FailureCause, RestartCondition, RestartPolicy, Task
+from proto.services.causes import read_failure_cause
 from proto.states import TaskState
-
-NOT_MONITORED = "while it was not monitored"
-"""Ends the error of a task that a starting daemon has found dead, as after a power failure."""
 
 DELAY_SECONDS_MAX = 60.0
 STABLE_SECONDS = 60.0
@@ -45,7 +45,9 @@ def is_ended_by_itself(task: Task) -> bool:
 
 def has_crashed_again(task: Task) -> bool:
     """Tell whether a task has ended by itself, not with its node, and its predecessor failed."""
-    has_crashed = is_ended_by_itself(task) and NOT_MONITORED not in task.status.err
+    has_crashed = (
+        is_ended_by_itself(task) and read_failure_cause(task.status) is not FailureCause.UNMONITORED
+    )
     return has_crashed and task.attempts is not None and task.attempts.failures > 0
 
 
@@ -144,3 +146,7 @@ def _is_quick_failure(task: Task) -> bool:
     if status.state not in (TaskState.FAILED, TaskState.REJECTED):
         return False
     return not status.running_at or status.timestamp - status.running_at < STABLE_SECONDS
+
+
+if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
+    __getattr__ = module_getattr(__name__)

@@ -7,15 +7,19 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING
 
 import msgspec
 
+from proto.aliases import module_getattr
 from proto.containers.archives import parse_archives
-from proto.errors import InvalidError
+from proto.errors import ImageVolumesError
 from proto.images.storenames import STORE_LABEL
 from proto.names import clean_target
-from proto.objects import ContainerSpec
+from proto.objects import ContainerSpec, TaskStatus
+from proto.services.causes import read_image_volumes
 from proto.services.choices import KEEP_VOLUMES
+from proto.states import IMAGE_VOLUMES_MISMATCH
 
 PER_REPLICA, SHARED = "replica", "shared"
 """The values of `KEEP_VOLUMES`: each replica has its own volumes, or other services mount them."""
@@ -29,7 +33,6 @@ ADOPTS_LABEL = "swarm.volume.adopts"
 
 IMAGE_VOLUMES_MAX = 32
 _IMAGE_ORIGIN = "image-"
-_MISMATCH = "the service's mounts do not match the volumes of its image: "
 
 
 def keeps_volumes(container: ContainerSpec) -> bool:
@@ -59,22 +62,19 @@ def check_image_volumes(container: ContainerSpec, volumes: Iterable[str]) -> Non
     """Reject a task unless its spec has caught up with the `VOLUME`s of its image.
 
     Raises:
-        InvalidError: the leader reads the message with `parse_image_volumes`, and amends the spec.
+        ImageVolumesError: the leader then amends the spec.
     """
     declared = set(map(clean_target, volumes)) - list_file_targets(container)
     present = derive_image_origin(container)
     earlier = {path for path, origin in list_image_origins(container).items() if origin != present}
     if declared - {clean_target(mount.target) for mount in container.mounts} or earlier - declared:
-        raise InvalidError(_MISMATCH + msgspec.json.encode(sorted(declared)).decode())
+        paths = tuple(sorted(declared))
+        raise ImageVolumesError(IMAGE_VOLUMES_MISMATCH + msgspec.json.encode(paths).decode(), paths)
 
 
-def parse_image_volumes(error: str) -> list[str] | None:
-    """Return the paths in an error of `check_image_volumes`; None for any other text."""
-    if not error.startswith(_MISMATCH):
-        return None
-    try:
-        paths = msgspec.json.decode(error.removeprefix(_MISMATCH), type=list[str])
-    except msgspec.MsgspecError:
+def find_image_volumes(status: TaskStatus) -> list[str] | None:
+    """Return the paths for which `check_image_volumes` has rejected a task, if all are valid."""
+    if (paths := read_image_volumes(status)) is None:
         return None
     is_valid = all(
         path.startswith("/") and path == clean_target(path) != "/" and path.isprintable()
@@ -87,3 +87,7 @@ def parse_adoptions(labels: Mapping[str, str]) -> dict[str, str]:
     """Return the anonymous volume that each name of a mount takes over."""
     pairs = (item.partition("=") for item in labels.get(ADOPTS_LABEL, "").split(","))
     return {new: old for new, _, old in pairs if old}
+
+
+if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
+    __getattr__ = module_getattr(__name__)

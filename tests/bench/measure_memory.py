@@ -105,7 +105,7 @@ async def fill(directory):
     """Take 100,000 tasks through the whole way to RUNNING; returns the log's bytes for a task."""
     from manager.dispatcher.statuses import write_status
     from manager.orchestrator.nodes import Nodes
-    from manager.orchestrator.step import step
+    from manager.orchestrator.passes import step
     from manager.orchestrator.storing import state_of, write
     from node.managers.membership import ManagerMembership, NewCluster
     from proto.clock import SystemClock

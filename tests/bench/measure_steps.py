@@ -22,10 +22,10 @@ import msgspec
 import structlog
 
 from manager.orchestrator import loop as loop_module
-from manager.orchestrator.kept import KeptSlots
+from manager.orchestrator.large.kept import KeptSlots
 from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.step import step
+from manager.orchestrator.passes import step
 from manager.orchestrator.storing import state_of
 from manager.store import Store
 from manager.store.tables import TABLES, TableView, View

@@ -17,11 +17,10 @@ from hypothesis import strategies as st
 
 from manager.control.update_orders import UpdateOrder, ordered
 from manager.orchestrator import draft as draft_module
-from manager.orchestrator import step as step_module
-from manager.orchestrator.dependencies import Obstacle
 from manager.orchestrator.modes import replicated as replicated_module
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.serving import is_preflight
+from manager.orchestrator.placement import scheduling as step_module
+from manager.orchestrator.replacing.serving import is_preflight
 from proto.errors import PreconditionError
 from proto.objects import (
     Mount,
@@ -32,9 +31,11 @@ from proto.objects import (
     RestartCondition,
     RestartPolicy,
     UpdateConfig,
+    WaitKind,
 )
 from proto.services.choices import DRAIN_ORDER, FILE_UPDATE
 from proto.services.updatesteps import UPDATE_STEPS
+from proto.services.waits import Awaited, Blocks, make_wait
 from proto.states import TaskState
 from scheduler import eligible
 from tests.support.examples import examples
@@ -187,7 +188,8 @@ def _act_to_move(world, kind, value):
     elif kind == "set the clock":
         world.now = max(world.now + value, 1.0)
     elif kind == "waits":
-        world.obstacle = Obstacle(("db",), "waiting for service db to run") if value else None
+        wait = make_wait(WaitKind.SERVICE_RUNNING, Blocks.UPDATE, Awaited("service", "db", "db"))
+        world.obstacle = wait if value else None
     elif kind != "leave":
         _act(world, kind, value)
     elif world.nodes:

@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from manager.control.placement import explain_service as explain
-from manager.orchestrator.preemption import CLAIMS_MAX
+from manager.orchestrator.placement.preemption import CLAIMS_MAX
 from manager.orchestrator.simulation import Simulation
 from manager.store import Transaction, View
 from proto.ids import ClusterID, NodeID, ServiceID

@@ -44,7 +44,7 @@ OWN_WATCHES = {
         "manager/dispatcher/hosting/host:_follow_store",
         "manager/dispatcher/loop:run",
         "manager/orchestrator/loop:run",
-        "manager/orchestrator/standby:run",
+        "manager/orchestrator/large/standby:run",
     ],
     "wait for one condition": [
         "manager/control/networks:wait_for_removals",

@@ -24,6 +24,7 @@ from proto.access.collections import ROOT
 from proto.clock import Clock
 from proto.containers.hostaccess import host_access_of
 from proto.errors import (
+    ImageVolumesError,
     InvalidError,
     NotFoundError,
     ResourceExhaustedError,
@@ -292,7 +293,9 @@ class Runner:
         try:
             done = await _attempt(self._prepared(instruction), "preparing it")
         except _WorkFailedError as failure:
-            self._emit(PrepareFailed(task_id, failure.sentence))
+            error = failure.__cause__
+            paths = error.paths if isinstance(error, ImageVolumesError) else None
+            self._emit(PrepareFailed(task_id, failure.sentence, paths))
         except asyncio.CancelledError:
             if task_id not in self._cancelled:
                 raise

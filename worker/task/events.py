@@ -110,6 +110,7 @@ class PrepareFailed(TaskEvent, frozen=True):
     """The container could not be created; parts of it may exist."""
 
     error: str
+    image_volumes: tuple[str, ...] | None = None
 
 
 class PrepareCancelled(TaskEvent, frozen=True):

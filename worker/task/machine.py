@@ -26,12 +26,13 @@ import msgspec
 from proto.backoff import compute_pause
 from proto.errors import InvariantViolationError
 from proto.ids import ImageID, container_id_of
-from proto.objects import PortConfig, TaskStatus
-from proto.routing.routes import closed_ports, with_closed_ports
-from proto.services.restarts import NOT_MONITORED
+from proto.objects import FailureCause, PortConfig, TaskStatus
+from proto.routing.routes import with_closed_ports
+from proto.services.causes import read_closed_ports
 from proto.states import (
     MEMORY_LIMIT_REACHED,
     NODE_OUT_OF_MEMORY,
+    NOT_MONITORED,
     Actor,
     TaskState,
     check_transition,
@@ -164,9 +165,10 @@ class TaskMachine:
         self._has_had_ports = self.has_ports
         self._desired = assignment.task.desired_state
         self._failure = ""  # The reason why this node stops the task by itself.
+        self._failure_cause: FailureCause | None = None
         self._pid = self.status.pid
         self._pull_error = pull_error_in(self.status.message)
-        self._closed_ports = tuple(sorted(closed_ports(self.status.message)))
+        self._closed_ports = tuple(sorted(read_closed_ports(self.status)))
         self._has_remains = False
         self._health: HealthMonitor | None = None
         self.health_results: tuple[HealthResult, ...] = ()
@@ -345,7 +347,7 @@ class TaskMachine:
 
     def _found_nothing(self, container: ContainerState | None) -> Instructions:
         if self.status.state >= TaskState.STARTING:
-            return self._end(TaskState.FAILED, err=VANISHED) + self._remove()
+            return self._fail(VANISHED, FailureCause.UNMONITORED) + self._remove()
         return self._enter(Phase.IDLE) if container is None else self._again()
 
     def _again(self) -> Instructions:
@@ -360,7 +362,7 @@ class TaskMachine:
             # The container is from an earlier assignment, whose status is lost.
             self.status = msgspec.structs.replace(self.status, files=())
         if not self._has_network():
-            self._failure = NETWORK_LOST
+            self._failure, self._failure_cause = NETWORK_LOST, FailureCause.UNMONITORED
         out: Instructions = [Wait(self.task_id)]
         if self.status.state is TaskState.RUNNING:
             self._health = self._monitor(now)
@@ -382,7 +384,7 @@ class TaskMachine:
                 # task was past READY already.
                 is_late = self.status.state >= TaskState.STARTING
                 end = TaskState.FAILED if is_late else TaskState.REJECTED
-                return self._end(end, err=error) + self._remove()
+                return self._end(end, err=error, image_volumes=event.image_volumes) + self._remove()
             case PrepareCancelled():
                 raise self._impossible("nobody asked to cancel")
             case _:
@@ -436,18 +438,15 @@ class TaskMachine:
 
     def _end_of_process(self, exit_status: ExitStatus | None, phase: Phase) -> Instructions:
         if self._failure or exit_status is None:
-            out = self._end(TaskState.FAILED, err=self._failure, exit_status=exit_status)
+            out = self._fail(self._failure, self._failure_cause, exit_status)
         elif self._is_stop_wanted():
             out = self._end(TaskState.SHUTDOWN, exit_status=exit_status)
         elif exit_status.is_lost:
-            out = self._end(TaskState.FAILED, err=UNSEEN, exit_status=exit_status)
+            out = self._fail(UNSEEN, FailureCause.UNMONITORED, exit_status)
         elif exit_status.exit_code == 0:
             out = self._end(TaskState.COMPLETE, exit_status=exit_status)
         else:
-            memory = NODE_OUT_OF_MEMORY if exit_status.is_node_oom else MEMORY_LIMIT_REACHED
-            cause = memory if exit_status.oom_killed else exit_status.cause
-            err = f"task: non-zero exit ({exit_status.exit_code}){cause and f': {cause}'}"
-            out = self._end(TaskState.FAILED, err=err, exit_status=exit_status)
+            out = self._fail(*_explain_exit(exit_status), exit_status)
         out += self._enter(phase)
         if phase is Phase.DETACHING:
             out.append(Detach(self.task_id))
@@ -505,8 +504,8 @@ class TaskMachine:
         status = self._swap.ended(event, self.status, self._message(TaskState.RUNNING))
         if status is None or self.status.state is not TaskState.RUNNING or not self.is_assigned:
             return []
-        self.status = status
-        return [Report(self.task_id, status)]
+        self.status = msgspec.structs.replace(status, closed_ports=self._closed_ports)
+        return [Report(self.task_id, self.status)]
 
     def _record_closed_ports(self, ports: tuple[int, ...]) -> Instructions:
         # A swap of files has its own message, and ends with the present one.
@@ -514,7 +513,8 @@ class TaskMachine:
         self._closed_ports = ports
         if self.phase is not Phase.RUNNING or not is_shown:
             return []
-        self.status = msgspec.structs.replace(self.status, message=self._message(TaskState.RUNNING))
+        message = self._message(TaskState.RUNNING)
+        self.status = msgspec.structs.replace(self.status, message=message, closed_ports=ports)
         return [Report(self.task_id, self.status)]
 
     def _removal_ended(self, event: Removed | RemoveFailed, now: float) -> Instructions:
@@ -637,6 +637,8 @@ class TaskMachine:
         err: str = "",
         exit_status: ExitStatus | None = None,
         host_ports: tuple[PortConfig, ...] = (),
+        failure: FailureCause | None = None,
+        image_volumes: tuple[str, ...] | None = None,
     ) -> Instructions:
         """Move the task to `state` and report it; do nothing if it is in that state already."""
         if state <= self.status.state:
@@ -654,6 +656,9 @@ class TaskMachine:
             host_ports=host_ports,
             running_at=self.status.running_at,
             files=self.status.files,
+            failure=failure,
+            closed_ports=self._closed_ports if state in _MESSAGES else self.status.closed_ports,
+            image_volumes=image_volumes,
         )
         return [Report(self.task_id, self.status)] if self.is_assigned else []
 
@@ -664,11 +669,23 @@ class TaskMachine:
         return with_pull_error(message, self._pull_error)
 
     def _end(
-        self, state: TaskState, *, err: str = "", exit_status: ExitStatus | None = None
+        self,
+        state: TaskState,
+        *,
+        err: str = "",
+        exit_status: ExitStatus | None = None,
+        image_volumes: tuple[str, ...] | None = None,
     ) -> Instructions:
         if self.status.state.is_terminal:
             return []
-        return self._report(state, err=err, exit_status=exit_status)
+        return self._report(state, err=err, exit_status=exit_status, image_volumes=image_volumes)
+
+    def _fail(
+        self, err: str, cause: FailureCause | None, exit_status: ExitStatus | None = None
+    ) -> Instructions:
+        if self.status.state.is_terminal:
+            return []
+        return self._report(TaskState.FAILED, err=err, exit_status=exit_status, failure=cause)
 
     def _remove(self) -> Instructions:
         return [*self._enter(Phase.REMOVING), Remove(self.task_id)]
@@ -705,3 +722,13 @@ class TaskMachine:
     def _impossible(self, reason: str) -> InvariantViolationError:
         story = "; ".join(self._story)
         return InvariantViolationError(f"task {self.task_id}: {reason}; its last events: {story}")
+
+
+def _explain_exit(status: ExitStatus) -> tuple[str, FailureCause | None]:
+    """Return the error and the cause of a process that has exited with another code than 0."""
+    words, cause = status.cause, None
+    if status.oom_killed and status.is_node_oom:
+        words, cause = NODE_OUT_OF_MEMORY, FailureCause.NODE_MEMORY
+    elif status.oom_killed:
+        words, cause = MEMORY_LIMIT_REACHED, FailureCause.MEMORY_LIMIT
+    return f"task: non-zero exit ({status.exit_code}){words and f': {words}'}", cause

@@ -20,8 +20,8 @@ from proto.objects import (
     TaskSpec,
     ownership_of,
 )
+from proto.services.causes import is_out_of_memory
 from proto.services.choices import PUBLISH_ADDRESS
-from proto.states import OOM_CAUSES
 from worker.images.api import ImageConfig
 from worker.options.health import HealthResult as HealthResult  # noqa: PLC0414 -- exported
 from worker.task.container import (
@@ -162,7 +162,7 @@ def summary_of(
         pid=status.pid if state == "running" else 0,
         exit_code=status.exit_code,
         error="" if status.exit_code is not None else status.err,
-        is_oom_killed=status.err.endswith(OOM_CAUSES),
+        is_oom_killed=is_out_of_memory(status),
         started_at=status.running_at or (status.timestamp if state == "running" else 0),
         ended_at=status.timestamp if state == "exited" else 0,
         ports=_ports_of(machine) if state == "running" else (),

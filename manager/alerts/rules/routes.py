@@ -17,14 +17,14 @@ from manager.alerts.rules.problems import Kind, Problem
 from manager.alerts.rules.related import list_related
 from manager.alerts.situation import Situation
 from manager.control.service_changes import is_paused_by_failure
-from manager.orchestrator.reaper import list_failure_series
+from manager.orchestrator.replacing.reaper import list_failure_series
 from manager.proxy.table import route_table
 from manager.store import View
 from proto.ids import ServiceID
 from proto.monitoring.checks import some_of
 from proto.objects import BackupSet, Service, Task
 from proto.objects.alerts import CRITICAL
-from proto.routing.routes import closed_ports
+from proto.services.causes import read_closed_ports
 from proto.states import TaskState
 
 ERRORS_RULE = "route-errors"
@@ -140,7 +140,7 @@ def _is_starting(health: Health, tasks: Sequence[Task]) -> bool:
     """Tell whether a slot's task is part of an update, or is new and follows no failure."""
     task = find_current(tasks)
     is_replacement = any(row.spec_version != task.spec_version for row in tasks[-2:])
-    if is_replacement and task.status.running_at and closed_ports(task.status.message):
+    if is_replacement and task.status.running_at and read_closed_ports(task.status):
         return False  # Its node has waited in vain for the new version to listen.
     is_present = task.spec_version == health.service.spec_version
     if is_present and (health.is_updating or is_paused_by_failure(health.service)):

@@ -12,15 +12,31 @@ from manager.alerts.health import FAILED_STATES, Health, is_stable
 from manager.alerts.rules import routes
 from manager.alerts.rules.problems import Incident, Kind, Problem
 from manager.alerts.situation import Situation
+from manager.orchestrator.jobs.runs import windows_of
 from manager.orchestrator.plan import is_wanted
-from manager.orchestrator.reaper import list_failure_series
-from manager.orchestrator.runs import windows_of
+from manager.orchestrator.replacing.reaper import list_failure_series
 from manager.store import View
 from manager.store.completion import find_final_failure
-from proto.objects import NANOSECONDS, Alert, RunOutcome, Service, Task, UpdateState, is_job
+from proto.objects import (
+    NANOSECONDS,
+    Alert,
+    FailureCause,
+    RunOutcome,
+    Service,
+    Task,
+    UpdateCause,
+    UpdateState,
+    WaitKind,
+    is_job,
+)
+from proto.services.causes import (
+    is_out_of_memory,
+    read_failure_cause,
+    read_update_report,
+    read_wait_kind,
+)
 from proto.services.restarts import STABLE_SECONDS, is_ended_by_itself, is_replaced, policy_of_job
-from proto.services.updates import UPDATE_FAILED, UPDATE_HELD_TOO_LONG
-from proto.states import MEMORY_LIMIT_REACHED, OOM_CAUSES, TaskState
+from proto.states import TaskState
 from proto.storedtimes import has_elapsed
 
 QUICK_FAILURES_MIN = 4
@@ -34,9 +50,6 @@ ROLLBACK_SECONDS = 86_400.0
 AFTERMATH_SECONDS = 120.0
 """For how long an event, such as a rollback, explains what else is wrong with its service."""
 PENDING_SECONDS = 45.0
-
-_NO_NODE = "no suitable node"
-_PAUSED_BY_FAILURE = (*UPDATE_FAILED, UPDATE_HELD_TOO_LONG)
 
 
 def find_service_problems(situation: Situation) -> Iterator[Condition]:
@@ -133,7 +146,8 @@ def _find_failed_update(service: Service, now: float) -> Problem | None:
     if status is None:
         return None
     advice = f"Run swarm service ps {name} and swarm service logs {name}, and deploy a fix."
-    if status.state.is_paused and status.message.startswith(_PAUSED_BY_FAILURE):
+    cause = read_update_report(status).cause
+    if status.state.is_paused and (cause.is_failure or cause is UpdateCause.HELD_TOO_LONG):
         summary = f"Service {name}: {status.message}"
         if status.state is UpdateState.PAUSED:
             advice += f" Or run swarm service rollback {name}."
@@ -181,14 +195,14 @@ def _find_failed_job(service: Service, health: Health | None, now: float) -> Pro
 
 
 def _find_memory_kill(health: Health, now: float) -> Problem | None:
-    killed = (task for task in health.failed if task.status.err.endswith(OOM_CAUSES))
+    killed = (task for task in health.failed if is_out_of_memory(task.status))
     last = max(killed, key=lambda task: task.status.timestamp, default=None)
     if last is None or now - last.status.timestamp > RECENT_SECONDS:
         return None
     name = health.service.spec.name
     remedy = (
         "raise the limit: swarm service update --limit-memory"
-        if last.status.err.endswith(MEMORY_LIMIT_REACHED)
+        if read_failure_cause(last.status) is FailureCause.MEMORY_LIMIT
         else "reserve memory on its node: swarm service update --reserve-memory"
     )
     return Problem(
@@ -272,7 +286,9 @@ def _find_pending_task(health: Health) -> Problem | None:
     waiting = [
         slot
         for slot, (*_, task) in sorted(health.slots.items())
-        if is_wanted(task) and task.status.state <= TaskState.PENDING and task.status.err
+        if is_wanted(task)
+        and task.status.state <= TaskState.PENDING
+        and read_wait_kind(task.status)
     ]
     if not waiting:
         return None
@@ -280,7 +296,7 @@ def _find_pending_task(health: Health) -> Problem | None:
     *earlier, task = health.slots[slot]
     name, reason = health.service.spec.name, task.status.err
     is_moving = any(map(is_wanted, earlier))  # As in a start-first drain.
-    is_planned = health.is_updating or is_moving or not reason.startswith(_NO_NODE)
+    is_planned = health.is_updating or is_moving or read_wait_kind(task.status) is not WaitKind.NODE
     return Problem(
         "task-pending",
         f"A task of service {name} cannot be scheduled: {reason}",

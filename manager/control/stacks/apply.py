@@ -44,10 +44,10 @@ from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.specs import SpecChecks, merged_spec, with_files
 from manager.store import Transaction, View
 from manager.store.completion import find_final_failure
-from manager.store.left_data import has_volumes
 from manager.store.privileges import refuse_disallowed
 from manager.store.replicated import find_volume
 from manager.store.retiring import find_revivable, retire_service
+from manager.store.volume_places import has_volumes
 from proto.errors import (
     DeniedError,
     InvalidError,

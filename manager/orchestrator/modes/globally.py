@@ -15,9 +15,9 @@ import msgspec
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import Slot
-from manager.orchestrator.serving import choose_first_version
-from manager.orchestrator.slots import sort_slots, succeed
-from proto.objects import Task
+from manager.orchestrator.replacing.serving import choose_first_version
+from manager.orchestrator.replacing.slots import sort_slots, succeed
+from proto.objects import StopReason, Task
 from proto.services.choices import is_stopped
 from proto.states import TaskState
 from scheduler import Decision, TaskGroup, Usage, confirm, eligible, suits
@@ -39,9 +39,9 @@ class Global(msgspec.Struct, frozen=True):
         if not is_stopped(draft.service.spec.labels):
             Global.fill_but(draft, frozenset())
             return
-        for slot in (*draft.slots(), *draft.quiet, *draft.stale):
+        for slot in (*draft.slots(), *draft.closed.quiet, *draft.closed.stale):
             for task in draft.open(slot):
-                draft.want(task, TaskState.REMOVE)
+                draft.stop(task, StopReason.SCALED_DOWN)
 
     @staticmethod
     def fill_but(draft: Draft, finished: Collection[Slot]) -> None:

@@ -3,10 +3,9 @@
 A job runs anew whenever its spec changes: tasks of the former run are stopped, and their successors
 wait for their end. So the spec's version is the number of the run (`JobIteration` in the API), and
 a slot is finished when a task of that version is COMPLETE. Jobs with a schedule run when that says
-so instead (`manager/orchestrator/runs.py`), and a change of their spec counts for tasks that begin
-later. A task that fails is
-followed by another as the restart policy says, in which `any` means `on-failure`; one that is not
-followed leaves the job incomplete. Jobs have no rolling updates.
+so instead (`jobs/runs.py`), and a change of their spec counts for tasks that begin later. A task
+that fails is followed by another as the restart policy says, in which `any` means `on-failure`;
+one that is not followed leaves the job incomplete. Jobs have no rolling updates.
 
 Source: swarmkit manager/orchestrator/jobs.
 """
@@ -18,12 +17,12 @@ from collections.abc import Collection, Sequence
 from typing_extensions import override
 
 from manager.orchestrator.draft import Draft
+from manager.orchestrator.jobs.runs import Window, windows_of
 from manager.orchestrator.modes.globally import Global
 from manager.orchestrator.modes.replicated import Replicated
 from manager.orchestrator.plan import NO_NODE, Slot, is_wanted, slot_of
-from manager.orchestrator.runs import Window, windows_of
-from manager.orchestrator.slots import sort_slots, succeed
-from proto.objects import Task
+from manager.orchestrator.replacing.slots import sort_slots, succeed
+from proto.objects import StopReason, Task
 from proto.states import TaskState
 
 
@@ -44,7 +43,7 @@ class ReplicatedJob(Replicated, frozen=True):
         last = max((window.last for window in windows), default=None)
         for slot in [one for one in draft.slots() if last is not None and one[0] > last]:
             for task in draft.open(slot):
-                draft.want(task, TaskState.REMOVE)
+                draft.stop(task, StopReason.SCALED_DOWN)
         for window in windows:
             others = [other for other in windows if other is not window]
             self._fill_run(draft, window, others, completed)
@@ -59,7 +58,7 @@ class ReplicatedJob(Replicated, frozen=True):
         """Fill the slots of one run; tasks of slots that `others` have do not count for it."""
         # A task that is to stop may still run, also one of a slot that is not needed any more.
         busy = {slot_of(t) for t in draft.tasks() if is_wanted(t) or not draft.is_gone(t)}
-        busy |= draft.quiet.keys()
+        busy |= draft.closed.quiet.keys()
         busy -= {slot for slot in busy if any(other.has(slot) for other in others)}
         room = self.concurrent - len(busy)
         for slot, tasks in sort_slots(draft).vacant.items():
@@ -103,7 +102,7 @@ def _stop_needless(draft: Draft, windows: Sequence[Window]) -> frozenset[Slot]:
     Returns:
         The slots that have completed in their run.
     """
-    completed = draft.finished | {
+    completed = draft.closed.finished | {
         slot_of(task)
         for task in draft.tasks()
         if task.status.state is TaskState.COMPLETE and _is_of_any(task, windows)
@@ -112,10 +111,9 @@ def _stop_needless(draft: Draft, windows: Sequence[Window]) -> frozenset[Slot]:
         if not is_wanted(task):
             continue
         if slot_of(task) in completed:
-            draft.want(task, TaskState.REMOVE)
+            draft.stop(task, StopReason.COMPLETED)
         elif not _is_of_any(task, windows):
-            is_unknown = task.status.state < TaskState.ASSIGNED
-            draft.want(task, TaskState.REMOVE if is_unknown else TaskState.SHUTDOWN)
+            draft.stop(task, StopReason.RUN_OVER)
     return completed
 
 

@@ -14,11 +14,11 @@ import msgspec
 from manager.orchestrator.draft import REMOVED_MAX, Draft
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import NO_NODE, Slot, is_wanted
-from manager.orchestrator.serving import choose_first_version
-from manager.orchestrator.slots import Slots, sort_slots, succeed
+from manager.orchestrator.replacing.serving import choose_first_version
+from manager.orchestrator.replacing.slots import Slots, sort_slots, succeed
 from proto.ids import NodeID
 from proto.networking.fixed_addresses import has_fixed_address
-from proto.objects import Task
+from proto.objects import StopReason, Task
 from proto.states import TaskState
 from scheduler import Decision, TaskGroup, Usage, confirm, groups_of, meets_constraints, place
 
@@ -57,11 +57,17 @@ def _scale(draft: Draft, replicas: int) -> None:
     slots = sort_slots(draft)
     kept = {**slots.runnable, **slots.finished, **slots.vacant}
     chosen = _leaving(draft, slots, replicas)
-    count = len(kept) + len(draft.quiet) + len(draft.stale) + len(draft.deferred) - len(chosen)
+    count = (
+        len(kept)
+        + len(draft.closed.quiet)
+        + len(draft.closed.stale)
+        + len(draft.closed.deferred)
+        - len(chosen)
+    )
     for slot in chosen:
         kept.pop(slot, None)
         for task in draft.open(slot):
-            draft.want(task, TaskState.REMOVE)
+            draft.stop(task, StopReason.SCALED_DOWN)
     for slot, tasks in slots.vacant.items():
         if slot in kept:
             succeed(draft, slot, tasks)
@@ -70,8 +76,8 @@ def _scale(draft: Draft, replicas: int) -> None:
     numbers = itertools.chain(last, itertools.count(1))
     # Most numbers are those of quiet slots, which are skipped without a line of Python for each.
     numbered = zip(numbers, itertools.repeat(NO_NODE))
-    unquiet = itertools.filterfalse(draft.quiet.__contains__, numbered)
-    others = itertools.filterfalse(draft.deferred.__contains__, unquiet)
+    unquiet = itertools.filterfalse(draft.closed.quiet.__contains__, numbered)
+    others = itertools.filterfalse(draft.closed.deferred.__contains__, unquiet)
     free = (slot for slot in others if slot not in kept and not draft.has_slot(slot))
     for slot in itertools.islice(free, max(replicas - count, 0)):
         if not draft.has_room():
@@ -91,8 +97,8 @@ def _leaving(draft: Draft, slots: Slots, replicas: int) -> list[Slot]:
         slots.runnable,
         slots.finished,
         slots.vacant,
-        draft.quiet,
-        draft.stale,
+        draft.closed.quiet,
+        draft.closed.stale,
     )
     count, numbered = sum(map(len, kinds)) - replicas, None
     if any(has_fixed_address(one.driver_options) for one in draft.service.spec.task.networks):
@@ -124,7 +130,7 @@ def _surplus(draft: Draft, slots: Slots, count: int) -> list[Slot]:
             running[slot] = runs[-1].node_id
         else:
             idle.append(slot)
-    for closed in (draft.quiet, draft.stale):
+    for closed in (draft.closed.quiet, draft.closed.stale):
         for slot, task in closed.items():
             if task.status.state is TaskState.RUNNING and task.node_id not in draft.nodes.held:
                 running[slot] = task.node_id

@@ -6,21 +6,29 @@ there only up to their share of its replicas.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import msgspec
 
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import slot_of
+from proto.aliases import module_getattr
 from proto.ids import NodeID, ServiceID
-from proto.objects import Node, NodeAvailability, ReplicatedMode, Task
+from proto.objects import (
+    Node,
+    NodeAvailability,
+    ReplicatedMode,
+    Task,
+    WaitKind,
+)
 from proto.services.restarts import is_ended_by_itself
+from proto.services.waits import Blocks, Wait, make_wait
 from scheduler import Usage, suits
 
 WINDOW_SECONDS = 10.0
 TOGETHER_SECONDS = 600.0
 """A node that went away this much earlier than the returning one is not waited for."""
-
-WAITING = f"waiting up to {WINDOW_SECONDS:g} s for more nodes to return"
 
 
 class Window(msgspec.Struct, frozen=True):
@@ -74,6 +82,12 @@ def is_away(node: Node) -> bool:
     return is_active and (node.is_lost or node.is_shutting_down)
 
 
+def await_returns(window: Window) -> Wait:
+    """Return the wait of the tasks that are kept for the awaited nodes."""
+    detail, until = f"{WINDOW_SECONDS:g}", window.since + WINDOW_SECONDS
+    return make_wait(WaitKind.RETURNING_NODES, Blocks.PLACE, detail=detail, until=until)
+
+
 def select_waiting(draft: Draft, pending: list[Task], window: Window, usage: Usage) -> list[Task]:
     """Return those of a service's pending tasks that are kept for the awaited nodes."""
     service, nodes = draft.service, draft.nodes
@@ -105,3 +119,7 @@ def _is_left(draft: Draft, task: Task, window: Window) -> bool:
         return True
     former = draft.find_last_placed(task)
     return former is not None and (former.node_id in window.away or is_ended_by_itself(former))
+
+
+if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
+    __getattr__ = module_getattr(__name__)

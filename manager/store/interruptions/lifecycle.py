@@ -12,8 +12,9 @@ from msgspec.structs import replace
 
 from manager.store.tables import View
 from proto.levels import SERVING_LEVEL
-from proto.objects import NANOSECONDS, ReplicatedMode, Service, Task
+from proto.objects import NANOSECONDS, ReplicatedMode, Service, Task, WaitKind
 from proto.objects.backups import DONE, FAILED, RUNNING, InterruptedTask, Interruption
+from proto.services.causes import read_wait_kind
 from proto.services.restarts import is_ended_by_itself, is_replaced
 from proto.states import TaskState
 from proto.text import printable
@@ -119,7 +120,7 @@ def _find_delay(
         return _Delay(last.status.err or "its task has exited", is_final)
     status = newest.status
     has_no_node = status.state < TaskState.ASSIGNED and (
-        has_work_failed or status.err.startswith("no suitable node")
+        has_work_failed or read_wait_kind(status) is WaitKind.NODE
     )
     is_stuck = has_no_node or (status.state.is_terminal and is_last)
     is_late = now > max(since, newest.updated_at) + _UNPLACED_SECONDS_MAX

@@ -8,25 +8,26 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from manager.store.history import present_version
+from manager.store.stops import stop_task
 from manager.store.transaction import Transaction
 from manager.store.volumes import anonymous, rows
 from proto.access.collections import is_within_any
 from proto.ids import NodeID, TaskID, new_id
 from proto.names import NAMESPACE_LABEL
-from proto.objects import Mount, Service, ServiceSpec, Task, TaskStatus, ownership_of
+from proto.objects import Mount, Service, ServiceSpec, StopReason, Task, TaskStatus, ownership_of
 from proto.states import TaskState
 from proto.volumes.anonymous import (
     FROM_LABEL,
     IMAGE_VOLUMES_MAX,
     derive_image_origin,
+    find_image_volumes,
     list_image_origins,
-    parse_image_volumes,
 )
 
 
 def note_rejection(tx: Transaction, task: Task) -> None:
     """Amend the spec of a task that was rejected for its image's volumes, and try again."""
-    paths, service = parse_image_volumes(task.status.err), tx.services.get(task.service_id)
+    paths, service = find_image_volumes(task.status), tx.services.get(task.service_id)
     own = rows.find_spec(tx, task)
     if paths is None or service is None or own is None:
         return
@@ -99,7 +100,7 @@ def _amend_service(tx: Transaction, service: Service, spec: ServiceSpec) -> None
 def _recreate_task(tx: Transaction, task: Task) -> None:
     """Replace a task without counting a failure. It is placed again, as its volume may exist."""
     if TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING:
-        tx.update(replace(task, desired_state=TaskState.REMOVE))
+        tx.update(stop_task(task, StopReason.SPEC_AMENDED))
     else:
         tx.delete(Task, task.id)
     successor = Task(

@@ -1,12 +1,13 @@
 """Answers "which volume does this mount mean?" for every feature. Pure.
 
-`ServiceVolumes.locate` returns the node with a slot's volumes, no node if they are to be created,
-or a reason to wait. A binding wins; without one, the best of `candidates.rank_candidates`.
+`ServiceVolumes.resolve` returns the node with a slot's volumes, no node if they are to be created,
+or a wait. For each mount, the first of the `MountRule`s that applies decides.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from enum import Enum
 from functools import cached_property
 from itertools import count, islice
 from typing import NamedTuple
@@ -28,12 +29,14 @@ from proto.objects import (
     ServiceSpec,
     TaskSpec,
     VolumeContent,
+    WaitKind,
     is_global,
     is_job,
     ownership_of,
 )
 from proto.objects.backups import RESTORE
 from proto.objects.replication import NO_NODE
+from proto.services.waits import Awaited, Blocks, Wait, await_volume, make_wait
 from proto.states import TaskState
 from scheduler import has_eligible
 from scheduler.filters import may_use_node
@@ -56,14 +59,48 @@ class Location(NamedTuple):
     chosen: tuple[BoundVolume, ...] = ()
 
 
-class _Mount(NamedTuple):
-    """A mount with its binding, or else the volumes that are equally right for it."""
+class Resolution(NamedTuple):
+    """A `Location` with its wait as a typed value."""
+
+    node_id: NodeID = NO_NODE
+    wait: Wait | None = None
+    chosen: tuple[BoundVolume, ...] = ()
+
+
+class MountRule(Enum):
+    """The rules that choose a mount's volume, in their order, each with its reason."""
+
+    BOUND = "the slot has had this volume, which still exists and was not given up"
+    STARTING = "a task of the slot is about to write to it, and is bound only once it runs"
+    DEALT = "replicas are spread over the nodes, so each takes a volume that no other has"
+    SHARED = "another service uses it now, and services with one name mean the same data"
+    BEST = "of the volumes with this name it is the most likely to have the present data"
+    NEW = "no volume with this name can be the slot's, so any node may create it"
+
+
+class ResolvedMount(NamedTuple):
+    """A mount with its own volume, or else the volumes that are equally right for it.
+
+    Attributes:
+        is_strict: whether the slot rather waits than starts without one of the choices.
+    """
 
     source: str
     name: str
+    rule: MountRule
     bound: LocalVolume | None = None
     choices: Sequence[LocalVolume] = ()
     is_strict: bool = True
+
+
+class _Mount(NamedTuple):
+    """A mount of a slot, with the volume of its binding, also one that is gone or given up."""
+
+    slot: int
+    spec: ServiceSpec
+    source: str
+    name: str
+    bound: LocalVolume | None
 
 
 class ServiceVolumes:
@@ -121,15 +158,20 @@ class ServiceVolumes:
         return isinstance(mode, ReplicatedMode) and mode.replicas > 1
 
     def locate(self, slot: int, spec: ServiceSpec | None = None) -> Location:
+        """Return the result of `resolve`, with the message of its wait."""
+        node_id, wait, chosen = self.resolve(slot, spec)
+        return Location(node_id, "" if wait is None else wait.reason, chosen)
+
+    def resolve(self, slot: int, spec: ServiceSpec | None = None) -> Resolution:
         """Return where a slot's next task finds its volumes; by default with the present spec."""
         spec = spec or self.service.spec
         sources = sorted(list_local_names(self.view, spec.task))
-        mounts = [self._resolve_mount(slot, spec, source) for source in sources]
+        mounts = [self.resolve_mount(slot, spec, source) for source in sources]
         for mount in mounts:
-            if mount.bound is None and (reason := self._find_work(spec.task, mount.name)):
-                return Location(wait=reason)
+            if mount.bound is None and (wait := self._find_work(spec.task, mount.name)):
+                return Resolution(wait=wait)
             if (row := mount.bound) and row.is_unconfirmed and is_up(self.view, row.node_id):
-                return Location(row.node_id, self._describe_unconfirmed(spec.task, row))
+                return Resolution(row.node_id, self._await_confirmation(spec.task, row))
         mounts.sort(key=lambda mount: (mount.bound is None, not mount.is_strict))
         nodes, first = list[NodeID](), ""
         for mount in mounts:
@@ -142,9 +184,9 @@ class ServiceVolumes:
                 places = ((first, nodes[0]), (mount.name or mount.source, own[0]))
                 certain = (m for m in mounts if m.is_strict and len(m.choices) == 1)
                 found = tuple(BoundVolume(slot, m.source, m.choices[0]) for m in certain)
-                return Location(nodes[0], self._describe_conflict(spec.task, places), found)
+                return Resolution(nodes[0], self._await_one_node(spec.task, places), found)
         if not nodes:
-            return Location(self._find_last_node(slot, spec.task))
+            return Resolution(self._find_last_node(slot, spec.task))
         node_id = max(nodes, key=lambda node_id: self._is_eligible(spec.task, node_id))
         chosen = (
             BoundVolume(slot, mount.source, row)
@@ -152,7 +194,7 @@ class ServiceVolumes:
             for row in mount.choices
             if row.node_id == node_id
         )
-        return Location(node_id, chosen=tuple(chosen))
+        return Resolution(node_id, chosen=tuple(chosen))
 
     def find_binding(self, slot: int, source: str, name: str) -> LocalVolume | None:
         """Return the volume that a mount is bound to, also one that was given up."""
@@ -179,33 +221,56 @@ class ServiceVolumes:
             self._ranked[key] = task, rank_candidates(self.view, self.service, task, name)
         return self._ranked[key][1]
 
-    def _resolve_mount(self, slot: int, spec: ServiceSpec, source: str) -> _Mount:
+    def resolve_mount(self, slot: int, spec: ServiceSpec, source: str) -> ResolvedMount:
+        """Return what the first rule that applies to a mount chooses."""
         name = rows.expand_for_slot(source, spec, self.service.id, slot)
-        bound = self.find_binding(slot, source, name)
-        is_gone = bound and bound.content is VolumeContent.MISSING and not bound.is_unconfirmed
-        if bound and not is_gone and self._is_kept(spec.task, bound):
-            return _Mount(source, name, bound)
-        starting = self._starting.get((slot, name or source))
-        if starting is not None and not self._is_excluded(spec.task, starting):
-            return _Mount(source, name, starting)
-        found = self._list_usable(spec.task, name) if name else []
-        if bound is not None:
-            # Its volume is gone or was given up. An older one must not pass for it.
-            since = bound.volume_created_at or bound.created_at
-            found = [
-                c
-                for c in found
-                if c.is_active or c.is_bound or (c.is_current and c.used_at > since)
-            ]
-        is_spread = self.has_replicas or (is_job(spec.mode) and slot > 1)
-        is_helper = is_job(spec.mode) and any(c.is_active or c.is_bound for c in found)
-        if is_spread and not is_helper and not rows.is_template(source):
+        mount = _Mount(slot, spec, source, name, self.find_binding(slot, source, name))
+        if self._is_binding_valid(mount):
+            return ResolvedMount(source, name, MountRule.BOUND, mount.bound)
+        if (starting := self._find_starting(mount)) is not None:
+            return ResolvedMount(source, name, MountRule.STARTING, starting)
+        found = self._list_candidates(mount)
+        if self._is_spread(mount, found):
             dealt = self._deal(spec.task, name).get(slot) if found else None
-            choices = [c.volume for c in found if c.volume is dealt]
-            return _Mount(source, name, None, choices, is_strict=False)
-        is_shared = bool(found) and found[0].is_active
-        best = [c for c in found if c.is_active] if is_shared else found[:1]
-        return _Mount(source, name, None, [c.volume for c in best], is_strict=bound is None)
+            rule, choices = MountRule.DEALT, [c.volume for c in found if c.volume is dealt]
+        elif found and found[0].is_active:
+            rule, choices = MountRule.SHARED, [c.volume for c in found if c.is_active]
+        else:
+            rule, choices = MountRule.BEST, [c.volume for c in found[:1]]
+        is_strict = rule is not MountRule.DEALT and mount.bound is None
+        return ResolvedMount(
+            source, name, rule if choices else MountRule.NEW, None, choices, is_strict
+        )
+
+    def _is_binding_valid(self, mount: _Mount) -> bool:
+        """A missing volume is still awaited if a restored state may only predate its move."""
+        row = mount.bound
+        if row is None or (row.content is VolumeContent.MISSING and not row.is_unconfirmed):
+            return False
+        return self._is_kept(mount.spec.task, row)
+
+    def _find_starting(self, mount: _Mount) -> LocalVolume | None:
+        row = self._starting.get((mount.slot, mount.name or mount.source))
+        return None if row is None or self._is_excluded(mount.spec.task, row) else row
+
+    def _list_candidates(self, mount: _Mount) -> list[Candidate]:
+        """Keep an older volume from passing for one that is gone or was given up."""
+        found = self._list_usable(mount.spec.task, mount.name) if mount.name else []
+        if mount.bound is None:
+            return found
+        since = mount.bound.volume_created_at or mount.bound.created_at
+        return [
+            c for c in found if c.is_active or c.is_bound or (c.is_current and c.used_at > since)
+        ]
+
+    def _is_spread(self, mount: _Mount, found: Sequence[Candidate]) -> bool:
+        """A template gives each slot its own name, and a job works on another service's data."""
+        is_of_job = is_job(mount.spec.mode)
+        if rows.is_template(mount.source):
+            return False
+        if is_of_job and any(candidate.is_active or candidate.is_bound for candidate in found):
+            return False
+        return self.has_replicas or (is_of_job and mount.slot > 1)
 
     def _list_usable(self, task: TaskSpec, name: str) -> list[Candidate]:
         """Leave out excluded nodes, and what only the rejected tasks of this service created."""
@@ -284,38 +349,32 @@ class ServiceVolumes:
     def _is_eligible(self, task: TaskSpec, node_id: NodeID) -> bool:
         return has_eligible(task, filter(None, [self.view.nodes.get(node_id)]))
 
-    def _find_work(self, task: TaskSpec, name: str) -> str:
-        """Return why a volume's content is on its way; "" if it is not."""
+    def _find_work(self, task: TaskSpec, name: str) -> Wait | None:
+        """Return the wait for a volume whose content is on its way."""
         collection = ownership_of(task).collection
         if (name, collection) in self._restores:
-            return f"waiting for volume {name} to be restored from its backup"
+            return make_wait(WaitKind.BACKUP_RESTORE, Blocks.PLACE, await_volume(name))
         if any(move.collections.get(name) == collection for move in list_migrations(self.view)):
-            return f"waiting for volume {name} to move"
-        return ""
+            return make_wait(WaitKind.VOLUME_MOVE, Blocks.PLACE, await_volume(name))
+        return None
 
     @cached_property
     def _restores(self) -> set[tuple[str, str]]:
         jobs = self.view.table(BackupJob)
         return {(job.name, job.collection) for job in jobs if job.kind == RESTORE and job.is_open}
 
-    def _describe_unconfirmed(self, task: TaskSpec, row: LocalVolume) -> str:
-        node = name_usable_node(self.view, task, row.node_id)
-        if row.content is not VolumeContent.MISSING:
-            return f"waiting for node {node} to confirm that it still has volume {row.name}"
-        return (
-            f"waiting for volume {row.name}, which has left node {node} since the cluster's "
-            "backup: bring back the node that has it, run swarm volume restore (or adopt, if it "
-            f"was converted), or start empty with swarm volume create --node {node} {row.name}"
-        )
+    def _await_confirmation(self, task: TaskSpec, row: LocalVolume) -> Wait:
+        is_missing = row.content is VolumeContent.MISSING
+        kind = WaitKind.VOLUME_MISSING if is_missing else WaitKind.VOLUME_CONFIRMATION
+        return make_wait(kind, Blocks.PLACE, *self._list_objects(task, row.name, row.node_id))
 
-    def _describe_conflict(self, task: TaskSpec, places: Iterable[tuple[str, NodeID]]) -> str:
-        (first, here), (second, there) = (
-            (name, name_usable_node(self.view, task, node_id)) for name, node_id in places
-        )
-        return (
-            f"waiting for its volumes to be on one node ({first} is on {here}, and {second} on "
-            f"{there}): bring them together with swarm volume migrate or swarm volume restore"
-        )
+    def _await_one_node(self, task: TaskSpec, places: Iterable[tuple[str, NodeID]]) -> Wait:
+        objects = (found for place in places for found in self._list_objects(task, *place))
+        return make_wait(WaitKind.VOLUMES_APART, Blocks.PLACE, *objects)
+
+    def _list_objects(self, task: TaskSpec, name: str, node_id: NodeID) -> tuple[Awaited, Awaited]:
+        node = Awaited("node", node_id, name_usable_node(self.view, task, node_id))
+        return await_volume(name), node
 
 
 def name_usable_node(view: View, task: TaskSpec, node_id: NodeID) -> str:

@@ -143,6 +143,17 @@ def list_bindings(view: View, service: Service) -> Iterator[tuple[LocalVolume, V
                 yield row, binding
 
 
+def list_inherited(view: View, service: Service) -> list[tuple[LocalVolume, VolumeBinding]]:
+    """Return the bindings that removed services have left for a new one's mounts, newest last."""
+    sources = volumes_on_nodes(service.spec.task)
+    return [
+        (row, binding)
+        for row, binding in list_bindings(view, service)
+        if any(binding.slots) and (binding.template or row.name) in sources
+        if binding.service_id not in view.services
+    ]
+
+
 def list_templates(view: View, service: Service) -> Iterator[TaskSpec]:
     """Yield a service's template, and the former ones that an unfinished update has not ended."""
     yield service.spec.task

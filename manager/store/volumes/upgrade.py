@@ -1,4 +1,4 @@
-"""Turns homes and `LeftData` into bindings, when a cluster reaches `VOLUMES_LEVEL`. Pure."""
+"""Stores the bindings that a state implies, when a cluster reaches `VOLUMES_LEVEL`. Pure."""
 
 from __future__ import annotations
 
@@ -7,20 +7,18 @@ from msgspec.structs import replace
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volume_homes import rank_use
-from manager.store.volumes import rows
+from manager.store.volumes import legacy, rows
 from manager.store.volumes.bindings import bind_slot, note_status, put_volume
 from manager.store.volumes.slots import has_run, list_implied, list_task_volumes
-from proto.ids import TaskID
-from proto.objects import LeftData, Service, ServiceSpec, Task, VolumeBinding
+from proto.objects import Service
 from proto.states import TaskState
 
 
 def convert_homes(tx: Transaction, before: View) -> None:
     """Store the bindings that the state `before` the new level implies. No task changes."""
     tx.allow_parts()
-    for order, left in enumerate(reversed(before.require_cluster().left_data), 1):
-        _convert_left_data(tx, left, order)
-    tx.update(replace(tx.require_cluster(), left_data=()))
+    for row in legacy.convert_left_data(tx, before):
+        put_volume(tx, row)
     for service in sorted(before.services, key=lambda service: service.id):
         _convert_history(tx, service)
         for bound in list_implied(before, service):
@@ -30,7 +28,7 @@ def convert_homes(tx: Transaction, before: View) -> None:
             used_at = tx.now if is_used else row.used_at
             tx.update(replace(row, collection=bound.volume.collection, used_at=used_at))
         _bind_started(tx, service)
-        tx.update(replace(service, homes={}))
+        tx.update(legacy.forget_homes(service))
 
 
 def _bind_started(tx: Transaction, service: Service) -> None:
@@ -47,23 +45,3 @@ def _convert_history(tx: Transaction, service: Service) -> None:
         if (spec := rows.find_spec(tx, task)) is not None:
             for bound in list_task_volumes(tx, spec, task):
                 bind_slot(tx, service, bound)
-
-
-def _convert_left_data(tx: Transaction, left: LeftData, order: int) -> None:
-    """Only the order of the removals is known; it stands for the time until nodes report one."""
-    for slot, node_id in sorted(left.homes.items()):
-        task = Task(TaskID(left.service_id), service_id=left.service_id, slot=slot, node_id=node_id)
-        for source in left.volumes:
-            if not (name := rows.expand_for_task(tx, source, ServiceSpec(name=left.name), task)):
-                continue
-            row = rows.get_volume(tx, node_id, name)
-            others = [b for b in row.bindings if b.service_id != left.service_id]
-            binding = VolumeBinding(
-                service_id=left.service_id,
-                service_name=left.name,
-                collection="",
-                slots=(*(s for b in row.bindings if b not in others for s in b.slots), slot),
-                template=source if rows.is_template(source) else "",
-                constraints=left.constraints,
-            )
-            put_volume(tx, replace(row, bindings=(*others, binding), used_at=float(order)))

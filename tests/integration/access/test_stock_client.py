@@ -151,6 +151,25 @@ def test_waiting_ends_for_tasks_on_a_hidden_node(cluster, alice, mode):
     alice("service", "rm", name)
 
 
+def test_waits_name_only_what_the_reader_may_see(cluster, alice):
+    """The task of an administrator's service waits for the manager, which she cannot see."""
+    options = ("--name", "held", "--constraint", "node.role==manager", "--mount", "src=held,dst=/h")
+    cluster.swarm("m1", *CREATE, "-q", "--collection", SHOP, *options, *SLEEP)
+    assert alice.api("GET", "/services/held/waits") == []
+    cluster.swarm("m1", "service", "update", "-d", "--reserve-memory", "9000G", "held")
+    path = "/services/held/waits"
+    eventually(lambda: any(wait["Kind"] == "node" for wait in alice.api("GET", path)))
+    waits = {wait["Kind"]: wait for wait in alice.api("GET", path)}
+    assert (waits["node"]["Blocks"], waits["successor"]["Blocks"]) == (["place"], ["stop"])
+    assert waits["node"]["Objects"] == [{"Type": "volume", "ID": "held", "Name": "held"}]
+    assert [found["ID"] for found in waits["successor"]["Objects"]] == waits["node"]["Tasks"]
+    auditor = user(cluster, "auditor", "view-only", "/")
+    (wait,) = (wait for wait in auditor.api("GET", path) if wait["Kind"] == "node")
+    assert [found["Name"] for found in wait["Objects"]] == ["held", "m1"]
+    assert alice.inspect("service", "held")["UpdateStatus"]["Cause"] == "in-progress"
+    alice("service", "rm", "held")
+
+
 def test_an_author_without_the_service_s_volume_is_refused(cluster, alice):
     """The worker would reject the new task. Only it knows the volume's collection."""
     cluster.swarm("m1", "volume", "create", "--node", "w1", "rows")

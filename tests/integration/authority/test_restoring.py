@@ -6,7 +6,7 @@ import time
 import pytest
 
 from engine.interfaces.backend import RestoreRequest
-from manager.orchestrator.runs import next_due
+from manager.orchestrator.jobs.runs import next_due
 from manager.store import Store
 from manager.store.backup import Backup, open_backup, seal_backup
 from node.managers.restoring import refuse_living, restore

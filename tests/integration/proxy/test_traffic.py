@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from manager.orchestrator.errorrates import ERRORS_MIN
+from manager.orchestrator.updates.errorrates import ERRORS_MIN
 
 URL = "https://canary.test/"
 # BusyBox's httpd sends what a CGI program prints.

@@ -20,6 +20,7 @@ from .answers import lose_answers
 from .cluster import open_cluster
 from .faults import FAULTS
 from .feature import RECOVERY_SECONDS, add_needs, load_feature
+from .oracles.causes import TypedCauses
 from .oracles.restarts import RestartDelays
 from .oracles.stability import Stability
 
@@ -107,6 +108,7 @@ class Player:
         cluster.data = checks.DataWatch(cluster)
         Stability(cluster)
         RestartDelays(cluster)
+        TypedCauses(cluster)
         for host in cluster.hosts.values():
             host.on_start.append(partial(self._see_container, "start", host))
             host.on_signal.append(partial(self._see_container, "stop", host))

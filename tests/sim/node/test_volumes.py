@@ -22,11 +22,11 @@ from manager.control.stacks.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
 from manager.control.submission import Creation
 from manager.dispatcher.statuses import write_status
-from manager.orchestrator import homes
-from manager.orchestrator.dependencies import obstacle_of
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.step import step
+from manager.orchestrator.passes import step
+from manager.orchestrator.placement import homes
 from manager.orchestrator.storing import state_of, write
+from manager.orchestrator.waits.dependencies import find_start_wait
 from manager.replication import checks, local
 from manager.store.replicated import find_pin, is_up
 from manager.store.volumes import holders, resolve
@@ -277,7 +277,7 @@ class Story:
                 history_limit=self.rng.choice((1, 5)),
                 now=self.now,
                 rng=self.rng,
-                obstacle=obstacle_of(store.view(), service_id, self.now),
+                obstacle=find_start_wait(store.view(), service_id, self.now),
                 pin=service and find_pin(store.view(), service),
                 feature_level=view.feature_level,
                 view=store.view(),

@@ -9,7 +9,7 @@ from manager.control.access import collections
 from manager.control.advice import warnings_about
 from manager.control.contents import set_content
 from manager.control.stacks.request import Deployment, WantedService
-from manager.orchestrator.update import is_start_first
+from manager.orchestrator.updates.update import is_start_first
 from manager.proxy.htpasswd import read_users
 from manager.proxy.reach import is_proxy_node
 from manager.proxy.table import proxy_settings, route_table

@@ -15,8 +15,8 @@ from manager.backups.sets import mark_missing
 from manager.backups.targets import build_target, parse_location
 from manager.controllers.alerts import heartbeat
 from manager.controllers.alerts.delivery import Deliverer
-from manager.orchestrator.dependencies import obstacle_of
-from manager.store.left_data import homes_of
+from manager.orchestrator.waits.dependencies import find_start_wait
+from manager.store.volume_places import homes_of
 from proto.clock import SystemClock
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError, PreconditionError
 from proto.objects import (
@@ -226,7 +226,7 @@ def test_restored_cluster_holds_services_until_their_volumes_have_a_node(story):
     story.set_node("w2", NodeState.DOWN)
     story.now += placement.ARRIVAL_SECONDS_MAX
     assert plan.warnings == ("volume young on w1 has no backup, and starts empty",)
-    held = [s.id for s in story.view.services if obstacle_of(story.view, s.id, story.now)]
+    held = [s.id for s in story.view.services if find_start_wait(story.view, s.id, story.now)]
     assert sorted(held) == ["db", "pinned"]
     assert place_awaited(story) == [
         ("db", "new"),
@@ -238,7 +238,7 @@ def test_restored_cluster_holds_services_until_their_volumes_have_a_node(story):
     story.put(replace(joined, id="second"))
     assert [node for _, node in place_awaited(story)] == ["new", "second", "new", "second"]
     story.run(lambda tx: requests.cancel_restore(tx, ADMINISTRATOR, VolumeChoice(name="db")))
-    assert obstacle_of(story.view, "db", story.now) is None
+    assert find_start_wait(story.view, "db", story.now) is None
     assert len(story.get(sets[0]).entries) == 1
 
 

@@ -8,8 +8,8 @@ from contextlib import suppress
 import msgspec
 import pytest
 
-from manager.orchestrator import scaler
-from manager.orchestrator.scaler import Autoscaler
+from manager.orchestrator.scaling import scaler
+from manager.orchestrator.scaling.scaler import Autoscaler
 from proto.errors import InvalidError
 from proto.ids import TaskID
 from proto.monitoring.usage import LatestUsage, TaskUsage

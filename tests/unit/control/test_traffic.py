@@ -7,8 +7,9 @@ import msgspec
 import pytest
 
 from manager.control import proxy
-from manager.orchestrator import errorwatch, scaler
-from manager.orchestrator.errorrates import closed_port, error_rise
+from manager.orchestrator.scaling import scaler
+from manager.orchestrator.updates import errorwatch
+from manager.orchestrator.updates.errorrates import closed_port, error_rise
 from manager.proxy.reports import note_report
 from proto.errors import InvalidError
 from proto.levels import FEATURE_LEVEL

@@ -10,11 +10,11 @@ import msgspec
 import pytest
 
 from manager.control.service_changes import rolled_back, updated
-from manager.orchestrator.dependencies import Obstacle
-from manager.orchestrator.kept import KeptSlots
+from manager.orchestrator.large.kept import KeptSlots
 from manager.orchestrator.nodes import Nodes
+from manager.orchestrator.passes import step
+from manager.orchestrator.placement.scheduling import AddressSource
 from manager.orchestrator.plan import ServicePlan, ServiceState
-from manager.orchestrator.step import AddressSource, step
 from manager.orchestrator.times import Times
 from manager.store import View
 from proto.ids import NodeID, SecretID, ServiceID, TaskID
@@ -40,6 +40,7 @@ from proto.objects import (
     TaskStatus,
     UpdateConfig,
 )
+from proto.services.waits import Wait
 from proto.states import TaskState
 from scheduler import Usage, needs_of
 
@@ -78,7 +79,7 @@ class World:
         self.feature_level = FEATURE_LEVEL
         self.addresses: AddressSource = lambda _spec, _task: ()
         # What an update waits for.
-        self.obstacle: Obstacle | None = None
+        self.obstacle: Wait | None = None
         self.service: Service | None = Service(
             id=ServiceID("svc"),
             spec=ServiceSpec(

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from manager.orchestrator.autoscaling import ScalingWindow, share_of
+from manager.orchestrator.scaling.autoscaling import ScalingWindow, share_of
 from proto.errors import InvalidError
 from proto.ids import TaskID
 from proto.monitoring.usage import STALE_SECONDS, LatestUsage, TaskUsage

@@ -10,9 +10,9 @@ import pytest
 from manager.control.service_changes import updated
 from manager.control.services import ServiceControl, write_update
 from manager.control.update_orders import UpdateOrder, ordered
-from manager.orchestrator.dependencies import HeardNodes, obstacle_of
 from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.plan import is_wanted
+from manager.orchestrator.waits.dependencies import HeardNodes, find_start_wait
 from manager.store import Store
 from proto.ids import ClusterID, NodeID, ServiceID
 from proto.levels import LEFT_DATA_LEVEL
@@ -293,7 +293,7 @@ async def test_restarts_and_further_replicas_do_not_wait(stack):
     await stack.change("web", mode=ReplicatedMode(replicas=3))
     states = {t.status.state for t in stack.store.view().tasks.find("service_id", "web")}
     assert states == {TaskState.ASSIGNED}
-    assert obstacle_of(stack.store.view(), ServiceID("web"), stack.clock.now) is None
+    assert find_start_wait(stack.store.view(), ServiceID("web"), stack.clock.now) is None
 
 
 @pytest.mark.parametrize(

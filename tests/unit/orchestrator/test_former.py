@@ -5,7 +5,7 @@ from functools import partial
 import msgspec
 import pytest
 
-from manager.orchestrator.former import RENEWED_MAX, has_former_contents, renew_former
+from manager.orchestrator.updates.former import RENEWED_MAX, has_former_contents, renew_former
 from manager.store import Store, Transaction
 from proto.ids import SecretID, ServiceID, TaskID
 from proto.objects import (

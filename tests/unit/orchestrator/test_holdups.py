@@ -4,7 +4,6 @@ import msgspec
 import pytest
 
 from manager.dispatcher.statuses import write_status
-from manager.orchestrator.giving_way import GIVEN_WAY
 from manager.orchestrator.times import ClockWatch, Times
 from manager.store import Transaction, View
 from proto.levels import FEATURE_LEVEL, VOLUMES_LEVEL
@@ -23,7 +22,7 @@ from proto.objects import (
 )
 from proto.services.choices import DRAIN_TIMEOUT, UPDATE_TIMEOUT, VOLUME_WRITERS
 from proto.sessions.assignments import StatusUpdate
-from proto.states import TaskState
+from proto.states import GIVEN_WAY, TaskState
 
 START_FIRST = UpdateConfig(order="start-first")
 HOST_PORT = PortConfig(target_port=80, published_port=8080, publish_mode=PortMode.HOST)

@@ -7,7 +7,9 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from manager.orchestrator import draft, kept, loop, step
+from manager.orchestrator import draft, loop
+from manager.orchestrator.large import kept
+from manager.orchestrator.placement import scheduling as step
 from manager.store import Store
 from proto.errors import ResourceExhaustedError
 from proto.objects import (

@@ -226,7 +226,7 @@ def test_a_rollback_that_begins_while_a_node_is_drained_with_care(make_world):
 
 def test_a_pass_looks_for_few_moves_of_a_large_service(make_world, monkeypatch):
     """The next passes find the others, so none holds the manager up."""
-    monkeypatch.setattr("manager.orchestrator.moving.RANKED_MAX", 10)
+    monkeypatch.setattr("manager.orchestrator.replacing.moving.RANKED_MAX", 10)
     world = crowded(make_world, replicas=12, update=UpdateConfig(parallelism=0))
     rebalance(world)
     plan = world.step()

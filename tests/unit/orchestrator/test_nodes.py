@@ -4,7 +4,8 @@ import msgspec
 import pytest
 
 from manager.dispatcher.absences import with_absence
-from manager.orchestrator.retire import CONSTRAINTS_BROKEN, NODE_REMOVED
+from manager.orchestrator.replacing.retire import NODE_REMOVED
+from manager.store.stops import CONSTRAINTS_BROKEN
 from proto.objects import (
     NANOSECONDS,
     Absence,

@@ -13,7 +13,6 @@ from manager.dispatcher.events import HeldNodes
 from manager.dispatcher.writes import mark_down
 from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.plan import is_wanted
-from manager.orchestrator.recovery.returns import WAITING
 from manager.store import Store
 from proto.levels import FEATURE_LEVEL
 from proto.objects import (
@@ -25,6 +24,7 @@ from proto.objects import (
     NodeSpec,
     Resources,
     TaskStatus,
+    WaitKind,
 )
 from proto.objects.memory import MemoryUse, summarize_memory
 from proto.states import TaskState
@@ -176,7 +176,8 @@ async def test_tasks_wait_ten_seconds_from_the_first_return(led):
     await led.register("a")
     await led.deploy(new=1)
     assert led.count() == {"a": 5, "": 8}
-    assert WAITING in {task.status.err for task in led.store.view().tasks}
+    statuses = {(task.status.wait, task.status.err) for task in led.store.view().tasks}
+    assert (WaitKind.RETURNING_NODES, "waiting up to 10 s for more nodes to return") in statuses
     await led.wait(9)
     await led.register("b")
     assert led.count("web") == {"a": 4, "b": 4, "": 4}

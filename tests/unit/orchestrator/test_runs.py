@@ -5,8 +5,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from manager.orchestrator.jobs.runs import RUNS_AT_ONCE_MAX, follow_schedule, next_due
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.runs import RUNS_AT_ONCE_MAX, follow_schedule, next_due
 from proto.objects import (
     GlobalJobMode,
     NodeState,

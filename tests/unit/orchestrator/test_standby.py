@@ -6,7 +6,8 @@ import random
 import msgspec
 import pytest
 
-from manager.orchestrator import loop, standby
+from manager.orchestrator import loop
+from manager.orchestrator.large import standby
 from manager.store import Store
 from proto.objects import (
     NANOSECONDS,

@@ -9,7 +9,7 @@ from manager.backups import tasks as backup_tasks
 from manager.control.replicated import begin_restore
 from manager.dispatcher.statuses import write_status
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.step import step
+from manager.orchestrator.passes import step
 from manager.orchestrator.storing import state_of, write
 from manager.replication import checks, handovers, requests, returns
 from manager.replication.describe import describe_operation

@@ -11,10 +11,10 @@ from manager.control.stacks.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
 from manager.dispatcher.statuses import write_status
 from manager.doctor.volumes import check_local_volumes
-from manager.orchestrator.dependencies import obstacle_of, update_obstacle_of
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.step import step
+from manager.orchestrator.passes import step
 from manager.orchestrator.storing import state_of, write
+from manager.orchestrator.waits.dependencies import find_start_wait, find_update_wait
 from manager.store.occupancy import usage_in
 from manager.store.replicated import find_pin, is_up
 from manager.store.volumes.reports import store_report
@@ -87,8 +87,8 @@ class VolumeWorld(World):
                     history_limit=5,
                     now=self.now,
                     rng=self.rng,
-                    obstacle=obstacle_of(view, service_id, self.now),
-                    update_obstacle=update_obstacle_of(view, service_id),
+                    obstacle=find_start_wait(view, service_id, self.now),
+                    update_obstacle=find_update_wait(view, service_id),
                     addresses=partial(allocate_places, view, AddressAllocator(view)),
                     feature_level=view.feature_level,
                     view=view,

@@ -1,7 +1,7 @@
 """A task's status follows the routed ports on which it listens."""
 
 from proto.ids import TaskID
-from proto.routing.routes import closed_ports
+from proto.services.causes import parse_closed_ports
 from worker.task.events import Found, PortsChecked, Prepared, PrepareDone, Started, Unassigned
 from worker.task.machine import TaskMachine
 
@@ -16,7 +16,8 @@ def test_closed_ports_are_reported_until_the_task_is_stopped(assigned):
     assert machine.listening == (4, (80,))
     for ports in ((), (80, 81), ()):
         (report,) = machine.handle(PortsChecked(T, ports), 1)
-        assert closed_ports(report.status.message) == set(ports)
+        assert parse_closed_ports(report.status.message) == set(ports)
+        assert report.status.closed_ports == tuple(ports)
     machine.handle(Unassigned(T), 2)
     assert machine.listening is None
     assert machine.handle(PortsChecked(T, (80,)), 3) == []

@@ -12,14 +12,15 @@ from manager.controllers.childtls import configure_trust
 from manager.dispatcher.machine import DispatcherMachine
 from manager.dispatcher.outages import Outages
 from manager.dispatcher.statuses import cost
-from manager.orchestrator import slots, storing, update
-from manager.orchestrator.homes import remember_homes
-from manager.orchestrator.serving import outlasts_attempt
+from manager.orchestrator import storing
+from manager.orchestrator.replacing import slots
+from manager.orchestrator.replacing.procedure import _judge_restart
+from manager.orchestrator.replacing.serving import outlasts_attempt
 from manager.orchestrator.times import Times
-from manager.store.left_data import nodes_with_data
+from manager.orchestrator.updates import update
 from manager.store.volumes.bindings import note_status
+from manager.store.volumes.legacy import Homes, list_unbound_homes, nodes_with_data
 from manager.store.volumes.resolve import ServiceVolumes
-from manager.store.volumes.slots import list_implied
 from node.managers.managing import Managing
 from nodeport.certificates import CAService
 from nodeport.claims import session_address
@@ -36,11 +37,7 @@ _IS_FOURTH_IN_8_SECONDS = """(
 FIRST_DRAW = {
     "0026f357 restart delays outlast a clock that is set": [
         (Times.end, "self.begin(begin)", "self.past(begin)"),
-        (
-            slots.succeed,
-            "draft.times.end(newest.created_at, newest.not_before)",
-            "newest.not_before",
-        ),
+        (_judge_restart, "draft.times.end(old.created_at, old.not_before)", "old.not_before"),
     ],
     "2c488655 no traceback when a final status cannot be sent": [
         (abort, "except aio.InternalError", "except ()")
@@ -81,14 +78,7 @@ FIRST_DRAW = {
     ],
     "726257e7 tasks find their data, whatever became of their slot": [
         (nodes_with_data, "else task.home", "else ''"),
-        (
-            remember_homes,
-            "number: known[number] for number, _ in removed if number in known",
-            (
-                "old.slot: old.node_id for old, _ in draft.changes() if (old.slot, '') in removed "
-                "and old.desired_state <= TaskState.RUNNING and old.status.running_at"
-            ),
-        ),
+        (Homes.record, "for slot in removed if", "for slot in () if"),
     ],
     "77779fa2 a colleague's rollback keeps unchanged services": [
         (_Application._put_service, "service_changes.completed_spec(tx, spec, former)", "spec")
@@ -101,15 +91,15 @@ FIRST_DRAW = {
         (configure_trust, "accept_plain_cas(context)", "pass")
     ],
     "c6532be0 a service that waits for its volumes is bound to them": [
-        (ServiceVolumes.locate, "places), found)", "places))"),
-        (list_implied, " and not _has_rows(view, service, t.slot)", ""),
+        (ServiceVolumes.resolve, "places), found)", "places))"),
+        (list_unbound_homes, " and not _has_rows(view, service, t.slot)", ""),
     ],
     "e41de81a nodes answer a new heartbeat period at once": [
         (_ClientSession._take, "self._is_beat_due.set()", "pass")
     ],
     "f0c8e26c the working version outlasts a reboot while an update waits": [
         (outlasts_attempt, "if not is_open or", "if True or"),
-        (update._lacks_nodes, "if not draft.keeps_serving or", "if True or"),
+        (update._lacks_nodes, "if not draft.context.keeps_serving or", "if True or"),
     ],
     "fbc2bdb1 users' tasks keep running when a dead manager is demoted": [
         (places._counts, "if was_manager and", "if False and")

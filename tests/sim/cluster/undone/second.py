@@ -17,9 +17,9 @@ from manager.dispatcher.liveness import HeartbeatSettings
 from manager.dispatcher.machine import DispatcherMachine
 from manager.dispatcher.networks import NetworkDirectory
 from manager.doctor import tracing
-from manager.orchestrator import step
-from manager.orchestrator.reaper import reap
-from manager.orchestrator.serving import needs_tentative_successor
+from manager.orchestrator.placement import scheduling as step
+from manager.orchestrator.replacing.reaper import reap
+from manager.orchestrator.replacing.serving import needs_tentative_successor
 from manager.store.completion import has_completed
 from node.managers.managing import Managing
 from nodeport import authorize
@@ -56,7 +56,7 @@ SECOND_DRAW = {
         )
     ],
     "9998f450 what the cluster's state forbids has the status 400": [
-        (ports._check_shared, *_AS_IN_USE),
+        (ports._check_shared, "PortTakenError(", _AS_IN_USE[1]),
         (networks._refuse_used, *_AS_IN_USE),
         (nodes.NodeControl.remove, *_AS_CONFLICT),
         (nodes._refuse_last_demotion, *_AS_CONFLICT),

@@ -1,0 +1,110 @@
+"""The route that lists what a service waits for. Docker's Engine does not have it."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Literal
+
+import msgspec
+from aiohttp import web
+
+from engine.fairness.admission import run_in_thread
+from engine.gate.nodes import node_resource
+from engine.gate.policy import Resource
+from engine.gate.route import Consistency, Doc, Route
+from engine.gate.targets import resource_of
+from engine.gate.visibility import visibility_of
+from engine.requests import CLOCK, backend_of, json_response
+from engine.routes.services import SERVICE
+from gotext.timestamps import rfc3339
+from manager.store.replicated import find_volume
+from proto.objects import Service, WaitKind, ownership_of
+from proto.services.waits import Awaited, Blocks
+
+if TYPE_CHECKING:
+    from manager.store import View
+
+_Blocked = Literal["place", "start", "stop", "update"]
+_BLOCKED: dict[Blocks, _Blocked] = {
+    Blocks.PLACE: "place",
+    Blocks.START: "start",
+    Blocks.STOP: "stop",
+    Blocks.UPDATE: "update",
+}
+
+
+class _WireAwaited(msgspec.Struct, frozen=True, rename="pascal"):
+    """An object that a wait concerns; a service that does not exist has no ID."""
+
+    type: str
+    i_d: str
+    name: str
+
+
+class _WireWait(msgspec.Struct, frozen=True, rename="pascal"):
+    """Something that a service waits for; `Until` is when it ends at the latest."""
+
+    kind: WaitKind
+    blocks: list[_Blocked]
+    reason: str
+    tasks: list[str]
+    objects: list[_WireAwaited]
+    until: str | None
+
+
+def _describe(view: View, service: Service, awaited: Awaited) -> Resource:
+    """Describe an object for the policy, with its name in the cluster."""
+    if awaited.kind == "node" and (node := view.nodes.get(awaited.id)) is not None:
+        return node_resource(node)
+    if awaited.kind == "service" and (other := view.services.get(awaited.id)) is not None:
+        return resource_of("service", other)
+    if awaited.kind == "volume" and (row := find_volume(view, awaited.id)) is not None:
+        return Resource("volume", row.name, row.name, row.labels, row.collection)
+    collection = None if awaited.kind == "node" else ownership_of(service.spec.task).collection
+    labels = service.spec.labels if awaited.kind == "task" else {}
+    return Resource(awaited.kind, awaited.id, awaited.name, labels, collection)
+
+
+async def list_all(request: web.Request) -> web.StreamResponse:
+    """List the waits of a service, with the tasks and objects that the caller may see.
+
+    A reason names nothing that the status of those tasks, or of the update, does not.
+    """
+    from manager.orchestrator.waits.listing import list_waits  # noqa: PLC0415 -- rarely used
+
+    control, visibility = backend_of(request).control(), visibility_of(request)
+    service, view = control.services.get(request.match_info["id"]), control.view()
+    now, describe = request.app[CLOCK].wall(), partial(_describe, view, service)
+    listed = await run_in_thread(request, partial(list_waits, view, service.id, now))
+    shows_tasks = visibility.shows(describe(Awaited("task", "", "")))
+    return json_response(
+        [
+            _WireWait(
+                kind=wait.kind,
+                blocks=[word for flag, word in _BLOCKED.items() if flag in wait.blocks],
+                reason=wait.reason,
+                tasks=list(task_ids),
+                objects=[
+                    _WireAwaited(found.kind, found.id, found.name)
+                    for found in map(describe, wait.objects)
+                    if visibility.shows(found)
+                ],
+                until=None if wait.until is None else rfc3339(wait.until),
+            )
+            for wait, task_ids in listed
+            if shows_tasks or not task_ids
+        ]
+    )
+
+
+ROUTES = (
+    Route(
+        "GET",
+        "/services/{id}/waits",
+        list_all,
+        "service.inspect",
+        SERVICE,
+        consistency=Consistency.STRICT,  # Without a quorum everything waits, and no row says so.
+        doc=Doc("List what a service's tasks and its update wait for.", response=list[_WireWait]),
+    ),
+)

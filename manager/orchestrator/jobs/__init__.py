@@ -1,0 +1,1 @@
+"""The runs of cron jobs and of one-off services."""

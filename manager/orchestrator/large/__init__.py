@@ -1,0 +1,1 @@
+"""Keeps passes over large services fast; nothing here changes a plan."""

@@ -1,0 +1,1 @@
+"""Gives waiting tasks their addresses and nodes."""

@@ -1,0 +1,234 @@
+"""Moves running tasks to other nodes: off nodes that are drained with care, and to emptier ones.
+
+A slot is moved start-first: its next task begins on another node while the old one still runs, and
+the old one stops when the new one runs (`handover.advance_pair`). The new task names the node
+that it comes `moved_from`. No more slots are under way at a time than the service's update
+settings allow, and their delay lies between two of them.
+
+* A *drained* node with the label `swarm.drain.order=start-first` keeps its tasks until others run
+  in their places. If there is no room for one, the old task stays, and the new one says what it
+  waits for. If one fails, another attempt follows as the restart policy says.
+* A *rebalancing* moves tasks as long as `scheduler.next_move` finds an improvement, and no more of
+  them than its user has allowed. It ends if a moved task fails, or if an update begins, which
+  places tasks anew.
+
+What is under way is computed from the tasks, and the service holds how many moves are left. So a
+new leader goes on where the last one was.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+
+from manager.orchestrator.draft import Draft
+from manager.orchestrator.placement.homes import is_bound
+from manager.orchestrator.plan import Slot, is_wanted, slot_of
+from manager.orchestrator.replacing.procedure import (
+    Replacement,
+    advance,
+    find_later_attempt,
+    replace_task,
+)
+from manager.orchestrator.replacing.table import Method, Phase
+from manager.orchestrator.rollout import config_of, has_lone_volume, is_active, is_dirty, is_paused
+from proto.networking.fixed_addresses import has_fixed_address
+from proto.objects import (
+    NANOSECONDS,
+    Rebalance,
+    Task,
+)
+from proto.services.causes import (
+    read_wait_kind,
+)
+from proto.services.restarts import (
+    is_ended_by_itself,
+    is_moved,
+)
+from proto.states import TaskState
+from scheduler import Usage, group_of, moved, next_move
+
+RANKED_MAX = 20_000
+"""How many tasks and nodes a pass looks at for its moves; the search for each looks at all."""
+
+_AN_UPDATE = "an update started, which reschedules its tasks"
+
+
+def may_leave_late(draft: Draft, task: Task) -> bool:
+    """Tell whether a task on a drained node runs on until another one runs in its place."""
+    return task.node_id in draft.nodes.vacating and may_overlap(draft, task)
+
+
+def may_overlap(draft: Draft, task: Task) -> bool:
+    """Tell whether a task runs, and its successor can run beside it on another node."""
+    service = draft.service
+    assert service is not None
+    if task.status.state is not TaskState.RUNNING:
+        return False
+    if draft.rules.is_bound_to_nodes or draft.rules.is_job or not is_moved(draft.policy_of(task)):
+        return False
+    if has_lone_volume(service) or is_bound(service.spec.task):
+        return False
+    return not any(has_fixed_address(one.driver_options) for one in service.spec.task.networks)
+
+
+def move(draft: Draft, usage: Usage) -> None:
+    """Begin the moves that the service needs now, and end those that lead nowhere."""
+    service = draft.service
+    if service is None or draft.rules.is_bound_to_nodes or draft.rules.is_job:
+        return
+    assert draft.state.service is not None
+    if service.spec_version != draft.state.service.spec_version:
+        return  # This pass has just begun a rollback. Only the next one is given that spec.
+    is_asked_for = service.rebalance is not None or bool(draft.nodes.vacating)
+    if not is_asked_for and not any(task.moved_from for task in draft.tasks()):
+        return
+    slots = {slot: list(filter(is_wanted, rows)) for slot, rows in draft.slots().items()}
+    refusal = _give_up(draft, slots)
+    alone = (tasks[0] for tasks in slots.values() if len(tasks) == 1)
+    leaving = [task for task in alone if may_leave_late(draft, task)]
+    rebalance = service.rebalance
+    if rebalance is not None and rebalance.outcome:
+        rebalance = None
+    if not leaving and rebalance is None:
+        return
+    room = _room(draft, slots)
+    for task in leaving:
+        if room > 0 and draft.has_room():
+            phase = replace_task(draft, Method.MOVE, task, find_later_attempt(draft, task))
+            room -= phase is not Phase.EXHAUSTED
+    if rebalance is not None:
+        _rebalance(draft, rebalance, usage, slots, room=room, refusal=refusal)
+
+
+def _give_up(draft: Draft, slots: dict[Slot, list[Task]]) -> str:
+    """Remove tasks that wait for a move that is not possible or not needed any more.
+
+    Returns:
+        Why a move of a rebalancing was not possible; "" if none was given up.
+    """
+    refusal = ""
+    for tasks in slots.values():
+        for task in tuple(tasks):
+            if not task.moved_from or task.status.state >= TaskState.ASSIGNED:
+                continue
+            is_needed = len(tasks) == 1 or task.moved_from in draft.nodes.vacating
+            is_needed = is_needed or slot_of(task) in draft.evicting
+            if task.node_id and read_wait_kind(task.status):
+                phase, refusal = Phase.UNPLACEABLE, task.status.err
+            elif is_needed:
+                continue
+            else:
+                phase = Phase.OBSOLETE
+            advance(draft, Replacement(Method.MOVE, phase, None, task))
+            tasks.remove(task)
+    return refusal
+
+
+def _room(draft: Draft, slots: dict[Slot, list[Task]]) -> int:
+    """Return how many slots may begin to move now, by the service's update settings."""
+    assert draft.service is not None
+    config = config_of(draft.service)
+    delay = config.delay_ns / NANOSECONDS
+    closed = [*draft.closed.quiet.values(), *draft.closed.stale.values()]
+    count, busy = len(slots) + len(closed), len(draft.waiting)
+    for tasks in (*slots.values(), *([task] for task in closed)):
+        if len(tasks) > 1 or any(map(_is_starting, tasks)):
+            busy += 1
+            continue
+        for task in tasks:
+            if not task.moved_from or not task.status.running_at:
+                continue
+            until = draft.times.begin(task.status.running_at) + delay
+            if until > draft.now:
+                draft.wake(until)
+                busy += 1
+    return (config.parallelism or count) - busy
+
+
+def _is_starting(task: Task) -> bool:
+    return TaskState.ASSIGNED <= task.status.state < TaskState.RUNNING
+
+
+def _rebalance(
+    draft: Draft,
+    rebalance: Rebalance,
+    usage: Usage,
+    slots: dict[Slot, list[Task]],
+    *,
+    room: int,
+    refusal: str,
+) -> None:
+    """Begin the next moves of a rebalancing, or end it."""
+    service = draft.service
+    assert service is not None
+    failed = next(
+        (
+            task
+            for task in draft.state.tasks
+            if task.moved_from and is_wanted(task) and is_ended_by_itself(task)
+        ),
+        None,
+    )
+    outcome = ""
+    if is_active(service) or is_paused(service):
+        outcome = _AN_UPDATE
+    elif failed is not None:
+        outcome = f"task {failed.id} failed on its new node"
+    elif refusal:
+        outcome = refusal
+    left = 0 if outcome else rebalance.moves_left
+    begun = 0
+    if left and room > 0:
+        begun, is_even = _begin(draft, usage, slots, limit=min(left, room))
+        left = 0 if is_even else left - begun
+    if not (outcome or left or begun or any(len(tasks) > 1 for tasks in slots.values())):
+        outcome = "done"
+    changed = Rebalance(moves_left=left, moves=rebalance.moves + begun, outcome=outcome)
+    if changed != rebalance:
+        draft.service = msgspec.structs.replace(service, rebalance=changed)
+
+
+def _begin(
+    draft: Draft, usage: Usage, slots: dict[Slot, list[Task]], *, limit: int
+) -> tuple[int, bool]:
+    """Begin at most `limit` moves; return how many, and whether the service is even then."""
+    service = draft.service
+    assert service is not None
+    group = group_of(service)
+    movable = {task.id: task for task in _movable(draft, slots)}
+    begun = 0
+    with usage.trial():
+        for old, new in draft.changes():
+            usage.apply(old, new)
+        for tasks in slots.values():
+            for task in tasks[:-1]:
+                usage.apply(task, None)  # It stops as soon as its successor runs.
+        while begun < limit and draft.has_room():
+            if begun * (len(movable) + len(draft.nodes.all)) > RANKED_MAX:
+                draft.is_partial = True
+                break
+            one = next_move(group, draft.nodes.fleet, usage, movable.values())
+            if one is None:
+                return begun, True
+            del movable[one.task.id]
+            usage.apply(one.task, moved(one))
+            draft.open(slot_of(one.task))
+            replace_task(draft, Method.MOVE, one.task, node_id=one.node_id)
+            begun += 1
+    return begun, False
+
+
+def _movable(draft: Draft, slots: dict[Slot, list[Task]]) -> Iterator[Task]:
+    """Iterate over the tasks that run alone in their slots, of the present template."""
+    assert draft.service is not None
+    if has_lone_volume(draft.service):
+        return
+    for tasks in slots.values():
+        is_running = len(tasks) == 1 and tasks[0].status.state is TaskState.RUNNING
+        if is_running and not is_dirty(draft, tasks[0]):
+            yield tasks[0]
+    for task in draft.closed.quiet.values():
+        if task.status.state is TaskState.RUNNING:
+            yield task

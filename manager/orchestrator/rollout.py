@@ -1,0 +1,118 @@
+"""What all parts of a pass ask about a service's update: its settings, state and tasks. Pure."""
+
+from __future__ import annotations
+
+from manager.orchestrator.draft import Draft
+from manager.proxy.overlap import starts_first
+from proto.objects import NANOSECONDS, Service, Task, UpdateConfig
+from proto.services.choices import VOLUME_WRITERS, has_canary
+from proto.services.updatesteps import UpdateStep, update_steps
+from scheduler import must_be_replaced
+from scheduler.filters import names_replicated_driver
+
+
+def is_paused(service: Service) -> bool:
+    """Tell whether an update or a rollback is paused."""
+    return service.update_status is not None and service.update_status.state.is_paused
+
+
+def is_active(service: Service) -> bool:
+    """Tell whether an update or a rollback is in progress."""
+    return service.update_status is not None and service.update_status.state.is_active
+
+
+def is_rollback(service: Service) -> bool:
+    """Tell whether the last update is a rollback, in any state."""
+    return service.update_status is not None and service.update_status.state.is_rollback
+
+
+def is_failing(service: Service) -> bool:
+    """Tell whether the new version fails its requests, although its tasks run."""
+    return service.update_status is not None and bool(service.update_status.failure)
+
+
+def config_of(service: Service) -> UpdateConfig:
+    """Return the update settings of a service; during a rollback those for rollbacks."""
+    return _get_given_config(service) or UpdateConfig()
+
+
+def _get_given_config(service: Service) -> UpdateConfig | None:
+    return service.spec.rollback if is_rollback(service) else service.spec.update
+
+
+def get_monitor_seconds(service: Service) -> float:
+    """Return how long a new task has to run until it has not failed the update."""
+    return config_of(service).monitor_ns / NANOSECONDS
+
+
+def is_start_first(service: Service) -> bool:
+    """Tell whether a new task starts before the old one stops.
+
+    If both would write to a volume that only one may have, it does not, whatever the settings say.
+    """
+    return starts_first(service.spec, _get_given_config(service)) and not has_lone_volume(service)
+
+
+def has_lone_volume(service: Service) -> bool:
+    """Tell whether the service's tasks write to a volume that only one of a slot may have."""
+    return names_replicated_driver(service.spec.task) or any(
+        VOLUME_WRITERS.of(mount.volume_labels) == "one" and not mount.read_only
+        for mount in service.spec.task.container.mounts
+    )
+
+
+def is_first_batch_observed(service: Service) -> bool:
+    """Tell whether an update is in its first batch and the service has that batch observed."""
+    status = service.update_status
+    is_first_batch = status is not None and status.is_first_batch
+    is_stoppable = config_of(service).failure_action != "continue"
+    return is_first_batch and is_stoppable and has_canary(service.spec.labels)
+
+
+def present_step(service: Service) -> UpdateStep | None:
+    """Return the step that an update is in, or would begin with; None if it has none or no more."""
+    if is_rollback(service):
+        return None
+    status = service.update_status
+    steps, passed = update_steps(service.spec.labels), status.step if status is not None else 0
+    return steps[passed] if passed < len(steps) else None
+
+
+def keeps_versions(service: Service) -> bool:
+    """Tell whether a task that is lost gets a successor of the version that it had.
+
+    Otherwise a version that is on trial, or has failed it, would spread with each lost node.
+    """
+    status = service.update_status
+    if status is not None and not status.state.is_active:
+        return status.state.is_paused
+    return present_step(service) is not None
+
+
+def is_dirty(draft: Draft, task: Task) -> bool:
+    """Tell whether a task must be replaced because its service's spec has changed."""
+    assert draft.service is not None
+    if task.spec_version == draft.service.spec_version:
+        return task.status.is_outdated
+    difference = draft.difference(task.spec_version)
+    node = draft.nodes.by_id.get(task.node_id)
+    return must_be_replaced(task, difference, draft.service.spec.task, node)
+
+
+def is_of_this_update(draft: Draft, task: Task) -> bool:
+    """Tell whether a task was created since the update began, or was resumed."""
+    assert draft.service is not None
+    status, past = draft.service.update_status, draft.times.past
+    return status is not None and past(task.created_at) >= past(status.started_at or 0.0)
+
+
+def compute_proven_at(draft: Draft, task: Task) -> float:
+    """Return when a running task has run for the monitoring time, in seconds since the epoch."""
+    assert draft.service is not None
+    return draft.times.begin(task.status.running_at) + get_monitor_seconds(draft.service)
+
+
+def runs_once(draft: Draft) -> bool:
+    """Tell whether the service is a job or one-off, and so has no rolling updates."""
+    assert draft.service is not None
+    return draft.rules.is_job or draft.service.is_one_off

@@ -1,0 +1,1 @@
+"""Scales services by what their tasks use."""

@@ -1,0 +1,1 @@
+"""Rolling updates and rollbacks: which slots are replaced when, and the verdict."""

@@ -1,0 +1,92 @@
+"""Decides whether an update has failed, and pauses it or rolls it back. Pure.
+
+A task of the present spec has *failed* if it ends within the update's `monitor` time, or before it
+runs.
+"""
+
+from __future__ import annotations
+
+from itertools import chain
+
+from msgspec.structs import replace
+
+from manager.orchestrator.draft import Draft
+from manager.orchestrator.plan import slot_of
+from manager.orchestrator.replacing.serving import is_preflight
+from manager.orchestrator.rollout import config_of, get_monitor_seconds, is_of_this_update
+from manager.orchestrator.updates.status import get_status, set_state
+from proto.objects import RestartCondition, Task, UpdateCause, UpdateState
+from proto.services.choices import UPDATE_TIMEOUT
+from proto.states import TaskState
+
+_FAILURES = frozenset({TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE})
+
+
+def is_failure(draft: Draft, task: Task) -> bool:
+    """Tell whether a task was created by the service's present update and has failed."""
+    if task.status.state not in _FAILURES:
+        return False
+    service = draft.service
+    assert service is not None
+    if not is_of_this_update(draft, task) or not draft.is_present(task):
+        return False
+    is_one_off = service.spec.task.restart.condition is not RestartCondition.ANY
+    if is_one_off and task.status.state is TaskState.COMPLETE:
+        return False  # Such as a migration: it is meant to exit with 0.
+    lived = task.status.timestamp - task.status.running_at
+    return not task.status.running_at or lived <= get_monitor_seconds(service)
+
+
+def list_failures(draft: Draft) -> list[Task]:
+    """Return the failed tasks of this update, oldest first."""
+    tasks = chain(draft.tasks(), draft.troubled())
+    failed = [task for task in tasks if task.status.state in _FAILURES and is_failure(draft, task)]
+    return sorted(failed, key=lambda task: (task.created_at, task.id))
+
+
+def stop_if_failed(draft: Draft, failed: list[Task], stuck: list[Task], slot_count: int) -> bool:
+    """Pause or roll back an update of which too many tasks have failed or are stuck; tell if so."""
+    service, status = draft.service, get_status(draft)
+    assert service is not None
+    config = config_of(service)
+    if not (failed or stuck or status.failure) or config.failure_action == "continue":
+        return False
+    slots = set(map(slot_of, (*failed, *stuck)))
+    if not status.failure and len(slots) / max(slot_count, 1) <= config.max_failure_ratio:
+        return False
+    cause, detail = _find_cause(draft, failed, stuck)
+    if status.state is UpdateState.ROLLBACK_STARTED:
+        set_state(draft, UpdateState.ROLLBACK_PAUSED, cause, detail)
+    elif config.failure_action == "rollback" and service.previous_spec:
+        draft.service = replace(
+            service,
+            spec=service.previous_spec,
+            spec_version=service.previous_spec_version,
+            previous_spec=None,
+            previous_spec_version=0,
+            registry_auth=service.previous_registry_auth,
+            previous_registry_auth=None,
+            deployed_contents={},
+        )
+        set_state(draft, UpdateState.ROLLBACK_STARTED, cause, detail)
+    else:
+        set_state(draft, UpdateState.PAUSED, cause, detail)
+    return True
+
+
+def _find_cause(draft: Draft, failed: list[Task], stuck: list[Task]) -> tuple[UpdateCause, str]:
+    assert draft.service is not None
+    if failure := get_status(draft).failure:
+        return UpdateCause.REQUESTS_FAILED, failure
+    if failed:
+        detail = f"failure or early termination of task {failed[0].id}"
+        if failed[0].status.state is TaskState.REJECTED and failed[0].status.err:
+            detail += f": {failed[0].status.err}"
+        return UpdateCause.TASK_FAILED, detail
+    first = min(stuck, key=lambda task: (task.created_at, task.id))
+    reason = first.status.err or f"it is {first.status.state.name.lower()}"
+    is_unprepared = is_preflight(first) and first.status.state < TaskState.READY
+    if first.desired_state is TaskState.READY and not is_unprepared:
+        reason = "the previous task has not stopped"
+    seconds = UPDATE_TIMEOUT.of(draft.service.spec.labels)
+    return UpdateCause.TASK_STUCK, f"task {first.id} did not start within {seconds:g} s: {reason}"

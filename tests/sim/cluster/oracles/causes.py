@@ -1,0 +1,61 @@
+"""Typed causes agree with their messages, each stop has a reason, and each wait is listed."""
+
+from manager.orchestrator.waits.listing import list_waits
+from manager.store.levels import drop_causes
+from proto.levels import CAUSES_LEVEL
+from proto.objects import Service, Task, WaitKind
+from proto.services import causes
+from proto.services.updatereports import format_report
+from proto.states import TaskState
+
+
+def _read_task(task):
+    """Return what decisions learn of a task, which must not depend on the feature level."""
+    status = task.status
+    is_unplaced = status.state < TaskState.ASSIGNED and task.desired_state <= TaskState.RUNNING
+    kind = causes.read_wait_kind(status) if is_unplaced else None
+    return (
+        (kind is not None, kind is WaitKind.NODE),
+        causes.read_failure_cause(status),
+        causes.read_closed_ports(status),
+        causes.read_image_volumes(status),
+    )
+
+
+class TypedCauses:
+    """Watches the tasks and updates of every story."""
+
+    def __init__(self, cluster):
+        self._cluster = cluster
+        cluster.on_change.append(self._see_change)
+
+    def _see_change(self, old, new):
+        if isinstance(new, Task):
+            self._check_task(old, new)
+        elif isinstance(new, Service) and (status := new.update_status):
+            report = causes.read_update_report(status)
+            parsed = causes.parse_update_message(status.message, status.state)
+            if (
+                format_report(report, status.state) != status.message
+                or parsed.cause != report.cause
+            ):
+                self._cluster.violate(f"an update's cause and message differ: {status}")
+
+    def _check_task(self, old, new):
+        cluster, view = self._cluster, self._cluster.committed
+        if _read_task(new) != _read_task(drop_causes(new)):
+            cluster.violate(f"a task's causes and messages differ: {new.status}")
+        is_wanted = new.desired_state <= TaskState.RUNNING
+        if old and old.desired_state is not new.desired_state:
+            has_reason = not is_wanted and view.feature_level >= CAUSES_LEVEL
+            if has_reason != (new.stop_reason is not None):
+                cluster.violate(f"a task's stop and its reason differ: {new}")
+        if is_wanted and new.status.wait and not (old and old.status.wait):
+            self._check_listed(view, new)
+
+    def _check_listed(self, view, task):
+        """The leader has just let a task wait, so a reader of that state finds its wait."""
+        if task.status.state < TaskState.ASSIGNED and task.service_id in view.services:
+            listed = list_waits(view, task.service_id, task.updated_at)
+            if not any(task.id in task_ids for _, task_ids in listed):
+                self._cluster.violate(f"a wait is not listed: {task.status.err}: {listed}")
