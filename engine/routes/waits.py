@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Literal
 
@@ -18,8 +19,9 @@ from engine.requests import CLOCK, backend_of, json_response
 from engine.routes.services import SERVICE
 from gotext.timestamps import rfc3339
 from manager.store.replicated import find_volume
+from proto.names import task_name
 from proto.objects import Service, WaitKind, ownership_of
-from proto.services.waits import Awaited, Blocks
+from proto.services.waits import Awaited, Blocks, Wait
 
 if TYPE_CHECKING:
     from manager.store import View
@@ -61,15 +63,15 @@ def _describe(view: View, service: Service, awaited: Awaited) -> Resource:
     if awaited.kind == "volume" and (row := find_volume(view, awaited.id)) is not None:
         return Resource("volume", row.name, row.name, row.labels, row.collection)
     collection = None if awaited.kind == "node" else ownership_of(service.spec.task).collection
-    labels = service.spec.labels if awaited.kind == "task" else {}
-    return Resource(awaited.kind, awaited.id, awaited.name, labels, collection)
+    if awaited.kind == "task":
+        task = view.tasks.get(awaited.id)
+        name = "" if task is None else task_name(service.spec.name, task.slot, task.node_id)
+        return Resource("task", awaited.id, name, service.spec.labels, collection)
+    return Resource(awaited.kind, awaited.id, awaited.name, collection=collection)
 
 
 async def list_all(request: web.Request) -> web.StreamResponse:
-    """List the waits of a service, with the tasks and objects that the caller may see.
-
-    A reason names nothing that the status of those tasks, or of the update, does not.
-    """
+    """List all waits of a service, without the tasks and objects that the caller may not see."""
     from manager.orchestrator.waits.listing import list_waits  # noqa: PLC0415 -- rarely used
 
     control, visibility = backend_of(request).control(), visibility_of(request)
@@ -77,24 +79,21 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     now, describe = request.app[CLOCK].wall(), partial(_describe, view, service)
     listed = await run_in_thread(request, partial(list_waits, view, service.id, now))
     shows_tasks = visibility.shows(describe(Awaited("task", "", "")))
-    return json_response(
-        [
-            _WireWait(
-                kind=wait.kind,
-                blocks=[word for flag, word in _BLOCKED.items() if flag in wait.blocks],
-                reason=wait.reason,
-                tasks=list(task_ids),
-                objects=[
-                    _WireAwaited(found.kind, found.id, found.name)
-                    for found in map(describe, wait.objects)
-                    if visibility.shows(found)
-                ],
-                until=None if wait.until is None else rfc3339(wait.until),
-            )
-            for wait, task_ids in listed
-            if shows_tasks or not task_ids
-        ]
-    )
+
+    def to_wire(wait: Wait, task_ids: Sequence[str]) -> _WireWait:
+        shown = [found for found in map(describe, wait.objects) if visibility.shows(found)]
+        # The message may name the objects, and may be the error of the tasks.
+        is_whole = len(shown) == len(wait.objects) and (shows_tasks or not task_ids)
+        return _WireWait(
+            kind=wait.kind,
+            blocks=[word for flag, word in _BLOCKED.items() if flag in wait.blocks],
+            reason=wait.reason if is_whole else "",
+            tasks=list(task_ids) if shows_tasks else [],
+            objects=[_WireAwaited(found.kind, found.id, found.name) for found in shown],
+            until=None if wait.until is None else rfc3339(wait.until),
+        )
+
+    return json_response([to_wire(*found) for found in listed])
 
 
 ROUTES = (

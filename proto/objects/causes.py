@@ -88,6 +88,7 @@ class WaitKind(StrEnum):
     PREVIOUS_TASK = "previous-task"
     SUCCESSOR = "successor"
     PRESENT_VERSION = "present-version"
+    NEW_TASK = "new-task"
     MONITORING = "monitoring"
     UPDATE_DELAY = "update-delay"
     PAUSE = "pause"

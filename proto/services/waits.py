@@ -111,6 +111,7 @@ _WORDING = {
     WaitKind.PREVIOUS_TASK: "waiting for the previous task to stop",
     WaitKind.SUCCESSOR: "waiting for its replacement to run",
     WaitKind.PRESENT_VERSION: "waiting to be replaced by a task of the present version",
+    WaitKind.NEW_TASK: "waiting for task {0} to run",
     WaitKind.MONITORING: "waiting for the new tasks to run for the monitoring time",
     WaitKind.UPDATE_DELAY: "waiting for the update's delay",
     WaitKind.PAUSE: "{detail}",

@@ -22,8 +22,9 @@ from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
 from manager.orchestrator.replacing.serving import is_preflight
 from proto.aliases import module_getattr
-from proto.objects import NANOSECONDS, Task
+from proto.objects import NANOSECONDS, Task, WaitKind
 from proto.services.choices import DRAIN_TIMEOUT, UPDATE_TIMEOUT
+from proto.services.waits import Blocks, await_task, make_wait
 from proto.sessions.spread import return_seconds
 from proto.states import TaskState
 
@@ -40,9 +41,7 @@ def stuck_tasks(draft: Draft, tasks: Iterable[Task]) -> list[Task]:
     A task with the desired state READY waits for the one before it, which has its own time first.
     """
     assert draft.service is not None
-    timeout = UPDATE_TIMEOUT.of(draft.service.spec.labels)
-    if not timeout:
-        return []
+    timeout = UPDATE_TIMEOUT.of(draft.service.spec.labels) or inf
     earliest = _nodes_back_at(draft) + min(timeout, REPORTS_SECONDS)
     found = []
     for task in tasks:
@@ -50,8 +49,9 @@ def stuck_tasks(draft: Draft, tasks: Iterable[Task]) -> list[Task]:
             until = max(_due(draft, task) + timeout, earliest)
             if until <= draft.now:
                 found.append(task)
-            elif until < inf:
-                draft.wake(until)
+            else:
+                end = until if until < inf else None
+                draft.wait(make_wait(WaitKind.NEW_TASK, Blocks.UPDATE, await_task(task), until=end))
     return found
 
 

@@ -131,7 +131,7 @@ def _find_service_wait(
         return None
     if _has_begun(view, service.id) or is_paused_by_gate(service):
         return _find_restart_wait(view, service, now, is_heard)
-    return _find_first_wait(view, service, now)
+    return next(list_first_waits(view, service, now), None)
 
 
 def is_paused_by_gate(service: Service) -> bool:
@@ -156,8 +156,8 @@ def _await_service(
     return msgspec.structs.replace(wait, names=_names(service, name), failure=failure)
 
 
-def _find_first_wait(view: View, service: Service, now: float) -> Wait | None:
-    """Return what a service waits for of which no task has been given to a node yet."""
+def list_first_waits(view: View, service: Service, now: float) -> Iterator[Wait]:
+    """Yield what a service waits for of which no task has been given to a node yet."""
     until = service.created_at + ORDER_SECONDS_MAX
     # After a change of the leader the clock may be behind the one that wrote the time of creation.
     is_early = service.created_at <= now < until
@@ -179,8 +179,7 @@ def _find_first_wait(view: View, service: Service, now: float) -> Wait | None:
             )
         if is_early or not is_limited:
             end = until if is_limited else None
-            return _await_service(kind, service, name, other, failure=failure, until=end)
-    return None
+            yield _await_service(kind, service, name, other, failure=failure, until=end)
 
 
 def _awaits_removed(view: View, service: Service) -> bool:
@@ -224,17 +223,22 @@ def find_update_wait(view: View, service_id: ServiceID) -> Wait | None:
     service = view.services.get(service_id)
     if service is None:
         return None
-    found = (
-        _find_wait_for(view, service, name, other, condition)
-        for name, other, condition in _list_update_conditions(view, service)
-        # In a cycle both updates would wait for each other.
-        if not _is_in_cycle(view, other, service_id)
-    )
-    waits = sorted(filter(None, found), key=lambda wait: (not wait.failure, not wait.is_gate))
+    waits = list_update_waits(view, service)
     if not waits:
         return None
     # Any of them may fail first.
     return msgspec.structs.replace(waits[0], names=tuple(n for wait in waits for n in wait.names))
+
+
+def list_update_waits(view: View, service: Service) -> list[Wait]:
+    """Return all that its update waits for, the failures and then the gates first."""
+    found = (
+        _find_wait_for(view, service, name, other, condition)
+        for name, other, condition in _list_update_conditions(view, service)
+        # In a cycle both updates would wait for each other.
+        if not _is_in_cycle(view, other, service.id)
+    )
+    return sorted(filter(None, found), key=lambda wait: (not wait.failure, not wait.is_gate))
 
 
 def _list_update_conditions(view: View, service: Service) -> list[tuple[str, Service, Condition]]:

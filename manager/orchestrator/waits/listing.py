@@ -7,7 +7,7 @@ the allocator's answers are read from the tasks' rows, since they depend on all 
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -19,13 +19,18 @@ from manager.orchestrator.passes import decide, read_context
 from manager.orchestrator.plan import is_over, is_wanted
 from manager.orchestrator.rollout import is_paused
 from manager.orchestrator.storing import history_limit_of, state_of
-from manager.orchestrator.waits.dependencies import find_start_wait, find_update_wait
+from manager.orchestrator.waits.dependencies import (
+    find_start_wait,
+    find_update_wait,
+    list_first_waits,
+    list_update_waits,
+)
 from manager.orchestrator.waits.gates import find_task_wait
 from manager.store import View
 from manager.store.replicated import find_pin
 from proto.ids import NodeID, ServiceID, TaskID
-from proto.objects import Task, WaitKind
-from proto.services.causes import read_wait_kind
+from proto.objects import Task, UpdateCause, WaitKind
+from proto.services.causes import read_update_cause, read_wait_kind
 from proto.services.waits import Awaited, Blocks, Wait, await_volume, make_wait
 from proto.states import TaskState
 from scheduler import Needs, Usage, volumes_on_nodes
@@ -58,7 +63,8 @@ def list_waits(view: View, service_id: ServiceID, now: float) -> list[ListedWait
     start, update = find_start_wait(view, service_id, now), find_update_wait(view, service_id)
     decide(draft, Usage((), lambda _task: Needs()), Waits(start, update), history_limit)
     held: dict[Wait, set[TaskID]] = {}
-    for wait, task in (*draft.waits.met, *_list_row_waits(draft)):
+    met = (*draft.waits.met, *_list_row_waits(draft))
+    for wait, task in _add_other_dependencies(draft, view, met):
         task_ids = () if task is None else (task.id,)
         awaited = (found.id for found in wait.objects if found.kind == "task")
         if all(task_id in view.tasks for task_id in (*task_ids, *awaited)):
@@ -67,12 +73,27 @@ def list_waits(view: View, service_id: ServiceID, now: float) -> list[ListedWait
     return sorted(listed, key=lambda found: (found.wait.kind, found.task_ids))
 
 
+def _add_other_dependencies(
+    draft: Draft, view: View, met: Iterable[tuple[Wait, Task | None]]
+) -> Iterator[tuple[Wait, Task | None]]:
+    """Yield each wait with those behind it, since a pass meets only the first dependency."""
+    service = draft.state.service
+    first = [] if service is None else list(list_first_waits(view, service, draft.now))
+    update = [] if service is None else list_update_waits(view, service)
+    for wait, task in met:
+        yield wait, task
+        for waits in (first, update):
+            if waits and (wait.objects, wait.blocks) == (waits[0].objects, waits[0].blocks):
+                yield from ((other, task) for other in waits[1:])
+
+
 def _list_row_waits(draft: Draft) -> Iterator[tuple[Wait, Task | None]]:
     """Yield the waits that the decisions before the placement of tasks do not meet."""
     service, nodes = draft.service, draft.nodes
     if service is None:
         return
-    if service.update_status is not None and is_paused(service):
+    is_cancelled = read_update_cause(service.update_status) is UpdateCause.CANCELLED
+    if service.update_status is not None and is_paused(service) and not is_cancelled:
         yield make_wait(WaitKind.PAUSE, Blocks.UPDATE, detail=service.update_status.message), None
     for task in filter(is_wanted, draft.state.tasks):
         if task.status.state < TaskState.ASSIGNED:

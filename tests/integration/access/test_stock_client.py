@@ -162,10 +162,17 @@ def test_waits_name_only_what_the_reader_may_see(cluster, alice):
     waits = {wait["Kind"]: wait for wait in alice.api("GET", path)}
     assert (waits["node"]["Blocks"], waits["successor"]["Blocks"]) == (["place"], ["stop"])
     assert waits["node"]["Objects"] == [{"Type": "volume", "ID": "held", "Name": "held"}]
+    assert waits["node"]["Reason"] == ""
     assert [found["ID"] for found in waits["successor"]["Objects"]] == waits["node"]["Tasks"]
     auditor = user(cluster, "auditor", "view-only", "/")
     (wait,) = (wait for wait in auditor.api("GET", path) if wait["Kind"] == "node")
     assert [found["Name"] for found in wait["Objects"]] == ["held", "m1"]
+    assert "is on node m1" in wait["Reason"]
+    cluster.swarm("m1", "role", "create", "inspect", "--action", "service.inspect")
+    found = user(cluster, "inspector", "inspect", SHOP).api("GET", path)
+    assert [(wait["Kind"], wait["Tasks"], wait["Objects"]) for wait in found] == [
+        (kind, [], []) for kind in sorted(waits)
+    ]
     assert alice.inspect("service", "held")["UpdateStatus"]["Cause"] == "in-progress"
     alice("service", "rm", "held")
 

@@ -54,6 +54,29 @@ async def test_first_tasks_wait_for_their_dependency(world):
     assert {(t.status.err, t.status.wait) for t in tasks} == {(wait.reason, wait.kind)}
 
 
+async def test_all_dependencies_are_listed(world):
+    """A pass meets only the first."""
+    labels = {DEPENDS_ON: "db=healthy,queue=healthy"}
+    await world.deploy(
+        *(app(n, "unhealthy") for n in ("db", "queue")), app("web", "1", labels=labels)
+    )
+    found = list_waits(world.view, world.service("web").id, world.now)
+    assert [(wait.objects[0].name, len(ids)) for wait, ids in found] == [("db", 1), ("queue", 1)]
+
+
+async def test_update_waits_for_a_new_task_until_its_timeout(world):
+    """One that was cancelled waits for nothing."""
+    await world.deploy(app("web", "1"))
+    await world.deploy(app("web", "unhealthy"))
+    (task,) = world.list_tasks("web")
+    wait, _ = _list(world, "web")[WaitKind.NEW_TASK]
+    assert (wait.blocks, wait.objects[0].id) == (Blocks.UPDATE, task.id)
+    assert wait.until == task.status.timestamp + 600
+    cancelled = ordered(world.service("web"), UpdateOrder.CANCEL, now=world.now)
+    await world.store.update(lambda tx: tx.update(cancelled))
+    assert _list(world, "web") == {}
+
+
 async def test_update_waits_for_migration_until_its_timeout(world):
     """The gate holds a new replica too. A failure then pauses the update, with its cause."""
     labels = {DEPENDS_ON: "migrate=completed"}
