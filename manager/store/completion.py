@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from manager.store.tables import View
 from manager.store.taskslots import Slot, is_wanted, number_of, slot_of
+from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     GlobalJobMode,
     GlobalMode,
@@ -11,8 +14,11 @@ from proto.objects import (
     ReplicatedMode,
     RunOutcome,
     Service,
+    ServiceSpec,
     Task,
 )
+from proto.services.choices import SCHEDULE
+from proto.services.dependencies import Condition, dependencies_of, runs_once
 from proto.services.restarts import is_ended_by_itself, is_replaced
 from proto.states import TaskState
 from scheduler import Difference, difference_of, suits
@@ -73,3 +79,34 @@ def find_final_failure(view: View, service: Service) -> Task | None:
         if is_needed and not is_replaced(last, service.spec.task.restart):
             return last
     return None
+
+
+def find_one_offs(stack: str, specs: Iterable[ServiceSpec]) -> dict[str, set[str]]:
+    """Return the names of a stack's one-off services, each with those that await it."""
+    by_name = {spec.name.lower(): spec for spec in specs}
+    found: dict[str, set[str]] = {}
+    for spec in by_name.values():
+        if runs_once(spec.labels) and SCHEDULE not in spec.labels:
+            found.setdefault(spec.name, set())
+        for name, condition in dependencies_of(spec.labels).items():
+            other = by_name.get(f"{stack}_{name}".lower()) or by_name.get(name.lower())
+            is_awaited = condition is Condition.COMPLETED and other is not spec
+            if is_awaited and other is not None and SCHEDULE not in other.labels:
+                found.setdefault(other.name, set()).add(spec.name)
+    return found
+
+
+def is_server(view: View, service: Service) -> bool:
+    """Tell whether a one-off service looks like a server, which a rollback has to start.
+
+    None awaits its completion, and its tasks have run without ever completing.
+    """
+    if not runs_once(service.spec.labels):
+        return False
+    stack = service.spec.labels.get(NAMESPACE_LABEL, "")
+    specs = (row.spec for row in view.services.find("stack", stack))
+    if find_one_offs(stack, specs).get(service.spec.name):
+        return False
+    statuses = [task.status for task in view.tasks.find("service_id", service.id)]
+    has_served = any(s.running_at and s.state is not TaskState.FAILED for s in statuses)
+    return has_served and all(status.state is not TaskState.COMPLETE for status in statuses)

@@ -43,6 +43,7 @@ class Obstacle(msgspec.Struct, frozen=True):
     exempt_nodes: frozenset[NodeID] = frozenset()
 
     kind = WaitKind.UNKNOWN
+    since = 0.0
     blocks = Blocks.PLACE | Blocks.START
 
     @property

@@ -63,6 +63,7 @@ class WaitKind(StrEnum):
     SERVICE_UPDATE = "service-update"
     REMOVED_SERVICE = "removed-service"
     DEPLOYMENT = "deployment"
+    MIGRATION = "migration"
 
     BACKUP_RESTORE = "backup-restore"
     SNAPSHOT_RESTORE = "snapshot-restore"

@@ -45,6 +45,7 @@ class Wait(msgspec.Struct, frozen=True):
         reason: the message for users. No decision reads it.
         until: when it ends at the latest; None if no time ends it.
         recheck_at: when to look again although no task changes; None if there is no need.
+        since: from when an update's timeout counts, at the earliest; infinite if not yet.
         failure: the name of an awaited service that will not complete, and why; "" if none.
         names: those of the services whose changes may end it.
         exempt_nodes: those on which the tasks of a global service need not wait.
@@ -56,6 +57,7 @@ class Wait(msgspec.Struct, frozen=True):
     objects: tuple[Awaited, ...] = ()
     until: float | None = None
     recheck_at: float | None = None
+    since: float = 0.0
     failure: str = ""
     names: tuple[str, ...] = ()
     exempt_nodes: frozenset[NodeID] = frozenset()
@@ -82,6 +84,7 @@ _WORDING = {
         "waiting for the removed service's tasks to stop and release its volumes"
     ),
     WaitKind.DEPLOYMENT: "waiting for the rest of its deployment to run",
+    WaitKind.MIGRATION: "waiting for the earlier run, task {0}, to finish",
     WaitKind.BACKUP_RESTORE: "waiting for volume {0} to be restored from its backup",
     WaitKind.SNAPSHOT_RESTORE: "waiting for volume {0} to be restored from a snapshot",
     WaitKind.SNAPSHOT: "waiting for a snapshot of volume {0}",

@@ -1,6 +1,6 @@
 """Runs one-off services, such as migrations. Pure.
 
-A one-off service keeps its mode, but has no rolling update: like a job, it stops the tasks of an
+A one-off service keeps its mode, but has no rolling update: like a job, it ends the run of an
 earlier version and begins again. So only its restart policy decides when it has failed.
 """
 
@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from manager.orchestrator.draft import Draft
+from manager.orchestrator.jobs.migrations import end_run
 from manager.orchestrator.modes import Mode
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
 from manager.orchestrator.rollout import is_dirty
@@ -36,7 +37,7 @@ def run_one_off(draft: Draft, mode: Mode) -> None:
             # A task that was given up with its node has completed all the same.
             draft.stop(task, StopReason.COMPLETED)
         elif service.is_skipped or is_dirty(draft, task):
-            draft.stop(task, StopReason.RUN_OVER)
+            end_run(draft, task)
     status = service.update_status
     if status is not None and (status.state.is_active or status.state.is_paused):
         ended = replace(status, state=UpdateState.ROLLBACK_COMPLETED, completed_at=draft.now)

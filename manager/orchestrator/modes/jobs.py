@@ -17,6 +17,7 @@ from collections.abc import Collection, Sequence
 from typing_extensions import override
 
 from manager.orchestrator.draft import Draft
+from manager.orchestrator.jobs.migrations import end_run
 from manager.orchestrator.jobs.runs import Window, windows_of
 from manager.orchestrator.modes.globally import Global
 from manager.orchestrator.modes.replicated import Replicated
@@ -113,7 +114,7 @@ def _stop_needless(draft: Draft, windows: Sequence[Window]) -> frozenset[Slot]:
         if slot_of(task) in completed:
             draft.stop(task, StopReason.COMPLETED)
         elif not _is_of_any(task, windows):
-            draft.stop(task, StopReason.RUN_OVER)
+            end_run(draft, task)
     return completed
 
 

@@ -21,6 +21,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from itertools import chain, filterfalse
+from math import inf
 from operator import itemgetter
 from typing import TYPE_CHECKING
 
@@ -136,7 +137,8 @@ def _is_held(draft: Draft, newest: Iterable[Task]) -> bool:
         put_report(draft, replace(report, held_by=""))
         return False
     seconds = UPDATE_TIMEOUT.of(draft.service.spec.labels)
-    until = draft.times.begin(status.started_at or 0.0) + seconds if seconds else None
+    since = draft.times.begin(max(status.started_at or 0.0, wait.since))
+    until = since + seconds if seconds and wait.since < inf else None
     if gate and gate.failure:
         set_state(draft, UpdateState.PAUSED, UpdateCause.SERVICE_FAILED, gate.failure)
     elif until is not None and until <= draft.now:

@@ -30,6 +30,7 @@ No service waits for ever for something that nobody is going to start:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from math import inf
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -43,6 +44,7 @@ from manager.store.completion import (
     is_global_run_due,
     list_present_versions,
 )
+from manager.store.replicated import is_up
 from proto.access.collections import ROOT
 from proto.aliases import module_getattr
 from proto.ids import NodeID, ServiceID
@@ -262,7 +264,23 @@ def _find_wait_for(
     else:
         return None
     blocks = Blocks.UPDATE | Blocks.PLACE if is_run or service.is_one_off else Blocks.UPDATE
-    return _await_service(kind, service, name, other, blocks=blocks, failure=failure)
+    wait = _await_service(kind, service, name, other, blocks=blocks, failure=failure)
+    return msgspec.structs.replace(wait, since=_find_end_of_earlier_run(view, other))
+
+
+def _find_end_of_earlier_run(view: View, service: Service) -> float:
+    """Return when the run before a migration's present one ended, which has its own timeout."""
+    if not service.is_one_off:
+        return 0.0
+    versions = list_present_versions(view, service)
+    earlier = (
+        t for t in view.tasks.find("service_id", service.id) if t.spec_version not in versions
+    )
+    ends = (
+        task.status.timestamp if is_over(task) or not is_up(view, task.node_id) else inf
+        for task in earlier
+    )
+    return max(ends, default=0.0)
 
 
 def _is_being_updated(view: View, service: Service) -> bool:

@@ -82,6 +82,7 @@ async def test_same_deployment_retries_a_failed_run(world):
     update = UpdateConfig(failure_action="rollback")
     await world.deploy(_migrate("exits", update=update), _web("1"))
     await world.deploy(_migrate("hangs", update=update), _web("2"))
+    world.ends["hangs"] = TaskState.FAILED
     await world.deploy(_migrate("crashes", update=update), _web("2"))
     assert world.list_running("web") == ["1"]
     world.ends["crashes"] = TaskState.COMPLETE
@@ -152,6 +153,9 @@ async def test_revision_whose_run_was_cut_short_is_gated(world):
     await world.deploy(_migrate("exits"), _web("1"))
     await world.deploy(_migrate("hangs"), _web("2"))
     await world.roll_back()
+    assert world.list_running("migrate") == ["hangs"]
+    world.now += 600
+    await world.settle()
     assert world.list_running("migrate") == []
     await world.roll_back(2)
     assert (world.list_running("migrate"), world.list_running("web")) == (["hangs"], ["1"])
@@ -260,3 +264,22 @@ async def test_revision_whose_run_never_had_a_node_is_gated(world, mode):
     assert world.take_events() == ["start web 1"]
     await _set_availability(world, NodeAvailability.ACTIVE)
     assert world.events == ["start migrate exits", "stop web 1", "start web 2"]
+
+
+@modes
+@pytest.mark.parametrize("ends", [True, False])
+async def test_next_run_waits_for_the_one_that_is_going(world, mode, ends):
+    """It is stopped only after its timeout, and that of the waiting update begins only then."""
+    await world.deploy(_migrate("exits", mode=mode), _web("1"))
+    await world.deploy(_migrate("long", mode=mode), _web("2"))
+    world.take_events()
+    await world.deploy(_migrate("exits-2", mode=mode), _web("3"))
+    assert (world.take_events(), world.list_running("migrate")) == ([], ["long"])
+    if ends:
+        world.ends["long"] = TaskState.COMPLETE
+    else:
+        world.now += 600
+    await world.settle()
+    events = [event for event in world.take_events() if "migrate" in event]
+    assert events == ["stop migrate long"] * (not ends) + ["start migrate exits-2"]
+    assert world.list_running("web") == ["3"]

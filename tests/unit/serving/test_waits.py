@@ -88,6 +88,9 @@ async def test_update_waits_for_migration_until_its_timeout(world):
     started_at = world.service("web").update_status.started_at
     assert [(w.until, len(ids)) for w, ids in found] == [(started_at + 600, 0), (None, 1)]
     await world.deploy(app("migrate", "crashes", restart=ONCE), web)
+    assert WaitKind.MIGRATION in _list(world, "migrate")
+    world.now += 600
+    await world.settle()
     assert read_update_cause(world.service("web").update_status) is UpdateCause.SERVICE_FAILED
     assert _list(world, "web")[WaitKind.PAUSE][0].reason == world.read_status("web")
 
