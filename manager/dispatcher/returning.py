@@ -2,7 +2,8 @@
 
 This is the only place where a task's desired state goes back. It is safe because it happens in the
 transaction that registers the node: the node has not been told to stop the task, and a successor
-that waits for a node is deleted before it can get one. A successor that was assigned first wins.
+that waits for a node is deleted before it can get one. A successor that was assigned first wins,
+but where the two may overlap, the old task serves until that one does, as in a move.
 The orchestrator discards a plan that it made while the node was DOWN (`storing.write`).
 """
 
@@ -12,9 +13,13 @@ from collections.abc import Collection
 
 import msgspec
 
+from manager.proxy.overlap import may_serve_on
+from manager.store.completion import list_present_versions
+from manager.store.stops import stop_task
+from manager.store.taskslots import is_wanted
 from manager.store.transaction import Transaction
 from proto.ids import NetworkID, TaskID
-from proto.objects import NODE_NETWORKS, Node, NodeAvailability, NodeState, Task, is_job
+from proto.objects import NODE_NETWORKS, Node, NodeAvailability, NodeState, StopReason, Task, is_job
 from proto.states import TaskState
 
 
@@ -45,8 +50,36 @@ def keep_tasks(tx: Transaction, node: Node, healthy: Collection[TaskID]) -> None
         if all(other.status.state < TaskState.ASSIGNED for other in rivals):
             for other in rivals:
                 tx.delete(Task, other.id)
-            kept = msgspec.structs.replace(task, desired_state=TaskState.RUNNING, stop_reason=None)
-            tx.update(kept)
+        elif _may_serve_beside(tx, task, rivals):
+            for other in filter(is_wanted, rivals):
+                _turn_into_move(tx, other, task)
+        else:
+            continue
+        tx.update(msgspec.structs.replace(task, desired_state=TaskState.RUNNING, stop_reason=None))
+
+
+def _may_serve_beside(tx: Transaction, task: Task, rivals: Collection[Task]) -> bool:
+    """Tell whether a task is up to date, and nothing serves in its place yet."""
+    service = tx.services.get(task.service_id)
+    assert service is not None
+    if service.is_one_off or task.is_tentative or not may_serve_on(service.spec):
+        return False
+    versions = list_present_versions(tx, service)
+    wanted = list(filter(is_wanted, rivals))
+    return (
+        all(row.spec_version in versions and not row.is_tentative for row in (task, *wanted))
+        and not task.status.is_outdated
+        and all(row.status.state is not TaskState.RUNNING for row in wanted)
+    )
+
+
+def _turn_into_move(tx: Transaction, successor: Task, old: Task) -> None:
+    """Let a successor that is starting take over once it runs; one that waits is not needed."""
+    state = successor.status.state
+    if successor.desired_state is TaskState.RUNNING and state >= TaskState.ASSIGNED:
+        tx.update(msgspec.structs.replace(successor, moved_from=old.node_id))
+    else:
+        tx.update(stop_task(successor, StopReason.WITHDRAWN))
 
 
 def _can_continue(tx: Transaction, task: Task, down_since: float) -> bool:

@@ -45,3 +45,19 @@ def advise_on_gap(spec: ServiceSpec) -> str:
     if _has_writable_mount(spec):
         return "that keeps two tasks from writing to its mounts"
     return "use the update order start-first, or more replicas"
+
+
+def may_serve_on(spec: ServiceSpec) -> bool:
+    """Tell whether a task that has lost its place serves its clients until its successor does.
+
+    That is so for a replica of a routed or published service, unless two tasks could write to the
+    same files or need the same address, or its user has asked for stop-first.
+    """
+    has_clients = bool(route_labels(spec.labels) or (spec.endpoint and spec.endpoint.ports))
+    return (
+        has_clients
+        and isinstance(spec.mode, ReplicatedMode)
+        and (spec.update is None or spec.update.order == "start-first")
+        and not _has_writable_mount(spec)
+        and not any(has_fixed_address(place.driver_options) for place in spec.task.networks)
+    )

@@ -8,6 +8,7 @@ settings allow, and their delay lies between two of them.
 * A *drained* node with the label `swarm.drain.order=start-first` keeps its tasks until others run
   in their places. If there is no room for one, the old task stays, and the new one says what it
   waits for. If one fails, another attempt follows as the restart policy says.
+* A host that *shuts down* keeps the last task of a route in the same way, until its drain timeout.
 * A *rebalancing* moves tasks as long as `scheduler.next_move` finds an improvement, and no more of
   them than its user has allowed. It ends if a moved task fails, or if an update begins, which
   places tasks anew.
@@ -19,6 +20,7 @@ new leader goes on where the last one was.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain
 
 import msgspec
 
@@ -33,15 +35,18 @@ from manager.orchestrator.replacing.procedure import (
 )
 from manager.orchestrator.replacing.table import Method, Phase
 from manager.orchestrator.rollout import config_of, has_lone_volume, is_active, is_dirty, is_paused
+from manager.proxy.overlap import may_serve_on
 from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import (
     NANOSECONDS,
     Rebalance,
     Task,
 )
+from proto.routing.routes import route_labels
 from proto.services.causes import (
     read_wait_kind,
 )
+from proto.services.choices import DRAIN_TIMEOUT
 from proto.services.restarts import (
     is_ended_by_itself,
     is_moved,
@@ -56,8 +61,30 @@ _AN_UPDATE = "an update started, which reschedules its tasks"
 
 
 def may_leave_late(draft: Draft, task: Task) -> bool:
-    """Tell whether a task on a drained node runs on until another one runs in its place."""
+    """Tell whether a task that has to leave its node runs on until another runs in its place."""
+    if task.node_id in draft.nodes.departing:
+        return _delays_shutdown(draft, task)
     return task.node_id in draft.nodes.vacating and may_overlap(draft, task)
+
+
+def _delays_shutdown(draft: Draft, task: Task) -> bool:
+    """Keep one task of a route that has no other, for as long as its node waits in any case."""
+    service, nodes = draft.service, draft.nodes
+    assert service is not None
+    spec, absence = service.spec, nodes.by_id[task.node_id].absence
+    if absence is None or absence.is_silent or not route_labels(spec.labels):
+        return False
+    until = draft.times.begin(absence.since) + DRAIN_TIMEOUT.of(draft.spec_of(task).labels)
+    if until <= draft.now or not may_serve_on(spec) or not may_overlap(draft, task):
+        return False
+    tasks = chain(draft.closed.quiet.values(), draft.closed.stale.values(), draft.tasks())
+    serving = (t for t in tasks if t.status.state is t.desired_state is TaskState.RUNNING)
+    if any(t.node_id in nodes.keeping or slot_of(t) < slot_of(task) for t in serving):
+        return False
+    if not nodes.fleet.suitable(spec.task).nodes:
+        return False
+    draft.wake(until)
+    return True
 
 
 def may_overlap(draft: Draft, task: Task) -> bool:
@@ -81,7 +108,7 @@ def move(draft: Draft, usage: Usage) -> None:
     assert draft.state.service is not None
     if service.spec_version != draft.state.service.spec_version:
         return  # This pass has just begun a rollback. Only the next one is given that spec.
-    is_asked_for = service.rebalance is not None or bool(draft.nodes.vacating)
+    is_asked_for = service.rebalance is not None or draft.nodes.vacating or draft.nodes.departing
     if not is_asked_for and not any(task.moved_from for task in draft.tasks()):
         return
     slots = {slot: list(filter(is_wanted, rows)) for slot, rows in draft.slots().items()}
@@ -113,7 +140,8 @@ def _give_up(draft: Draft, slots: dict[Slot, list[Task]]) -> str:
         for task in tuple(tasks):
             if not task.moved_from or task.status.state >= TaskState.ASSIGNED:
                 continue
-            is_needed = len(tasks) == 1 or task.moved_from in draft.nodes.vacating
+            is_needed = len(tasks) == 1 or may_leave_late(draft, tasks[0])
+            is_needed = is_needed or task.moved_from in draft.nodes.vacating
             is_needed = is_needed or slot_of(task) in draft.evicting
             if task.node_id and read_wait_kind(task.status):
                 phase, refusal = Phase.UNPLACEABLE, task.status.err

@@ -37,6 +37,8 @@ class ServingWorld(VolumeWorld):
     def _report_tasks(self, tx):
         for task in sorted(tx.tasks, key=lambda task: task.id):
             old, version = task.status.state, self.read_version(task)
+            if task.id in self.slow:
+                continue
             if not TaskState.ASSIGNED <= old <= TaskState.RUNNING or not is_up(tx, task.node_id):
                 continue
             state, kind = min(task.desired_state, TaskState.SHUTDOWN), version.partition("-")[0]
@@ -49,9 +51,10 @@ class ServingWorld(VolumeWorld):
             elif old is TaskState.RUNNING:
                 self.events.append(f"stop {name}")
             if state is not old:
-                self._report(tx, task, state)
+                self.report(tx, task, state)
 
-    def _report(self, tx, task, state):
+    def report(self, tx, task, state):
+        """Store a task's new state."""
         err = {TaskState.REJECTED: "No such image", TaskState.FAILED: "exit 1"}.get(state, "")
         status = TaskStatus(state=state, timestamp=self.now, err=err)
         if self.read_version(task) == "deaf":
@@ -68,7 +71,7 @@ class ServingWorld(VolumeWorld):
             await self.settle()
             await self._set_nodes(NodeState.READY)
         for task in alive if how == "crash" else ():
-            await self.store.update(lambda tx, task=task: self._report(tx, task, TaskState.FAILED))
+            await self.store.update(lambda tx, task=task: self.report(tx, task, TaskState.FAILED))
         for task in alive if how == "stop" else ():
             stopped = replace(task, desired_state=TaskState.SHUTDOWN)
             await self.store.update(lambda tx, stopped=stopped: tx.update(stopped))
