@@ -126,6 +126,9 @@ FORMER_TARGETS_LEVEL = 20
 """From this level on a cluster remembers the keys of the backup targets that it has left."""
 CAUSES_LEVEL = 20
 """From this level on rows have typed causes beside their messages."""
+STAND_IN_LEVEL = 20
+"""From this level on a renamed service is prepared before the old one stops, and tasks report
+failed health checks."""
 
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),

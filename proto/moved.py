@@ -536,6 +536,9 @@ NAMES = {
     "manager.orchestrator.waits.dependencies.update_obstacle_of": (
         "node.released.orchestrator.update_obstacle_of"
     ),
+    "manager.store.volumes.holders.is_held_by_removed": (
+        "node.released.orchestrator.is_held_by_removed"
+    ),
     "manager.store.volumes.legacy.has_volumes": "manager.store.volume_places.has_volumes",
     "manager.store.volumes.legacy.homes_of": "manager.store.volume_places.homes_of",
     "manager.store.volumes.legacy.leave_data": "manager.store.volume_places.leave_data",

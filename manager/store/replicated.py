@@ -148,6 +148,12 @@ def list_kept_names(task: TaskSpec) -> frozenset[str]:
     return volumes_on_nodes(task).union(names)
 
 
+def has_only_own_drivers(task: TaskSpec) -> bool:
+    """Tell whether a template mounts no volume of a plugin."""
+    drivers = (mount.volume_driver for mount in task.container.mounts)
+    return all(d.name in {"", "local"} or is_replicated_driver(d.name, d.options) for d in drivers)
+
+
 def store_volume(tx: Transaction, row: ReplicatedVolume) -> ReplicatedVolume:
     """Store a changed row under its next serial, and return it."""
     stored = tx.table(ReplicatedVolume).get(row.id)

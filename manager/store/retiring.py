@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from manager.store.replicated import is_up
 from manager.store.tables import View
 from proto.ids import ServiceID
-from proto.levels import SERVING_LEVEL
+from proto.levels import SERVING_LEVEL, STAND_IN_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import RetiringService, Service, ServiceSpec, is_job, ownership_of
@@ -72,13 +72,13 @@ def forget_retired(tx: Transaction) -> None:
 def end_conflicting(tx: Transaction, service: Service, former: Service | None) -> None:
     """End the retiring services that hold something which a new or changed service needs."""
     for row in sorted(tx.table(RetiringService), key=lambda row: row.id):
-        if _has_conflict(as_service(row), service, former):
+        if _has_conflict(as_service(row), service, former, tx.feature_level):
             tx.delete(RetiringService, row.id)
 
 
-def _has_conflict(old: Service, new: Service, former: Service | None) -> bool:
+def _has_conflict(old: Service, new: Service, former: Service | None, level: int) -> bool:
     gained = _list_holdings(new) - (_list_holdings(former) if former else set())
-    if gained & _list_holdings(old) or _shares_data(old.spec, new.spec, former):
+    if gained & _list_holdings(old) or _shares_data(old.spec, new.spec, former, level):
         return True
     # Within a stack both serve a route, so a rename fails no request.
     routes = [{route.name for route in read_routes(s.spec.labels)[0]} for s in (old, new)]
@@ -102,17 +102,19 @@ def _list_holdings(service: Service) -> set[Hashable]:
     }
 
 
-def _shares_data(old: ServiceSpec, new: ServiceSpec, former: Service | None) -> bool:
+def _shares_data(old: ServiceSpec, new: ServiceSpec, former: Service | None, level: int) -> bool:
     """Tell whether a service would write to files of the old one, which they did not share.
 
-    A new service needs its volumes only after its migration; the orchestrator waits for that.
+    A new service needs its volumes only after its migration, and once a task of it is prepared.
+    The orchestrator waits for that.
     """
-    is_gated = former is None and Condition.COMPLETED in dependencies_of(new.labels).values()
+    is_gated = Condition.COMPLETED in dependencies_of(new.labels).values()
+    is_later = former is None and (is_gated or level >= STAND_IN_LEVEL)
     written = {m.source for m in old.task.container.mounts if m.source and not m.read_only}
     shared = {mount.source for mount in former.spec.task.container.mounts} if former else set()
     return any(
         mount.source not in shared or VOLUME_WRITERS.of(mount.volume_labels) == "one"
         for mount in new.task.container.mounts
         if mount.source in written and not mount.read_only
-        if not (is_gated and mount.type == "volume")
+        if not (is_later and mount.type == "volume")
     )

@@ -13,6 +13,7 @@ from manager.orchestrator.waits.dependencies import find_start_wait, find_update
 from manager.orchestrator.waits.gates import find_lost_run
 from manager.store import View
 from manager.store.volume_places import has_volumes
+from manager.store.volumes.holders import list_removed_holders
 from manager.store.volumes.legacy import find_left_data
 from manager.store.volumes.rows import list_inherited
 from proto.ids import NodeID, ServiceID
@@ -107,3 +108,8 @@ def left_data_for(view: View, spec: ServiceSpec) -> LeftData | None:
         homes={slot: row.node_id for row, binding in found for slot in binding.slots},
         constraints=found[-1][1].constraints,
     )
+
+
+def is_held_by_removed(view: View, service: Service) -> bool:
+    """Tell whether a service has to wait for a removed one's task that still has its volume."""
+    return any(list_removed_holders(view, service))

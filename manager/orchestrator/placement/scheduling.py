@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
@@ -33,7 +34,7 @@ from manager.orchestrator.replacing.handover import (
     stop_predecessor,
 )
 from manager.orchestrator.replacing.serving import find_predecessor, is_preflight
-from manager.orchestrator.waits.gates import find_task_wait
+from manager.orchestrator.waits.gates import find_task_wait, holds_placement
 from manager.store.replicated import PLUGIN
 from proto.aliases import module_getattr
 from proto.errors import ConflictError, InvalidError, NotFoundError, ResourceExhaustedError
@@ -122,7 +123,9 @@ def _allocate(draft: Draft, addresses: AddressSource, usage: Usage) -> None:
 def _stop_if_placeable(draft: Draft, task: Task, usage: Usage) -> bool:
     """Stop the predecessor of a task that cannot be prepared beside it, if a node fits the task."""
     start = draft.waits.start
-    wait = find_task_wait(draft, task) or (start if start and start.holds(task) else None)
+    wait = find_task_wait(draft, task) or (
+        start if start and holds_placement(start, task) else None
+    )
     if wait is None:
         with usage.trial(), discount_predecessors(draft, [task], usage):
             group = _group_of(draft, task.spec_version, [task], usage)
@@ -157,10 +160,10 @@ def _schedule(draft: Draft, nodes: Nodes, usage: Usage, window: Window | None) -
     if draft.service is not None and draft.service.spec.task.placement.max_replicas_per_node:
         pending = [task for task in pending if not is_awaiting_way(draft, task)]
     if pending and (wait := draft.waits.start) is not None:
-        for task in filter(wait.holds, pending):
+        for task in filter(partial(holds_placement, wait), pending):
             draft.show_wait(task, wait)
         draft.wait(wait)
-        pending = [task for task in pending if not wait.holds(task)]
+        pending = [task for task in pending if not holds_placement(wait, task)]
     if not pending:
         return
     waiting = _sort_waiting(draft, _keep_for_returns(draft, pending, window, usage))

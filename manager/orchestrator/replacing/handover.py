@@ -35,13 +35,13 @@ from manager.orchestrator.rollout import (
     is_start_first,
     keeps_versions,
 )
+from manager.store.replicated import has_only_own_drivers
 from proto.objects import (
     NODE_NETWORKS,
     NetworkAddresses,
     ServiceSpec,
     Task,
 )
-from proto.objects.replication import is_replicated_driver
 from proto.services.causes import (
     read_update_report,
 )
@@ -178,11 +178,8 @@ def can_prepare_beside(spec: ServiceSpec, places: Sequence[NetworkAddresses]) ->
 
     A plugin may attach a volume to one node only, and a macvlan network may have one address.
     """
-    drivers = (mount.volume_driver for mount in spec.task.container.mounts)
-    return all(place.addresses or place.network_id in NODE_NETWORKS for place in places) and all(
-        driver.name in {"", "local"} or is_replicated_driver(driver.name, driver.options)
-        for driver in drivers
-    )
+    has_addresses = all(place.addresses or place.network_id in NODE_NETWORKS for place in places)
+    return has_addresses and has_only_own_drivers(spec.task)
 
 
 @contextmanager

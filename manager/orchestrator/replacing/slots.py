@@ -31,9 +31,11 @@ from manager.orchestrator.rollout import (
     is_start_first,
     runs_once,
 )
+from manager.orchestrator.waits.gates import holds_start
 from proto.aliases import module_getattr
 from proto.objects import Task
 from proto.services.restarts import is_replaced
+from proto.services.waits import Blocks
 from proto.states import TaskState
 
 
@@ -98,8 +100,9 @@ def release(draft: Draft) -> None:
                 advance(
                     draft, Replacement(Method.RESTART, Phase.BACKING_OFF, None, task, not_before)
                 )
-            elif wait and wait.holds(task) and task.attempts and task.attempts.restarts:
-                draft.show_wait(task, wait)
+            elif wait and holds_start(draft, wait, task):
+                if Blocks.PLACE in wait.blocks:  # Otherwise it is being prepared meanwhile.
+                    draft.show_wait(task, wait)
                 draft.wait(wait, task)
             else:
                 awaited = (old for old in tasks[:position] if _is_awaited(draft, old))

@@ -44,10 +44,11 @@ from manager.store.completion import (
     is_global_run_due,
     list_present_versions,
 )
-from manager.store.replicated import is_up
+from manager.store.replicated import has_only_own_drivers, is_up
 from proto.access.collections import ROOT
 from proto.aliases import module_getattr
 from proto.ids import NodeID, ServiceID
+from proto.levels import STAND_IN_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     GlobalJobMode,
@@ -55,6 +56,7 @@ from proto.objects import (
     ReplicatedJobMode,
     ReplicatedMode,
     RestartCondition,
+    RetiringService,
     Service,
     ServiceMode,
     Task,
@@ -114,8 +116,24 @@ def find_start_wait(
     service = view.services.get(service_id)
     if service is None:
         return None
-    other = _find_service_wait(view, service, now, is_heard)
-    if (volume := find_awaited_volume(view, service)) is not None:
+    other, volume = (
+        _find_service_wait(view, service, now, is_heard),
+        find_awaited_volume(view, service),
+    )
+    if holders := _list_removed_holders(view, service):
+        # The volumes of a task that serves are bound, so its successor finds their node.
+        may_prepare = view.feature_level >= STAND_IN_LEVEL and has_only_own_drivers(
+            service.spec.task
+        )
+        is_only_wait = other is None and volume is None
+        is_early = (
+            may_prepare
+            and is_only_wait
+            and all(key in view.table(RetiringService) for key in holders)
+        )
+        wait = make_wait(WaitKind.REMOVED_SERVICE, Blocks.START if is_early else _TASKS)
+        return msgspec.structs.replace(wait, recheck_at=now + HEARD_SECONDS)
+    if volume is not None:
         wait = make_wait(WaitKind.BACKUP_RESTORE, _TASKS, await_volume(volume.name))
         is_by_node = other is None and isinstance(service.spec.mode, GlobalMode)
         exempt = find_restored_nodes(view, service) if is_by_node else frozenset()
@@ -126,9 +144,6 @@ def find_start_wait(
 def _find_service_wait(
     view: View, service: Service, now: float, is_heard: Callable[[NodeID], bool]
 ) -> Wait | None:
-    if _awaits_removed(view, service):
-        wait = make_wait(WaitKind.REMOVED_SERVICE, _TASKS)
-        return msgspec.structs.replace(wait, recheck_at=now + HEARD_SECONDS)
     if not dependencies_of(service.spec.labels):
         return None
     if _has_begun(view, service.id) or is_paused_by_gate(service):
@@ -184,12 +199,12 @@ def list_first_waits(view: View, service: Service, now: float) -> Iterator[Wait]
             yield _await_service(kind, service, name, other, failure=failure, until=end)
 
 
-def _awaits_removed(view: View, service: Service) -> bool:
+def _list_removed_holders(view: View, service: Service) -> list[str]:
     if not any(mount.type == "volume" for mount in service.spec.task.container.mounts):
-        return False
-    from manager.store.volumes.holders import is_held_by_removed  # noqa: PLC0415 -- only then
+        return []
+    from manager.store.volumes.holders import list_removed_holders  # noqa: PLC0415 -- only then
 
-    return is_held_by_removed(view, service)
+    return list(list_removed_holders(view, service))
 
 
 def _find_restart_wait(

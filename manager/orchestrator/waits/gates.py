@@ -9,13 +9,30 @@ from __future__ import annotations
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import has_had_node, is_over, slot_of
 from manager.orchestrator.rollout import is_dirty, is_rollback
+from proto.levels import STAND_IN_LEVEL
 from proto.objects import Task, UpdateCause, WaitKind
 from proto.services.causes import read_update_cause
 from proto.services.dependencies import Condition, dependencies_of
 from proto.services.waits import Blocks, Wait, await_task, make_wait
+from proto.states import TaskState
 
 LOST_RUN_SECONDS = 300.0
 """How long a run is not repeated elsewhere after its node was marked down."""
+
+
+def holds_placement(wait: Wait, task: Task) -> bool:
+    """Tell whether the wait of all tasks keeps this one from a node, where it might start."""
+    may_prepare = Blocks.PLACE not in wait.blocks and task.desired_state is TaskState.READY
+    return wait.holds(task) and not may_prepare
+
+
+def holds_start(draft: Draft, wait: Wait, task: Task) -> bool:
+    """Tell whether it keeps a READY task from starting; others are held by their placement."""
+    is_restart = task.attempts is not None and task.attempts.restarts > 0
+    may_be_placed = draft.context.feature_level >= STAND_IN_LEVEL
+    return wait.holds(task) and (
+        is_restart or (may_be_placed and wait.kind is WaitKind.REMOVED_SERVICE)
+    )
 
 
 def find_task_wait(draft: Draft, task: Task) -> Wait | None:

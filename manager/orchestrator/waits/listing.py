@@ -25,7 +25,7 @@ from manager.orchestrator.waits.dependencies import (
     list_first_waits,
     list_update_waits,
 )
-from manager.orchestrator.waits.gates import find_task_wait
+from manager.orchestrator.waits.gates import find_task_wait, holds_placement
 from manager.store import View
 from manager.store.replicated import find_pin
 from proto.ids import NodeID, ServiceID, TaskID
@@ -98,7 +98,7 @@ def _list_row_waits(draft: Draft) -> Iterator[tuple[Wait, Task | None]]:
     for task in filter(is_wanted, draft.state.tasks):
         if task.status.state < TaskState.ASSIGNED:
             start = draft.waits.start
-            wait = start if start and start.holds(task) else find_task_wait(draft, task)
+            wait = start if start and holds_placement(start, task) else find_task_wait(draft, task)
             if wait := wait or _read_stored_wait(draft, task):
                 yield wait, task
         elif not is_over(task) and (task.node_id in nodes.held or task.node_id in nodes.paced):

@@ -19,6 +19,7 @@ from manager.store.history import has_served
 from manager.store.replicated import list_kept_names, list_migrations, list_mounted
 from manager.store.volumes.holders import list_removed_holders
 from proto.ids import TaskID
+from proto.levels import STAND_IN_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     BackupJob,
@@ -100,7 +101,19 @@ def _are_volumes_needed(view: View, row: RetiringService, tasks: list[Task]) -> 
             volume.is_closed or volume.is_revoked or nodes != {volume.owner}
             for volume in list_mounted(view, row.spec.task)
         )
-        or any(row.id in list_removed_holders(view, s) for s in users if not _is_gated(view, s))
+        or any(row.id in list_removed_holders(view, s) for s in users if _needs_volumes(view, s))
+    )
+
+
+def _needs_volumes(view: View, service: Service) -> bool:
+    """Tell whether a service could use its volumes now; a new one is prepared first."""
+    if view.feature_level < STAND_IN_LEVEL:
+        return not _is_gated(view, service)
+    tasks = view.tasks.find("service_id", service.id)
+    return any(
+        task.status.running_at
+        or (is_wanted(task) and TaskState.READY <= task.status.state <= TaskState.RUNNING)
+        for task in tasks
     )
 
 
@@ -119,7 +132,10 @@ def _is_in_way(draft: Draft, view: View, service: Service, own: list[Task], usag
     ]
     if not waiting or _is_gated(view, service):
         return False
-    if draft.state.service_id in list_removed_holders(view, service):
+    is_held = view.feature_level < STAND_IN_LEVEL or any(
+        read_wait_kind(task.status) is WaitKind.REMOVED_SERVICE for task in waiting
+    )
+    if is_held and draft.state.service_id in list_removed_holders(view, service):
         return True
     if any(task.status.state is TaskState.NEW for task in waiting):
         networks = {place.network_id for task in own for place in task.networks}

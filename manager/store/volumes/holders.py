@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 from manager.store.replicated import is_up
 from manager.store.tables import View
 from manager.store.volumes import rows
 from proto.access.collections import is_within_any
+from proto.aliases import module_getattr
 from proto.objects import Service, ownership_of
 from proto.services.choices import VOLUME_WRITERS
 from proto.states import TaskState
-
-
-def is_held_by_removed(view: View, service: Service) -> bool:
-    """Tell whether a service has to wait for a removed one's task that still has its volume."""
-    return any(list_removed_holders(view, service))
 
 
 def list_removed_holders(view: View, service: Service) -> Iterator[str]:
@@ -66,3 +63,7 @@ def _list_shared(view: View, service: Service, since: float) -> set[str]:
     }
     mounts = (mount for spec in specs.values() if spec for mount in spec.task.container.mounts)
     return {mount.source for mount in mounts if VOLUME_WRITERS.of(mount.volume_labels) != "one"}
+
+
+if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
+    __getattr__ = module_getattr(__name__)

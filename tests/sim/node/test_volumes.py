@@ -606,7 +606,7 @@ async def test_tasks_see_the_last_write(seed):
     ("module", "name", "mistake", "finding"),
     [
         (resolve, "rank_candidates", lambda *_: [], "wrong data"),
-        (holders, "is_held_by_removed", lambda *_: False, "two writers"),
+        (holders, "list_removed_holders", lambda *_: (), "two writers"),
         (local, "move_homes", lambda *_: None, "wrong data"),
     ],
 )

@@ -75,6 +75,19 @@ async def test_it_stops_at_once_for_what_a_successor_needs(world, volumes, held)
     assert sorted(world.events[1:]) == ["start pg unhealthy", "stop db 1"]
 
 
+@pytest.mark.parametrize(
+    ("version", "options"), [("missing", {}), ("1", {"resources": reserve(5)})]
+)
+async def test_it_keeps_its_volume_until_the_successor_is_prepared(world, version, options):
+    """The two never run together."""
+    await world.deploy(app("db", "1", "data"))
+    place = world.locate("db")
+    await world.deploy(app("pg", version, "data", **options))
+    assert world.take_events() == ["start db 1"]
+    await world.deploy(app("pg", "2", "data"))
+    assert (world.events, world.locate("pg")) == (["stop db 1", "start pg 2"], place)
+
+
 async def test_it_stays_if_the_successor_fits_nowhere(world):
     """Its capacity would not help."""
     await world.deploy(app("web", "1", resources=reserve(3)))

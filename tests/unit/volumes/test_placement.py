@@ -16,6 +16,7 @@ from proto.objects import (
     VolumeContent,
     VolumeUser,
 )
+from proto.states import TaskState
 from tests.unit.access.conftest import BANK, SHOP
 from tests.unit.volumes.conftest import service
 
@@ -115,11 +116,13 @@ async def test_renamed_service_waits_for_the_old_task_and_its_peer_does_not(worl
     await world.deploy(service("app", "files"), service("worker", "files"))
     world.slow = {task.id for task in world.list_tasks("worker")}
     await world.deploy(service("app", "files", version=1), service("queue", "files"))
-    waiting = "waiting for the removed service's tasks to stop and release its volumes"
-    assert world.locate("app", "queue") == ["m1", waiting]
+    states = [task.status.state for name in ("app", "queue") for task in world.list_tasks(name)]
+    assert states == [TaskState.RUNNING, TaskState.READY]
     world.slow = set()
     await world.settle()
-    assert world.locate("queue") == ["m1"]
+    assert [(t.node_id, t.status.state) for t in world.list_tasks("queue")] == [
+        ("m1", TaskState.RUNNING)
+    ]
 
 
 async def test_services_that_share_volumes_go_where_all_may_run(world):
