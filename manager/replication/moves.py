@@ -35,9 +35,13 @@ FAILING_SECONDS_MAX = 15.0
 
 
 def begin_move(
-    tx: Transaction, rows: Sequence[ReplicatedVolume], node_id: NodeID, operation_id: str
+    tx: Transaction,
+    rows: Sequence[ReplicatedVolume],
+    node_id: NodeID,
+    operation_id: str,
+    checked: Sequence[Task] = (),
 ) -> VolumeOperation:
-    """Begin to move volumes that have one owner."""
+    """Begin to move volumes with one owner. The destination checks `checked`, or what runs."""
     operation = VolumeOperation(
         id=operation_id,
         kind=MOVE,
@@ -45,7 +49,7 @@ def begin_move(
         destination=node_id,
         phase=SENDING,
         message="sending the data ahead",
-        unchecked=operations.list_unchecked(tx, _list_moving(tx, rows[0]), node_id),
+        unchecked=operations.list_unchecked(tx, checked or _list_moving(tx, rows[0]), node_id),
     )
     return operations.begin_operation(tx, operation, [_aim_at(row, node_id) for row in rows])
 

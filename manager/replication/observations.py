@@ -6,7 +6,7 @@ A new leader begins without any of it. Times are those of its monotonic clock.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 
 from proto.ids import NodeID
 from proto.objects import ReplicatedVolume
@@ -18,6 +18,8 @@ REPORT_SECONDS_MAX = 10.0
 """An older report does not describe a copy any more."""
 REFUSAL_SECONDS = 60.0
 """How long a node that could not keep a copy is not asked again."""
+MISFIT_SECONDS = 5.0
+"""How long it is remembered whether tasks fit on a standby; finding out counts all of its tasks."""
 
 
 class Observations:
@@ -36,10 +38,11 @@ class Observations:
         self._promises: dict[str, Promise] = {}
         self._since: dict[str, dict[str, float]] = {}
         self._refusals: dict[str, dict[NodeID, tuple[str, float]]] = {}
+        self._misfits: dict[str, dict[NodeID, tuple[str, float]]] = {}
 
     def forget_others(self, ids: Collection[str]) -> None:
         """Keep only what concerns some volumes and operations."""
-        for known in (self._promises, self._since, self._refusals):
+        for known in (self._promises, self._since, self._refusals, self._misfits):
             for key in [key for key in known if key not in ids]:
                 del known[key]
 
@@ -70,6 +73,13 @@ class Observations:
             since.pop(name, None)
             return 0.0
         return self.now - since.setdefault(name, self.now)
+
+    def recall_misfit(self, row: ReplicatedVolume, node_id: NodeID, find: Callable[[], str]) -> str:
+        """Return why a volume's tasks did not fit on a node recently, or else `find` that out."""
+        known = self._misfits.setdefault(row.id, {})
+        if node_id not in known or self.now >= known[node_id][1] + MISFIT_SECONDS:
+            known[node_id] = find(), self.now
+        return known[node_id][0]
 
     def note_refusal(self, row: ReplicatedVolume, node_id: NodeID, reason: str) -> None:
         """Remember why a node cannot keep a copy."""

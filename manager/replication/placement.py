@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from manager.replication import fitness
 from manager.replication.groups import Group, choose_node
 from manager.replication.observations import Observations
 from manager.replication.operations import add_standby, drop_standby
+from manager.replication.promotions import list_candidates
 from manager.store import View
 from manager.store.replicated import is_up
 from manager.store.volumes.candidates import find_hidden_volume
@@ -73,7 +75,22 @@ def place_standbys(
         for node_id in (key for key in common if key not in (*row.members, *row.former)):
             if not seen.is_refused(row, node_id):
                 return add_standby(row, node_id)
-    return _drop_surplus(view, row, good, common, seen)
+    obstacles = fitness.find_obstacles(view, row, group, seen)
+    unfit = {s.node_id for s in good if s.node_id in obstacles and obstacles[s.node_id].is_lasting}
+    if len(good) - len(unfit) < wanted:
+        among = fitness.list_replacements(view, row, group, seen)
+        if node_id := choose_node(view, group, seen, [row], among):
+            return add_standby(row, node_id)
+    fit = {standby.node_id for standby in good} - unfit
+    if wanted and unfit and fit and not _can_take_over(view, group, fit - obstacles.keys(), seen):
+        return row
+    return _drop_surplus(view, row, good, common, seen, unfit=unfit)
+
+
+def _can_take_over(view: View, group: Group, nodes: set[NodeID], seen: Observations) -> bool:
+    """Tell whether one of some nodes could be promoted, with all volumes that have standbys."""
+    rows = [row for row in group.read_rows(view) if row.settings.copies > 1]
+    return any(found.node_id in nodes for found in list_candidates(view, rows, seen, {}))
 
 
 def _drop_surplus(
@@ -82,6 +99,8 @@ def _drop_surplus(
     good: list[VolumeStandby],
     common: list[NodeID],
     seen: Observations,
+    *,
+    unfit: set[NodeID],
 ) -> ReplicatedVolume:
     wanted = row.settings.copies - 1
     present = (standby.node_id for standby in good if is_up(view, standby.node_id))
@@ -89,6 +108,7 @@ def _drop_surplus(
         return row  # Otherwise the standby that reports last would be the one to stay.
     good.sort(
         key=lambda standby: (
+            standby.node_id in unfit,
             standby.node_id not in common,
             not _is_irreplaceable(row, standby.node_id, seen),
             not standby.is_complete,

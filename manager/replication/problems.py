@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from manager.control.failover import list_obstacles
-from manager.replication import promotions
+from manager.replication import fitness, promotions
 from manager.replication.groups import Group, list_groups, name_node
 from manager.replication.observations import Observations
 from manager.replication.placement import is_awaited
@@ -152,6 +152,9 @@ def _find_copy_problems(
             summary = f"its copies share no moment with the other volumes of its services yet{why}"
             advice = "If this lasts, see swarm volume inspect for each of them."
         yield VolumeProblem(DEGRADED, summary, advice)
+    elif reason := _find_unfit(view, row, group, seen):
+        advice = "Fix this, or add a node that can run its services and has room for a copy."
+        yield VolumeProblem(DEGRADED, f"a standby could not take over: {reason}", advice)
     reports = {key: report for key in row.members if (report := seen.find_report(row, key))}
     limit = limit_age(row.settings)
     late = [key for key in present if key not in reports or reports[key].age_seconds > limit]
@@ -172,8 +175,20 @@ def _find_copy_problems(
         yield VolumeProblem(
             FAILED, summary, f"Fix this, and run swarm volume migrate {row.name} NODE."
         )
+    elif stranding := fitness.find_stranding(view, row, group, seen):
+        advice = "Fix this there, or add a node that can run its services."
+        yield VolumeProblem(FAILED, stranding.reason, advice)
     if owner and owner.free_bytes < FREE_SHARE_MIN * (owner.used_bytes + owner.free_bytes):
         yield VolumeProblem(FULL, "it is nearly full", make_room)
+
+
+def _find_unfit(view: View, row: ReplicatedVolume, group: Group, seen: Observations) -> str:
+    """Return the obstacle of a standby that is needed, as no other has replaced it; or ""."""
+    obstacles = fitness.find_obstacles(view, row, group, seen)
+    complete = [s.node_id for s in row.standbys if s.is_complete and not s.is_lost]
+    unfit = [key for key in complete if key in obstacles and obstacles[key].is_lasting]
+    is_needed = unfit and len(complete) - len(unfit) + 1 < row.settings.copies
+    return obstacles[unfit[0]].reason if is_needed else ""
 
 
 def describe_problem(row: ReplicatedVolume, problem: VolumeProblem) -> str:

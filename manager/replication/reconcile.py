@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from manager.control.replicated import begin_restore, derive_id
-from manager.replication import facts, filling, moves, operations, placement, promotions
+from manager.replication import facts, filling, fitness, moves, operations, placement, promotions
 from manager.replication.groups import Group, choose_node
 from manager.replication.observations import Observations
 from manager.replication.problems import find_problems
@@ -16,7 +16,7 @@ from manager.store.backups import move_backup_set
 from manager.store.interruptions.successors import find_unrestartable
 from manager.store.replicated import MOVE_RETRY_SECONDS, is_up, store_volume
 from proto.ids import NodeID
-from proto.objects import NodeAvailability, ReplicatedVolume, VolumeOperation
+from proto.objects import NodeAvailability, ReplicatedVolume, Task, VolumeOperation
 from proto.objects.replication import FILL, MOVE, NO_NODE, PROMOTE, RESTORE, RUNNING
 from proto.storedtimes import has_elapsed
 
@@ -104,6 +104,8 @@ def _begin_needed(
         tx, group.services
     )
     is_leaving = not anchor and (is_locking or _must_leave(tx, destination, group))
+    checked, among = ((), []) if anchor or is_leaving else _plan_escape(tx, rows, group, seen)
+    is_leaving = is_leaving or bool(among)
     if not is_leaving and all(row.owner == destination for row in rows):
         for row in rows:
             store_volume(tx, replace(row, move_failed_at=0.0, move_error=""))
@@ -114,15 +116,26 @@ def _begin_needed(
     ):
         return
     if is_leaving:
-        destination = choose_destination(tx, rows, group, seen)
+        destination = choose_destination(tx, rows, group, seen, among)
     away = [row for row in rows if row.owner != destination]
     if is_up(tx, destination):
         away = [row for row in away if row.owner == away[0].owner]
-        moves.begin_move(tx, away, destination, derive_id(tx, away[0].id))
+        moves.begin_move(tx, away, destination, derive_id(tx, away[0].id), checked)
     elif group.list_eligible(tx) or any(row.move_error for row in rows):
         # Tasks that wait for the move have to learn that none comes.
         for row in rows:
             store_volume(tx, replace(row, move_failed_at=tx.now))
+
+
+def _plan_escape(
+    view: View, rows: Sequence[ReplicatedVolume], group: Group, seen: Observations
+) -> tuple[Sequence[Task], list[NodeID]]:
+    """Return the tasks of an owner that cannot run them, and the nodes that could."""
+    stranding = fitness.find_stranding(view, rows[0], group, seen)
+    is_split = any(row.owner != rows[0].owner for row in rows)
+    if stranding is None or is_split or find_unrestartable(view, group.services):
+        return (), []
+    return stranding.tasks, fitness.list_destinations(view, group, stranding)
 
 
 def _is_locking(row: ReplicatedVolume, node_id: NodeID, seen: Observations) -> bool:
@@ -138,7 +151,11 @@ def _must_leave(view: View, node_id: NodeID, group: Group) -> bool:
 
 
 def choose_destination(
-    view: View, rows: Sequence[ReplicatedVolume], group: Group, seen: Observations
+    view: View,
+    rows: Sequence[ReplicatedVolume],
+    group: Group,
+    seen: Observations,
+    among: Sequence[NodeID] = (),
 ) -> NodeID:
     """Return the node to which volumes move: one with copies if possible; "" if none fits."""
     owner = view.nodes.get(rows[0].owner)
@@ -151,7 +168,7 @@ def choose_destination(
     }
     fitting = [
         node_id
-        for node_id in group.list_fitting(view)
+        for node_id in among or group.list_fitting(view)
         if node_id != rows[0].owner and node_id not in avoided
         if not any(seen.is_refused(r, node_id) or _is_locking(r, node_id, seen) for r in rows)
     ]

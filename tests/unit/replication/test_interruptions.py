@@ -281,8 +281,9 @@ def test_restore_is_reported_but_not_undone(story):
 
 
 def test_promotion_fails_while_its_task_is_pending(story):
-    """The only copy is on a full node."""
-    story.add_service("search", on="w2")
+    """The only copy is on a full node, and no other has room."""
+    for node in ("w2", "w3"):
+        story.add_service(node, on=node)
     story.settle()
     kill(story, "w1")
     story.settle(40)
