@@ -820,6 +820,7 @@ class DispatcherMachine:
                     pass
         self._tell_urgent(now)
         concerned = self._networks.apply(self._view, changes) & self._of_node.keys()
+        stopping = self._stop_awaited(stopping)
         self._drain_proxies(stopping, now)
         self._number_targets()
         if len(concerned) > SENT_NODES_MAX:
@@ -832,6 +833,14 @@ class DispatcherMachine:
         self._drain(stopping, concerned, now)
         self._ports_changed(changes)
         self._send_pending(now)
+
+    def _stop_awaited(self, tasks: list[Task]) -> list[Task]:
+        """Stop those at once whose drain would only prolong an outage; return the others."""
+        awaited = frozenset() if self._networks.proxy is None else self._networks.proxy.awaited
+        for task in tasks:
+            if task.id in awaited:
+                self._task_due(task.id, task.node_id)
+        return [task for task in tasks if task.id not in awaited]
 
     def _drain(self, tasks: Iterable[Task], told: AbstractSet[NodeID], now: float) -> None:
         """Have tasks stopped when no node that was `told` or is returning sends clients to them."""
@@ -873,7 +882,7 @@ class DispatcherMachine:
         """Drain the routed tasks that were to stop before this machine read the state."""
         self._proxy_drains = ProxyDrains()
         if self._networks.proxy is not None:
-            self._drain_proxies(self._networks.proxy.stopping(), now)
+            self._drain_proxies(self._stop_awaited(self._networks.proxy.stopping()), now)
 
     def _release(self, tasks: Iterable[tuple[TaskID, NodeID]]) -> None:
         for task_id, node_id in tasks:

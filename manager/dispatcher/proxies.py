@@ -10,6 +10,7 @@ It is a *server* of the proxies while it is serving (`mesh.is_serving`) and has 
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import TypeVar
 
@@ -29,6 +30,7 @@ from manager.proxy.table import (
     route_table,
 )
 from manager.store.tables import View
+from manager.store.taskslots import is_wanted
 from manager.store.watch import Change
 from proto.ids import NodeID, ServiceID, TaskID, container_id_of
 from proto.networking.networks import proxy_address
@@ -40,6 +42,7 @@ from proto.objects import (
     RetiringService,
     Service,
     StackSource,
+    StopReason,
     Task,
     WebSettings,
     spec_version_id,
@@ -73,6 +76,7 @@ class ProxyDirectory:
     Attributes:
         proxies: the nodes that run a proxy.
         servers_version: the version at which a server changed last.
+        awaited: the stopping tasks in whose place nothing serves, and whose successors wait.
     """
 
     def __init__(self, view: View, version: int) -> None:
@@ -90,6 +94,10 @@ class ProxyDirectory:
         self._servers: VersionedMap[tuple[ServiceID, int, TaskID], RoutedServer] = VersionedMap()
         # The routed ports of each service, each with the name of one of its routes.
         self._ports: dict[ServiceID, dict[int, str]] = {}
+        # The services that share a route with each, itself included; their numbers of servers.
+        self._peers: dict[ServiceID, set[ServiceID]] = {}
+        self._server_counts = Counter[ServiceID]()
+        self.awaited = frozenset[TaskID]()
         self._tasks: dict[TaskID, _RoutedTask] = {}
         self._on_node: dict[NodeID, set[TaskID]] = {}
         self._encrypted: set[TaskID] = set()
@@ -102,6 +110,7 @@ class ProxyDirectory:
         self._are_proxies_concerned = False
         self._read_routes()
         self._read_certificates()
+        self._note_awaited(self.stopping())
 
     def apply(self, view: View, changes: Iterable[Change], version: int) -> set[NodeID]:
         """Record changes of the store; return the nodes to which something of them matters."""
@@ -125,6 +134,7 @@ class ProxyDirectory:
             self._read_certificates()
         for task in tasks.values():
             self._put_task(task)
+        self._note_awaited(tasks.values())
         if had_encrypted != bool(self._encrypted):
             self._access.clear()
             self._are_proxies_concerned = True
@@ -177,6 +187,7 @@ class ProxyDirectory:
         return ProxyUpdate(
             config=self._config,
             settings_version=self.settings.version,
+            awaited=self.awaited,
             routes=tuple(filter(None, routes.values())),
             certificates=tuple(filter(None, hosts.values())),
             servers=tuple(filter(None, servers.values())),
@@ -184,6 +195,28 @@ class ProxyDirectory:
             removed_certificates=tuple(k for k, v in hosts.items() if v is None and version),
             removed_servers=tuple(k for k, v in servers.items() if v is None and version),
         )
+
+    def _note_awaited(self, changed: Iterable[Task]) -> None:
+        rows = filter(None, map(self._view.tasks.get, {*self.awaited, *(t.id for t in changed)}))
+        awaited = frozenset(
+            task.id
+            for task in rows
+            if task.status.state is TaskState.RUNNING and task.desired_state is TaskState.SHUTDOWN
+            if task.id in self.awaited or self._is_awaited(task)
+        )
+        if awaited - self.awaited:  # The end of one is not worth a message.
+            self._config_version, self._are_proxies_concerned = self._version, True
+        self.awaited = awaited
+
+    def _is_awaited(self, task: Task) -> bool:
+        """A drain delay is the user's wish to finish the connections first."""
+        peers = self._peers.get(task.service_id, ())
+        if task.id not in self._tasks or task.drain_seconds:
+            return False
+        if any(self._server_counts[service_id] for service_id in peers):
+            return False
+        slot = self._view.tasks.find("slot", (task.service_id, task.slot))
+        return task.stop_reason is StopReason.BACKUP or any(map(is_wanted, slot))
 
     def _record(self, change: Change) -> Iterable[Task]:
         """Return the tasks whose targets or servers a change may affect."""
@@ -217,9 +250,11 @@ class ProxyDirectory:
     def _read_routes(self) -> None:
         self._table = add_retiring_routes(self._view, route_table(self._view))
         self._replace(self._routes, self._table.routes)
-        former, self._ports = self._ports, {}
+        former, self._ports, self._peers = self._ports, {}, {}
         for name, route in self._table.routes.items():
+            weighted = {backend.service_id for backend in route.backends if backend.weight}
             for backend in route.backends:
+                self._peers.setdefault(backend.service_id, set()).update(weighted)
                 self._ports.setdefault(backend.service_id, {}).setdefault(backend.port, name)
         for service_id in sorted(former.keys() | self._ports.keys()):
             if former.get(service_id) != self._ports.get(service_id):
@@ -254,8 +289,7 @@ class ProxyDirectory:
         for port in sorted(servers.keys() | (before.targets.keys() if before else ())):
             key, server = (service_id, port, task_id), servers.get(port)
             entry = None if server is None else RoutedServer(service_id, port, server)
-            if self._servers.put(key, entry, self._version):
-                self.servers_version, self._are_proxies_concerned = self._version, True
+            self._put_server(key, entry)
         if before == after:
             return
         if before is not None:
@@ -274,6 +308,13 @@ class ProxyDirectory:
         for routed in filter(None, (before, after)):
             self._access.pop(routed.node_id, None)
             self._concerned.add(routed.node_id)
+
+    def _put_server(self, key: tuple[ServiceID, int, TaskID], entry: RoutedServer | None) -> None:
+        count = self._server_counts.pop(key[0], 0) - (key in self._servers.current)
+        if count := count + (entry is not None):
+            self._server_counts[key[0]] = count
+        if self._servers.put(key, entry, self._version):
+            self.servers_version, self._are_proxies_concerned = self._version, True
 
     def _routed(self, task: Task) -> _RoutedTask | None:
         view, ports = self._view, self._ports.get(task.service_id)

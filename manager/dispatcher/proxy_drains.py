@@ -2,7 +2,8 @@
 
 This is stricter than `draining`. A task also waits for the proxy of its own node, for requests in
 flight, and for proxies whose daemon is away, since these go on serving with the tasks that they
-knew. Until then its node is told that it is to run on.
+knew. Until then its node is told that it is to run on. A task that nothing stands in for does not
+wait: its routes are down from now until its successor runs (`ProxyDirectory.awaited`).
 """
 
 from __future__ import annotations
@@ -15,12 +16,11 @@ import msgspec
 from manager.dispatcher.draining import NAMED_MAX, LateNodes
 from proto.ids import NodeID, TaskID
 from proto.objects import NANOSECONDS, ServiceSpec, Task
+from proto.routing.proxy import REQUEST_SECONDS
 from proto.services.choices import DRAIN_TIMEOUT
 
 AWAY_SECONDS = 30.0
 """How long a task waits for a proxy without a session, unless its service sets a drain timeout."""
-REQUEST_SECONDS = 10.0
-"""How long requests in flight may take, unless the service sets a stop grace period."""
 
 
 class Confirmation(msgspec.Struct, frozen=True):

@@ -16,6 +16,10 @@ PROXY_UID = 64_880
 PART_BYTES = 1024 * 1024
 """From this size on, an update goes on in another message."""
 
+REQUEST_SECONDS = 10.0
+"""How long a request may hold up the stop of its task, unless the service has a longer grace period
+and another task serves meanwhile."""
+
 ServerKey = tuple[ServiceID, int]
 """A service, and the container port that a route of it names."""
 
@@ -117,12 +121,14 @@ class ProxyState(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         routes: by their names.
         certificates: by their hosts. A new route may lack one for a moment.
+        awaited: the removed tasks whose routes are down until they have ended.
     """
 
     config: ProxyConfig = ProxyConfig()
     routes: Mapping[str, ProxyRoute] = {}
     servers: Mapping[ServerKey, tuple[Server, ...]] = {}
     certificates: Mapping[str, HostCertificate] = {}
+    awaited: frozenset[TaskID] = frozenset()
 
 
 class RoutedServer(msgspec.Struct, frozen=True, array_like=True):
@@ -145,6 +151,7 @@ class ProxyUpdate(msgspec.Struct, frozen=True, kw_only=True):
         settings_version: the version of the stored settings that `config` follows.
         is_part: whether this only carries some of the entries of the next update, which is
             too large for one message. Nothing else in the `NetworkUpdate` counts then.
+        awaited: all of `ProxyState.awaited`.
     """
 
     config: ProxyConfig
@@ -156,6 +163,7 @@ class ProxyUpdate(msgspec.Struct, frozen=True, kw_only=True):
     removed_certificates: tuple[str, ...] = ()
     removed_servers: tuple[tuple[ServiceID, int, TaskID], ...] = ()
     is_part: bool = False
+    awaited: frozenset[TaskID] = frozenset()
 
     def split(self) -> list[ProxyUpdate]:
         """Return the parts of this update in order; the last one is no `is_part`."""

@@ -18,12 +18,13 @@ import structlog
 
 from proto.errors import RuntimeFailedError, reason_of
 from proto.ids import TaskID
-from proto.routing.proxy import RouteCounters
+from proto.routing.proxy import REQUEST_SECONDS, RouteCounters
 from worker.proxy import plan
 from worker.proxy.control import REPLY_SECONDS_MAX, Control, is_error
 from worker.proxy.counters import Tally, parse_stat
 from worker.proxy.launch import PROGRAM
 from worker.proxy.plan import Layout, Plan, ServerName
+from worker.proxy.sessions import list_old_sessions
 from worker.proxy.target import Target
 from worker.runtime import procfs, spawn
 
@@ -195,6 +196,15 @@ class Process:
         active = {(r.backend, r.server) for text in replies for r in parse_stat(text) if r.active}
         self._draining -= asked - active
         return {servers[backend][name].task_id for backend, name in asked & active}
+
+    async def close_streams(self, tasks: Collection[TaskID]) -> None:
+        """Close the requests to some draining tasks that have had the time of an ordinary one."""
+        servers = {} if self.layout is None else self.layout.servers
+        names = {(b, name) for b, name in self._draining if servers[b][name].task_id in tasks}
+        if names:
+            (reply,) = await self._send(["show sess"])
+            old = list_old_sessions(reply, names, REQUEST_SECONDS)
+            await self._send([f"shutdown session {session}" for session in old])
 
     async def counters(self) -> list[RouteCounters]:
         """Return what the process has counted since the previous call."""

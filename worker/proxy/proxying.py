@@ -62,7 +62,11 @@ def updated(state: ProxyState, update: ProxyUpdate) -> ProxyState:
         if found:
             servers[key] = tuple(found[task_id] for task_id in sorted(found))
     return ProxyState(
-        config=update.config, routes=routes, servers=servers, certificates=certificates
+        config=update.config,
+        routes=routes,
+        servers=servers,
+        certificates=certificates,
+        awaited=update.awaited,
     )
 
 

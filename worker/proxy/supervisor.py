@@ -99,7 +99,12 @@ class Proxy:
             await self._converge(self._target)
 
     async def busy(self) -> frozenset[TaskID]:
-        """Return the removed tasks that still have a request or a tunnel in flight."""
+        """Return the removed tasks that still have a request or a tunnel in flight.
+
+        It closes the streams of those whose routes are down until they have ended, since many
+        servers do not exit while one is open.
+        """
+        awaited = frozenset() if self._state is None else self._state.awaited
         draining = {task for process in self._connected() for task in process.draining()}
         if draining and self._target is not None:
             routes = self._target.routes.values()
@@ -107,7 +112,9 @@ class Proxy:
         tasks: set[TaskID] = set()
         for process in self._connected():
             try:
-                tasks |= await process.busy(draining)
+                busy = await process.busy(draining)
+                tasks |= busy
+                await process.close_streams(busy & awaited)
             except RuntimeFailedError as error:
                 log.warning("proxy_not_read", pid=process.pid, error=error.message)
         return frozenset(tasks)

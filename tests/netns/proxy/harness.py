@@ -168,7 +168,7 @@ class Site:
             await self.tasks[name].start()
         return self.tasks[name]
 
-    async def serve(self, tasks, **labels):
+    async def serve(self, tasks, awaited=(), **labels):
         """Apply the named tasks, and the route label of each service."""
         servers, backends, routes = {}, {}, {}
         for task in tasks:
@@ -198,7 +198,11 @@ class Site:
         certificates = {given.host: given for given in self.certificates}
         await self.proxy.apply(
             ProxyState(
-                config=self.config, routes=routes, servers=servers, certificates=certificates
+                config=self.config,
+                routes=routes,
+                servers=servers,
+                certificates=certificates,
+                awaited=frozenset(awaited),
             )
         )
 

@@ -18,7 +18,7 @@ from cryptography import x509
 from proto.routing.proxy import PROXY_UID, HostCertificate, ProxyConfig, Server
 from tests.netns.proxy.harness import Client, certificate, get, until
 from tests.support import needs
-from worker.proxy import launch, plan, supervisor
+from worker.proxy import launch, plan, process, supervisor
 from worker.proxy.supervisor import ProxyStatus
 from worker.runtime import procfs
 
@@ -133,6 +133,27 @@ async def test_removed_task_finishes_its_request_and_gets_no_other(site):
         await site.serve(["web.1"], web=ROUTE)
         assert (await client.request("shop.test")).task == "web.1"
     assert site.pids == pids
+
+
+@pytest.mark.parametrize("method", ["GET", "POST"])
+async def test_old_requests_to_an_awaited_task_are_closed(site, monkeypatch, method):
+    """A younger one may still finish."""
+    monkeypatch.setattr(process, "REQUEST_SECONDS", 3)
+    await site.serve(["web.1"], web=ROUTE)
+    old = site.tasks["web.1"]
+    stream = asyncio.create_task(get("shop.test", "/hold", method=method))
+    await until(lambda: old.requests)
+    await asyncio.sleep(3)
+    await site.serve([], web=ROUTE)
+    assert (await site.proxy.busy(), await site.proxy.busy()) == ({"web.1"}, {"web.1"})
+    await site.serve(["web.1"], web=ROUTE)
+    young = asyncio.create_task(get("shop.test", "/hold", method=method))
+    await until(lambda: len(old.requests) == 2)
+    await site.serve([], awaited=["web.1"], web=ROUTE)
+    await site.proxy.busy()
+    assert (await stream).status in {502, 503}
+    old.release.set()
+    assert (await young).task == "web.1"
 
 
 async def test_idle_connection_of_a_replaced_process_reaches_the_new_tasks(site):

@@ -292,6 +292,22 @@ def test_task_waits_for_its_own_node_and_for_requests_in_flight(cluster):
     assert len(cluster.at("n1").whole.proxy_access.targets) == 1
 
 
+@pytest.mark.parametrize(("has_peer", "delay"), [(False, 0), (True, 0), (False, 30)])
+def test_last_task_is_signalled_at_once_if_its_successor_waits(cluster, has_peer, delay):
+    """Its proxies then close its streams, also those of the next leader."""
+    if has_peer:
+        cluster.run("t2", "n2", slot=2)
+    cluster.update(cluster.view.tasks.get("t1"), drain_seconds=delay)
+    cluster.create(Task("next", service_id="svc", spec_version=1, desired_state=TaskState.READY))
+    cluster.stop("t1")
+    is_awaited = not has_peer and not delay
+    assert cluster.at("n1").tasks["t1"] == (SHUTDOWN if is_awaited else RUNNING)
+    assert cluster.at("n2").updates[-1].proxy.awaited == ({"t1"} if is_awaited else set())
+    cluster.fail_over()
+    cluster.connect("n1")
+    assert cluster.at("n1").tasks["t1"] == (SHUTDOWN if is_awaited else RUNNING)
+
+
 @pytest.mark.parametrize(("busy", "seconds"), [(None, 5), ("t1", 10)])
 def test_task_does_not_wait_without_end(cluster, busy, seconds):
     """Neither for a confirmation nor for a request."""

@@ -166,6 +166,8 @@ class HAProxy:
                 case ["show", "info"]:
                     counts = f"CurrConns: {self._clients}\nCumReq: {self._requests}"
                     return f"Name: HAProxy\n{counts}\nStopping: {self.is_stopping:d}\n"
+                case ["show", "sess"]:
+                    pass  # No request lasts long enough to be closed.
                 case ["show", "stat", name, kinds, "-1"]:
                     return self._show_statistics(name, has_backends=kinds == "6")
                 case [verb, "map", name, key, *value]:
