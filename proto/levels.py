@@ -302,12 +302,14 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("TaskStatus.failure", "FailureCause", "TaskStatus.closed_ports"),
             *("TaskStatus.image_volumes", "NodeStatus.departure"),
             *("UpdateStatus.report", "UpdateReport", "UpdateCause"),
+            # Failed health checks of a route's last tasks.
+            *("TaskStatus.is_failing_checks", "Task.is_spared"),
         ),
         worker_level_min=1,
         unneeded_by_workers=(
             *("Task.stop_reason", "StopReason", "TaskStatus.wait", "WaitKind"),
             *("TaskStatus.failure", "FailureCause", "TaskStatus.closed_ports"),
-            "TaskStatus.image_volumes",
+            *("TaskStatus.image_volumes", "TaskStatus.is_failing_checks", "Task.is_spared"),
         ),
     ),
 }

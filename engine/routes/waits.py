@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Literal
 import msgspec
 from aiohttp import web
 
+from engine.consistency.attempts import Kind
 from engine.fairness.admission import run_in_thread
 from engine.gate.nodes import node_resource
 from engine.gate.policy import Resource
-from engine.gate.route import Consistency, Doc, Route
+from engine.gate.route import Consistency, Doc, Place, Route
 from engine.gate.targets import resource_of
 from engine.gate.visibility import visibility_of
 from engine.requests import CLOCK, backend_of, json_response
@@ -77,7 +78,8 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     control, visibility = backend_of(request).control(), visibility_of(request)
     service, view = control.services.get(request.match_info["id"]), control.view()
     now, describe = request.app[CLOCK].wall(), partial(_describe, view, service)
-    listed = await run_in_thread(request, partial(list_waits, view, service.id, now))
+    clients = control.read_outcome(service)
+    listed = await run_in_thread(request, partial(list_waits, view, service.id, now, clients))
     shows_tasks = visibility.shows(describe(Awaited("task", "", "")))
 
     def to_wire(wait: Wait, task_ids: Sequence[str]) -> _WireWait:
@@ -103,6 +105,8 @@ ROUTES = (
         list_all,
         "service.inspect",
         SERVICE,
+        place=Place.LEADER,
+        retry=Kind.READ,
         consistency=Consistency.STRICT,  # Without a quorum everything waits, and no row says so.
         doc=Doc("List what a service's tasks and its update wait for.", response=list[_WireWait]),
     ),

@@ -32,6 +32,8 @@ class Facts(NamedTuple):
         silent: the unreachable managers that it does not even hear now and then.
         failing_routes: the routes on which most requests fail, with the time of the last failure.
         rejected_routes: by service, its routes that the proxies do not serve, with the reasons.
+        flapping_routes: those that keep going down for short times.
+        unanswered: the services whose version has failed requests, and never answered one.
         checkup: None until this leader has run one.
     """
 
@@ -43,6 +45,8 @@ class Facts(NamedTuple):
     failing_routes: Mapping[str, float] = {}
     rejected_routes: Mapping[ServiceID, Mapping[str, str]] = {}
     checkup: Checkup | None = None
+    flapping_routes: frozenset[str] = frozenset()
+    unanswered: frozenset[ServiceID] = frozenset()
 
 
 class Situation:
@@ -77,6 +81,16 @@ class Situation:
             starts = (task.status.running_at for task in tasks if is_serving(view, task))
             if services and route not in rejected and failed_at >= min(starts, default=0.0):
                 found.setdefault(min(row.id for row in services), {})[route] = failed_at
+        return found
+
+    @cached_property
+    def flapping(self) -> dict[ServiceID, list[str]]:
+        """The routes that keep going down, by service."""
+        found = dict[ServiceID, list[str]]()
+        for route in sorted(self.facts.flapping_routes):
+            services = self.view.services.find("route", route)
+            if ids := [row.id for row in services if not is_stopped_on_purpose(row)]:
+                found.setdefault(min(ids), []).append(route)
         return found
 
     @cached_property

@@ -23,11 +23,13 @@ from manager.control.nodes import NodeControl, ObserveManagers
 from manager.control.services import ServiceControl
 from manager.control.supposing import Supposition, supposed
 from manager.control.tasks import TaskControl
+from manager.proxy.reports import read_outcome
 from manager.store import Store, Transaction, View
 from pki.identity import CredentialsSource
 from proto.clock import Clock
 from proto.ids import NodeID, ServiceID
-from proto.objects import Alert, Config, Secret
+from proto.objects import Alert, Config, Secret, Service
+from proto.routing.outcomes import Outcome
 from proto.routing.traffic import Traffic, TrafficLog
 from proto.world import get_world
 
@@ -114,6 +116,10 @@ class Control:
     def recent_traffic(self, service_id: ServiceID) -> dict[str, Traffic]:
         """Return the recent requests to a service, by route; only the leader knows of any."""
         return self._traffic.recent(service_id, self._clock.monotonic())
+
+    def read_outcome(self, service: Service) -> Outcome:
+        """Return what a service's clients have got; only the leader knows."""
+        return read_outcome(self._traffic, service, self._clock.monotonic())
 
     def acting_for(self, caller: Caller) -> Control:
         """Return a control API that hides what a caller may not see, and checks its changes."""

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from proto.ids import ClusterID, ImageID, NodeID
     from proto.monitoring.checks import Check
     from proto.objects import Alert
+    from proto.routing.outcomes import Outcomes
     from proto.routing.routefailures import RouteFailures
     from proto.sessions.managers import ManagerPeer
     from raft.node import RaftNode
@@ -36,6 +37,7 @@ class Manager(Protocol):
     node_id: NodeID
     local_alerts: dict[str, Alert]
     route_failures: RouteFailures
+    outcomes: Outcomes
 
     @property
     def is_majority_lost(self) -> bool:

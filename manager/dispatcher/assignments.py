@@ -70,7 +70,9 @@ def touched_nodes(change: Change) -> tuple[tuple[NodeID, TaskID], ...]:
         was, now = is_visible(old, node_id), is_visible(new, node_id)
         if now and old is not None and was:
             is_sent = (
-                old.desired_state is not new.desired_state or old.spec_version != new.spec_version
+                old.desired_state is not new.desired_state
+                or old.spec_version != new.spec_version
+                or old.is_spared != new.is_spared
             )
         else:
             is_sent = was or now

@@ -55,6 +55,7 @@ from proto.objects import (
     TaskStatus,
     WaitKind,
 )
+from proto.routing.outcomes import Outcome
 from proto.services.choices import DRAIN_DELAY
 from proto.services.restarts import attempts_after, policy_of_job
 from proto.services.waits import Wait
@@ -85,6 +86,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
         retiring: the row of a removed service whose tasks may serve on.
         residents: the tasks of all services on a node; None unless some may preempt others.
         queued: the tasks of lost nodes whose turn to be replaced has not come (`recovery`).
+        clients: what the service's clients have got; None if that is unknown.
     """
 
     view: View | None = None
@@ -94,6 +96,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     retiring: RetiringService | None = None
     residents: Residents | None = None
     queued: Container[TaskID] = ()
+    clients: Outcome | None = None
 
     @property
     def keeps_serving(self) -> bool:
@@ -450,6 +453,12 @@ class Draft:
         current = self._tasks[task.id]
         if current.is_tentative != is_tentative:
             self._put(msgspec.structs.replace(current, is_tentative=is_tentative))
+
+    def set_spared(self, task: Task, *, is_spared: bool) -> None:
+        """Record whether failed health checks leave a task running."""
+        current = self._tasks[task.id]
+        if current.is_spared != is_spared:
+            self._put(msgspec.structs.replace(current, is_spared=is_spared))
 
     def release(self, task: Task) -> None:
         """Let a READY task start.

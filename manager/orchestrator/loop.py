@@ -53,6 +53,7 @@ from manager.orchestrator.waits.dependencies import (
     find_update_wait,
     join_names,
 )
+from manager.proxy.reports import read_outcome
 from manager.store.history import unused_specs
 from manager.store.occupancy import most_important_first, priority_in, residents_in
 from manager.store.replicated import find_pin
@@ -72,6 +73,7 @@ from proto.objects import (
     VolumeOperation,
     is_job,
 )
+from proto.routing.traffic import TrafficLog
 from scheduler import Usage
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -126,9 +128,11 @@ class Orchestrator:
         latencies: TaskLatencies | None = None,
         has_session: Callable[[NodeID], bool] = lambda _: True,
         standby: Standby | None = None,
+        traffic: TrafficLog | None = None,
     ) -> None:
         """Work on `store`; `rng` draws the IDs of tasks, `has_session` asks the dispatcher."""
         self._standby = standby
+        self._traffic = traffic or TrafficLog()
         self._heard = HeardNodes(has_session)
         self._latencies = latencies or TaskLatencies()
         self._store = store
@@ -485,6 +489,7 @@ class Orchestrator:
             view=view,
             queued=self._pacer.waiting,
             window=window,
+            clients=None if service is None else read_outcome(self._traffic, service, began),
         )
         took = self._clock.monotonic() - began
         asked = (self._wakes.get(service_id), plan.wake_at, next_run(view, service_id))

@@ -28,6 +28,7 @@ from manager.store.volume_places import has_volumes
 from proto.ids import TaskID
 from proto.levels import VOLUMES_LEVEL
 from proto.objects import RetiringService
+from proto.routing.outcomes import Outcome
 from proto.services.waits import Wait
 from scheduler import Residents, Usage
 
@@ -55,6 +56,7 @@ def step(
     view: View | None = None,
     queued: Container[TaskID] = (),
     window: Window | None = None,
+    clients: Outcome | None = None,
 ) -> ServicePlan:
     """Return all changes that one service needs.
 
@@ -81,9 +83,12 @@ def step(
         view: the state that has the cluster's volumes; without it, slots keep their homes.
         queued: the tasks of lost nodes whose turn to be replaced has not come.
         window: the time in which further nodes are expected to return, if it is now.
+        clients: what the proxies have reported of the service's requests.
     """
     context = Context(pin=pin) if view is None else read_context(view, state, pin)
-    context = replace(context, feature_level=feature_level, residents=residents, queued=queued)
+    context = replace(
+        context, feature_level=feature_level, residents=residents, queued=queued, clients=clients
+    )
     draft = Draft(
         state,
         nodes,

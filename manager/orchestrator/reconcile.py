@@ -28,6 +28,7 @@ from manager.orchestrator.replacing.handover import (
 from manager.orchestrator.replacing.reaper import reap
 from manager.orchestrator.replacing.retire import orphan, retire
 from manager.orchestrator.replacing.slots import release
+from manager.orchestrator.replacing.sparing import spare_last_tasks
 from manager.orchestrator.updates.swap import swap
 from manager.orchestrator.updates.update import update
 from proto.objects import StopReason
@@ -58,5 +59,6 @@ def reconcile(draft: Draft, mode: Mode | None, *, history_limit: int) -> None:
             swap(draft)
             update(draft)
             hand_over(draft)
+            spare_last_tasks(draft)
         release(draft)
     reap(draft, history_limit=history_limit)

@@ -5,10 +5,13 @@ from __future__ import annotations
 from manager.orchestrator.draft import Draft
 from manager.proxy.overlap import starts_first
 from proto.objects import NANOSECONDS, Service, Task, UpdateConfig
-from proto.services.choices import VOLUME_WRITERS, has_canary
+from proto.services.choices import MAX_ERROR_RISE, VOLUME_WRITERS, has_canary
 from proto.services.updatesteps import UpdateStep, update_steps
 from scheduler import must_be_replaced
 from scheduler.filters import names_replicated_driver
+
+DOUBT_SECONDS = 0.5
+"""How often a pass looks whether a new version has answered."""
 
 
 def is_paused(service: Service) -> bool:
@@ -106,10 +109,26 @@ def is_of_this_update(draft: Draft, task: Task) -> bool:
     return status is not None and past(task.created_at) >= past(status.started_at or 0.0)
 
 
+def is_judged(service: Service) -> bool:
+    """Tell whether failed requests count against an update, which they could stop."""
+    is_stoppable = config_of(service).failure_action != "continue" and not is_rollback(service)
+    return is_stoppable and MAX_ERROR_RISE.of(service.spec.labels) < 1
+
+
+def is_in_doubt(draft: Draft) -> bool:
+    """Tell whether the version of an update gets requests, and has yet to answer one."""
+    service, clients = draft.service, draft.context.clients
+    assert service is not None
+    return (
+        clients is not None and clients.is_unanswered and is_active(service) and is_judged(service)
+    )
+
+
 def compute_proven_at(draft: Draft, task: Task) -> float:
-    """Return when a running task has run for the monitoring time, in seconds since the epoch."""
+    """Return when a running task has passed its monitoring, in seconds since the epoch."""
     assert draft.service is not None
-    return draft.times.begin(task.status.running_at) + get_monitor_seconds(draft.service)
+    proven_at = draft.times.begin(task.status.running_at) + get_monitor_seconds(draft.service)
+    return max(proven_at, draft.now + DOUBT_SECONDS) if is_in_doubt(draft) else proven_at
 
 
 def runs_once(draft: Draft) -> bool:

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from manager.proxy.table import proxy_settings
 from manager.store import View
 from proto.ids import NodeID
 from proto.monitoring.usage import REPORTED_MAX
-from proto.objects import Task
+from proto.objects import Service, Task
 from proto.routing.forwardauth import AUTH_ROUTE_PREFIX
+from proto.routing.outcomes import Outcome, Rollout
 from proto.routing.proxy import RouteCounters
 from proto.routing.routes import read_routes
 from proto.routing.traffic import Source, Traffic, TrafficLog
@@ -30,7 +31,13 @@ def note_report(
         task = view.tasks.get(counted.task_id)
         route = _name_route(view, counted.route, task)
         services = sorted(view.services.find_ids("route", route))
+        if task is not None and task.service_id in services:
+            _note_outcome(log, view, task, counted, now)
+        if not counted.requests:
+            continue
         if services:
+            if counted.errors and not counted.task_id and not _is_planned(view, services):
+                log.failures.note_gap(route, now)
             failed = min(counted.errors + max(counted.abandoned, 0), counted.requests)
             log.failures.add(route, counted.requests, failed, now)
         if task is not None and task.service_id in services:
@@ -38,6 +45,35 @@ def note_report(
         elif services and (service := view.services.get(services[0])) is not None:
             # The proxy has answered itself, or the task is gone.
             log.add(service.id, Source(route, 0), traffic, now)
+
+
+def find_rollout(service: Service) -> Rollout | None:
+    """Return a service's present version, if an update has brought it."""
+    status = service.update_status
+    if status is None or status.state.is_rollback:
+        return None
+    return Rollout(service.spec_version, status.started_at or 0.0)
+
+
+def read_outcome(log: TrafficLog, service: Service, now: float) -> Outcome:
+    """Return what a service's clients have got; `now` is monotonic."""
+    return log.outcomes.read(service.id, find_rollout(service), now)
+
+
+def _note_outcome(
+    log: TrafficLog, view: View, task: Task, counted: RouteCounters, now: float
+) -> None:
+    service = view.services.get(task.service_id)
+    assert service is not None
+    rollout = find_rollout(service) if task.spec_version == service.spec_version else None
+    counts = (counted.requests - counted.errors, counted.errors, max(counted.waiting, 0))
+    log.outcomes.add(service.id, task.id, rollout, counts, now)
+
+
+def _is_planned(view: View, service_ids: Iterable[str]) -> bool:
+    """Tell whether an update explains that a route has no task."""
+    statuses = (row.update_status for row in filter(None, map(view.services.get, service_ids)))
+    return any(status is not None and status.state.is_active for status in statuses)
 
 
 def _name_route(view: View, name: str, task: Task | None) -> str:

@@ -43,7 +43,7 @@ def drop_causes(row: _Row) -> _Row:
     replace = msgspec.structs.replace
     if isinstance(row, Task):
         status = replace(row.status, wait=None, failure=None, closed_ports=(), image_volumes=None)
-        return replace(row, status=status, stop_reason=None)
+        return replace(row, status=replace(status, is_failing_checks=False), stop_reason=None)
     if isinstance(row, Service) and row.update_status is not None:
         return replace(row, update_status=replace(row.update_status, report=None))
     if isinstance(row, Node):

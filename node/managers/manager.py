@@ -179,6 +179,7 @@ class Manager:
         self._rotator = RootRotator(self.store, clock)
         self._usage = LatestUsage()
         self.route_failures = self._usage.traffic.failures
+        self.outcomes = self._usage.traffic.outcomes
         # Why services that are scaled by themselves have as many tasks as they have.
         self.scaling: dict[ServiceID, str] = {}
         self.node_id = identity.node_id
@@ -286,6 +287,7 @@ class Manager:
             latencies=self.latencies,
             has_session=self.dispatcher.has_session,
             standby=self._standby,
+            traffic=self._usage.traffic,
         )
         roles = RoleManager(self.store, self.raft, self._clock)
         loops: Mapping[str, Callable[[], Awaitable[None]]] = {

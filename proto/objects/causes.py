@@ -91,6 +91,8 @@ class WaitKind(StrEnum):
     PRESENT_VERSION = "present-version"
     NEW_TASK = "new-task"
     MONITORING = "monitoring"
+    ANSWER = "answer"
+    STAND_IN = "stand-in"
     UPDATE_DELAY = "update-delay"
     PAUSE = "pause"
 

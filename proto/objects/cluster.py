@@ -539,6 +539,7 @@ class TaskStatus(Stored, frozen=True):
         failure: the cause of its failure, if that is no ordinary one.
         closed_ports: the routed ports on which it does not listen.
         image_volumes: the `VOLUME`s of its image, if it was rejected for them.
+        is_failing_checks: whether the last health check of a running, routed task has failed.
     """
 
     state: TaskState = TaskState.NEW
@@ -557,6 +558,7 @@ class TaskStatus(Stored, frozen=True):
     failure: FailureCause | None = None
     closed_ports: tuple[int, ...] = ()
     image_volumes: tuple[str, ...] | None = None
+    is_failing_checks: bool = False
 
 
 class Attempts(Stored, frozen=True):
@@ -614,6 +616,8 @@ class Task(Stored, frozen=True):
     is_tentative: bool = False
     # Why its desired state is SHUTDOWN or REMOVE.
     stop_reason: StopReason | None = None
+    # Whether failed health checks leave it running, since its route needs it.
+    is_spared: bool = False
 
 
 class JoinTokens(Stored, frozen=True):

@@ -235,6 +235,7 @@ class RouteCounters(msgspec.Struct, frozen=True, array_like=True):
         errors: the responses with a status of 500 or more, and requests that got no response.
         seconds: the sum of the requests' response times.
         abandoned: the requests whose clients gave up before a task answered; not among `errors`.
+        waiting: the requests that are in flight now, if the task has answered none.
     """
 
     route: str
@@ -243,3 +244,4 @@ class RouteCounters(msgspec.Struct, frozen=True, array_like=True):
     errors: int = 0
     seconds: float = 0.0
     abandoned: int = 0
+    waiting: int = 0

@@ -7,6 +7,7 @@ costs one lookup for each report. Times are monotonic.
 from __future__ import annotations
 
 from collections import deque
+from math import inf
 
 _WINDOW_SECONDS = 20
 _WINDOW_REQUESTS_MIN = 5
@@ -15,6 +16,10 @@ _FAILED_MIN = 2
 _FORGET_SECONDS = 360.0
 """How long a route without requests counts as failing; many monitors call every five minutes."""
 _ASSUMED_SECONDS = 90.0
+GAPS_MIN, GAPS_SECONDS = 3, 900.0
+"""So many separate times without a task within this period are a route that keeps going down."""
+_APART_SECONDS = 10.0
+"""Failures are of one gap unless there were answers, and this much time, between them."""
 
 
 class _Window:
@@ -43,20 +48,50 @@ class _Window:
             self.failed -= failed
 
 
+class _Gaps:
+    """When a route's last gaps began. Once it keeps going down, it does until they are all old."""
+
+    def __init__(self) -> None:
+        self.began: deque[float] = deque(maxlen=GAPS_MIN)
+        self.failed_at = -inf
+        self.has_served = True
+        self.is_flapping = False
+
+
 class RouteFailures:
     """The leader's record of failing routes."""
 
     def __init__(self) -> None:
         """Start without any."""
         self._windows: dict[str, _Window] = {}
+        self._gaps: dict[str, _Gaps] = {}
 
     def add(self, route: str, requests: int, failed: int, now: float) -> None:
         """Take what a proxy has counted."""
+        if not failed and (gaps := self._gaps.get(route)) is not None:
+            gaps.has_served = True
         window = self._windows.get(route)
         if window is None and 2 * failed > requests:
             window = self._windows[route] = _Window()
         if window is not None:
             window.add(requests, failed, now)
+
+    def note_gap(self, route: str, now: float) -> None:
+        """Note that a proxy has just found no task for a request."""
+        gaps = self._gaps.setdefault(route, _Gaps())
+        if gaps.has_served and now - gaps.failed_at >= _APART_SECONDS:
+            gaps.began.append(now)
+            gaps.is_flapping |= len(gaps.began) == GAPS_MIN and now - gaps.began[0] <= GAPS_SECONDS
+        gaps.failed_at, gaps.has_served = now, False
+
+    def forget_gaps(self, route: str) -> None:
+        """Forget the gaps of a route that something else explains."""
+        self._gaps.pop(route, None)
+
+    def list_gapped(self, now: float) -> dict[str, bool]:
+        """Return the routes with recent gaps, and whether each keeps going down."""
+        self._gaps = {k: g for k, g in self._gaps.items() if now - g.failed_at <= GAPS_SECONDS}
+        return {route: gaps.is_flapping for route, gaps in self._gaps.items()}
 
     def assume(self, route: str, now: float) -> None:
         """Count a route as failing for a while, since the previous leader has found it so."""

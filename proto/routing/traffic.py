@@ -9,6 +9,7 @@ from collections import deque
 from typing import NamedTuple
 
 from proto.ids import ServiceID
+from proto.routing.outcomes import Outcomes
 from proto.routing.routefailures import RouteFailures
 
 REPORT_SECONDS = 1.0
@@ -58,6 +59,7 @@ class TrafficLog:
         self._seconds: dict[ServiceID, deque[tuple[int, dict[Source, Traffic]]]] = {}
         self._swept_at = 0.0
         self.failures = RouteFailures()
+        self.outcomes = Outcomes()
 
     def add(self, service_id: ServiceID, source: Source, traffic: Traffic, now: float) -> None:
         """Take a report; `now` is monotonic, here and below."""

@@ -116,6 +116,8 @@ _WORDING = {
     WaitKind.PRESENT_VERSION: "waiting to be replaced by a task of the present version",
     WaitKind.NEW_TASK: "waiting for task {0} to run",
     WaitKind.MONITORING: "waiting for the new tasks to run for the monitoring time",
+    WaitKind.ANSWER: "waiting for the new version to answer a request",
+    WaitKind.STAND_IN: "waiting for a healthy task, since this one still answers its requests",
     WaitKind.UPDATE_DELAY: "waiting for the update's delay",
     WaitKind.PAUSE: "{detail}",
     WaitKind.UNKNOWN: "{detail}",

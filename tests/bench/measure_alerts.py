@@ -151,7 +151,7 @@ async def measure_rules(folder, *, has_traffic):
     host = SimpleNamespace(store=store, raft=raft, node_id="m1", leader_node_id=lambda: "m1")
     host.is_majority_lost, host.local_alerts = False, {}
     traffic = TrafficLog()
-    host.route_failures = traffic.failures
+    host.route_failures, host.outcomes = traffic.failures, traffic.outcomes
     services = SimpleNamespace(config=SimpleNamespace(state_dir=folder))
     context = Context(host, services, SystemClock())
     async with asyncio.TaskGroup() as group:

@@ -26,6 +26,7 @@ class Row(msgspec.Struct, frozen=True):
         answered: the requests that have not failed before their response began.
         failures: the failed connections and responses, which `errors` includes.
         retries: the requests that a pool has sent to this task, and then to its fallback.
+        upgrades: the connections that have become tunnels, which count as no request.
     """
 
     backend: str
@@ -38,6 +39,7 @@ class Row(msgspec.Struct, frozen=True):
     answered: int = 0
     failures: int = 0
     retries: int = 0
+    upgrades: int = 0
 
 
 def parse_stat(text: str) -> Iterator[Row]:
@@ -80,6 +82,7 @@ def parse_stat(text: str) -> Iterator[Row]:
             answered=answered,
             failures=failures,
             retries=int(cells[column["wretr"]] or 0) if cells[0].endswith(pools.SUFFIX) else 0,
+            upgrades=int(cells[column["hrsp_1xx"]] or 0) if "hrsp_1xx" in column else 0,
         )
 
 
@@ -123,6 +126,8 @@ class Tally:
                 totals = _find_own_totals(row, by_servers.get(row.backend, []))
             else:
                 continue
+            if server is not None and row.active and not (row.answered or row.upgrades):
+                counted.append(RouteCounters(route, server.task_id, waiting=row.active))
             aborts[row.backend] = aborts.get(row.backend, 0) + self._advance_aborts(row)
             before = self._reported.get((row.backend, row.server), (0, 0))
             requests, errors = max(0, totals[0] - before[0]), max(0, totals[1] - before[1])

@@ -42,8 +42,8 @@ class TrafficMeter:
         """Count until cancelled."""
         while True:
             await asyncio.sleep(REPORT_SECONDS)
-            counted = [counters for counters in await self._read() if counters.requests]
-            for counters in counted:
+            counted = [found for found in await self._read() if found.requests or found.waiting]
+            for counters in (found for found in counted if found.requests):
                 traffic = Traffic(counters.requests, counters.errors, counters.seconds)
                 self._totals[counters.route] = traffic.plus(
                     self._totals.get(counters.route, Traffic())

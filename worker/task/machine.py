@@ -27,7 +27,7 @@ from proto.backoff import compute_pause
 from proto.errors import InvariantViolationError
 from proto.ids import ImageID, container_id_of
 from proto.objects import FailureCause, PortConfig, TaskStatus
-from proto.routing.routes import with_closed_ports
+from proto.routing.routes import route_labels, with_closed_ports
 from proto.services.causes import read_closed_ports
 from proto.states import (
     MEMORY_LIMIT_REACHED,
@@ -103,6 +103,11 @@ VANISHED = f"task: container disappeared {NOT_MONITORED}"
 UNSEEN = f"task: container exited {NOT_MONITORED}"
 NETWORK_LOST = f"task: container lost its network {NOT_MONITORED}"
 UNHEALTHY = "task: unhealthy container"
+SPARED = (
+    "its health check fails; it runs on since it answers requests, and no other task is healthy"
+)
+SPARING_SECONDS = 2.0
+"""How long a routed task has for the leader's verdict if its first failed check would end it."""
 
 
 # The message for each state, as in SwarmKit; users see them in `docker service ps`.
@@ -473,13 +478,37 @@ class TaskMachine:
         )
         self.health_results = with_result(self.health_results, result)
         self._health.finished(is_success=event.exit_code == 0, now=now)
-        if self._health.health is Health.UNHEALTHY:
+        is_unhealthy = self._health.health is Health.UNHEALTHY
+        if self.phase is Phase.RUNNING and route_labels(self.assignment.spec.labels):
+            is_spared, is_first = self.assignment.task.is_spared, not self.status.is_failing_checks
+            if is_unhealthy and is_first and not is_spared:
+                self._health.next_check_at = now + SPARING_SECONDS  # The leader has yet to hear.
+            if not is_unhealthy or is_spared or is_first:
+                return self._report_checks(is_kept=is_unhealthy and is_spared)
+        if is_unhealthy:
             self._failure = UNHEALTHY
             if said := printable(event.output.strip()[-QUOTED_CHARACTERS_MAX:]):
                 self._failure += f": {said}"
         elif self._health.health is Health.HEALTHY and self.phase is Phase.PROBING:
             return self._open(now)
         return []
+
+    def _report_checks(self, *, is_kept: bool) -> Instructions:
+        """Tell the leader when the checks of a routed task begin or cease to fail."""
+        is_failing = self.failing_streak > 0
+        has_changed = is_failing != self.status.is_failing_checks
+        err = (
+            SPARED
+            if is_kept
+            else ""
+            if has_changed and not self.status.is_outdated
+            else self.status.err
+        )
+        status = msgspec.structs.replace(self.status, is_failing_checks=is_failing, err=err)
+        if status == self.status:
+            return []
+        self.status = status
+        return [Report(self.task_id, status)]
 
     def _withdrawn(self, now: float) -> Instructions:
         if self.phase is Phase.RELEASING:

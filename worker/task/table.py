@@ -203,8 +203,10 @@ class TaskTable:
     def _remind(self, assignment: Assignment) -> list[Instruction]:
         """Report a task's status again if the manager of a new session has an older one."""
         machine, known = self.machines[assignment.task.id], assignment.task.status
-        has_swapped = machine.status.state is known.state and machine.status.files != known.files
-        if not machine.is_assigned or not (machine.status.state > known.state or has_swapped):
+        own = machine.status
+        has_changed = own.files != known.files or own.is_failing_checks != known.is_failing_checks
+        is_newer = own.state > known.state or (own.state is known.state and has_changed)
+        if not machine.is_assigned or not is_newer:
             return []
         return [Report(machine.task_id, machine.status)]
 

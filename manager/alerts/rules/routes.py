@@ -22,12 +22,12 @@ from manager.proxy.table import route_table
 from manager.store import View
 from proto.ids import ServiceID
 from proto.monitoring.checks import some_of
-from proto.objects import BackupSet, Service, Task
+from proto.objects import BackupSet, Service, Task, UpdateState
 from proto.objects.alerts import CRITICAL
 from proto.services.causes import read_closed_ports
 from proto.states import TaskState
 
-ERRORS_RULE = "route-errors"
+ERRORS_RULE, FLAPPING_RULE = "route-errors", "route-flapping"
 UNROUTED_SECONDS = 45.0
 """The hold without a route. A crash loop is recognized sooner, and says more."""
 
@@ -69,14 +69,33 @@ def find_failing_requests(situation: Situation, service: Service) -> Problem | N
     """Return the problem of a service whose tasks run, but fail most requests."""
     if not (routes := situation.failing.get(service.id)):
         return None
-    name = service.spec.name
+    name, status = service.spec.name, service.update_status
+    advice = f"Run swarm route stats and swarm service logs {name}."
+    is_completed = status is not None and status.state is UpdateState.COMPLETED
+    if is_completed and service.previous_spec and service.id in situation.facts.unanswered:
+        advice = (
+            "The version of its last update has never answered a request. Run swarm service "
+            f"rollback {name}, or swarm service logs {name} for the cause."
+        )
     return Problem(
         ERRORS_RULE,
         f"Most requests to {some_of(sorted(routes))} get a 5xx status or no answer",
-        f"Run swarm route stats and swarm service logs {name}.",
+        advice,
         hold_seconds=HOLD_SECONDS + _measure_backup_pause(situation.view, service),
         kind=Kind.OUTAGE,
         observed_at=max(routes.values()),
+    )
+
+
+def find_flapping_routes(situation: Situation, service: Service) -> Problem | None:
+    """Return the problem of a site whose outages are each too short for an alert."""
+    if not (routes := situation.flapping.get(service.id)):
+        return None
+    return Problem(
+        FLAPPING_RULE,
+        f"{some_of(routes)} keeps going down for short times",
+        f"Run swarm service ps {service.spec.name} to see why its tasks have ended.",
+        affects="Requests get status 503 each time.",
     )
 
 

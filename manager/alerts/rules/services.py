@@ -55,7 +55,7 @@ PENDING_SECONDS = 45.0
 def find_service_problems(situation: Situation) -> Iterator[Condition]:
     """Yield failed updates and jobs, tasks that crash or wait, and routes that fail."""
     unhealthy = {health.service.id: health for health in situation.unhealthy}
-    suspects = {*unhealthy, *situation.failing}
+    suspects = {*unhealthy, *situation.failing, *situation.flapping}
     alerts: dict[str, dict[str, Alert]] = {}
     for key, alert in situation.open_alerts.items():
         alerts.setdefault(key.partition("/")[2], {})[alert.rule] = alert
@@ -105,6 +105,7 @@ def _list_problems(
             found += [_find_memory_kill(health, now), _find_crash_loop(health, now)]
         found.append(pending)
         outage = None if is_one_off else routes.find_missing_tasks(health, pending)
+    found.append(routes.find_flapping_routes(situation, service))
     found.append(outage or routes.find_failing_requests(situation, service))
     return list(filter(None, found))
 

@@ -6,9 +6,10 @@ import asyncio
 import math
 from collections.abc import Mapping
 
-from manager.alerts.rules.routes import ERRORS_RULE, find_rejected_routes
+from manager.alerts.rules.routes import ERRORS_RULE, FLAPPING_RULE, find_rejected_routes
 from manager.alerts.situation import Facts
 from manager.controllers.context import Context
+from manager.proxy.reports import find_rollout
 from manager.proxy.table import KINDS
 from manager.store import View
 from proto.ids import ServiceID
@@ -25,6 +26,7 @@ class RouteObserver:
     def __init__(self, context: Context, view: View) -> None:
         """Resume from the open alerts, since a new leader has seen no requests."""
         self._failures = context.manager.route_failures
+        self._outcomes = context.manager.outcomes
         self._clock = context.clock
         self._tables: list[object] = [None] * len(KINDS)
         self._judged_at = -math.inf
@@ -44,4 +46,27 @@ class RouteObserver:
                 self._rejected = await asyncio.to_thread(find_rejected_routes, view)
             self._tables, self._judged_at = tables, now
         failing = {key: round(at + offset) for key, at in self._failures.find_failing(now).items()}
-        return facts._replace(failing_routes=failing, rejected_routes=self._rejected)
+        services = (row for route in failing for row in view.services.find("route", route))
+        return facts._replace(
+            failing_routes=failing,
+            rejected_routes=self._rejected,
+            flapping_routes=self._list_flapping(view, now),
+            unanswered=frozenset(
+                row.id
+                for row in services
+                if self._outcomes.read(row.id, find_rollout(row), now).failed
+            ),
+        )
+
+    def _list_flapping(self, view: View, now: float) -> frozenset[str]:
+        """Leave out the gaps of which another alert has told, so that none follows it."""
+        if not (gapped := self._failures.list_gapped(now)):
+            return frozenset()
+        alerts = [row for row in view.table(Alert) if not row.resolved_at]
+        own = {row.key.partition("/")[2] for row in alerts if row.rule == FLAPPING_RULE}
+        told = {key for row in alerts for key in (row.key.partition("/")[2], *row.items)} - own
+        for route in list(gapped):
+            if not told.isdisjoint(view.services.find_ids("route", route)):
+                self._failures.forget_gaps(route)
+                del gapped[route]
+        return frozenset(route for route, is_flapping in gapped.items() if is_flapping)

@@ -179,7 +179,8 @@ def partition(  # noqa: C901 -- one loop, for speed
                     stale if versions.is_stale(version) else quiet,
                 )
             if status.state is _RUNNING or _ASSIGNED <= status.state < _RUNNING:
-                if task.node_id in kind[0] and not status.is_outdated:
+                is_watched = status.is_outdated or status.is_failing_checks or task.is_spared
+                if task.node_id in kind[0] and not is_watched:
                     kind[1][slot] = task
                     if status.state is not _RUNNING:
                         starting.append(slot)

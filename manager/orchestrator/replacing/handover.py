@@ -31,6 +31,7 @@ from manager.orchestrator.rollout import (
     is_dirty,
     is_failing,
     is_first_batch_observed,
+    is_in_doubt,
     is_paused,
     is_start_first,
     keeps_versions,
@@ -141,7 +142,8 @@ def advance_pair(draft: Draft, wanted: list[Task]) -> Task:
     phase, until = Phase.STARTING, 0.0
     if new.status.state is TaskState.RUNNING:
         until = compute_proven_at(draft, new)
-        is_monitored = not is_outdated and is_first_batch_observed(service) and until > draft.now
+        is_watched = is_first_batch_observed(service) or is_in_doubt(draft)
+        is_monitored = not is_outdated and is_watched and until > draft.now
         phase = Phase.MONITORED if is_monitored else Phase.SERVING
     for old in olds:
         advance(draft, Replacement(read_method(draft, new), phase, old, new, until))

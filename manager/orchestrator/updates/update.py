@@ -45,12 +45,14 @@ from manager.orchestrator.replacing.serving import (
 )
 from manager.orchestrator.replacing.table import Method, Phase
 from manager.orchestrator.rollout import (
+    DOUBT_SECONDS,
     compute_proven_at,
     config_of,
     get_monitor_seconds,
     is_active,
     is_dirty,
     is_first_batch_observed,
+    is_in_doubt,
     is_of_this_update,
     is_paused,
     is_rollback,
@@ -170,6 +172,13 @@ def _find_node_wait(draft: Draft, tasks: Iterable[Task], *, is_idle: bool) -> Wa
     )
 
 
+def _find_answer_wait(draft: Draft) -> Wait | None:
+    """Hold an update whose version has answered nothing; `errorrates` ends that in time."""
+    if not is_in_doubt(draft):
+        return None
+    return replace(make_wait(WaitKind.ANSWER, Blocks.UPDATE), recheck_at=draft.now + DOUBT_SECONDS)
+
+
 def _proceed(draft: Draft, fresh: dict[Slot, Task], dirty: dict[Slot, Task]) -> str:
     """Replace the next tasks, or end the update; return what holds it up.
 
@@ -205,12 +214,15 @@ def _proceed(draft: Draft, fresh: dict[Slot, Task], dirty: dict[Slot, Task]) -> 
     unproven = in_flight
     has_steps = present_step(draft.service) is not None
     is_observed = is_first_batch_observed(draft.service) and not (has_steps and dirty)
-    if is_observed and not _has_first_batch_passed(
-        draft, fresh.values(), slot_count, is_last=not dirty
+    if (
+        is_observed
+        and not is_in_doubt(draft)
+        and not _has_first_batch_passed(draft, fresh.values(), slot_count, is_last=not dirty)
     ):
         unproven = in_flight | fresh.keys()
     tasks = chain(fresh.values(), dirty.values())
-    if wait := _find_node_wait(draft, tasks, is_idle=not dirty and not in_flight):
+    is_idle = not dirty and not in_flight
+    if wait := _find_node_wait(draft, tasks, is_idle=is_idle) or _find_answer_wait(draft):
         draft.wait(wait)
         return wait.reason
     if not dirty:

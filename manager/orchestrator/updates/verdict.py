@@ -1,7 +1,7 @@
 """Decides whether an update has failed, and pauses it or rolls it back. Pure.
 
-A task of the present spec has *failed* if it ends within the update's `monitor` time, or before it
-runs.
+A task of the present spec has *failed* if it ends within the update's `monitor` time, before it
+runs, or before its version has answered any of its requests.
 """
 
 from __future__ import annotations
@@ -13,7 +13,12 @@ from msgspec.structs import replace
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import slot_of
 from manager.orchestrator.replacing.serving import is_preflight
-from manager.orchestrator.rollout import config_of, get_monitor_seconds, is_of_this_update
+from manager.orchestrator.rollout import (
+    config_of,
+    get_monitor_seconds,
+    is_in_doubt,
+    is_of_this_update,
+)
 from manager.orchestrator.updates.status import get_status, set_state
 from proto.objects import RestartCondition, Task, UpdateCause, UpdateState
 from proto.services.choices import UPDATE_TIMEOUT
@@ -34,7 +39,7 @@ def is_failure(draft: Draft, task: Task) -> bool:
     if is_one_off and task.status.state is TaskState.COMPLETE:
         return False  # Such as a migration: it is meant to exit with 0.
     lived = task.status.timestamp - task.status.running_at
-    return not task.status.running_at or lived <= get_monitor_seconds(service)
+    return not task.status.running_at or lived <= get_monitor_seconds(service) or is_in_doubt(draft)
 
 
 def list_failures(draft: Draft) -> list[Task]:

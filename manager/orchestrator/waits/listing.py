@@ -30,6 +30,7 @@ from manager.store import View
 from manager.store.replicated import find_pin
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects import Task, UpdateCause, WaitKind
+from proto.routing.outcomes import Outcome
 from proto.services.causes import read_update_cause, read_wait_kind
 from proto.services.waits import Awaited, Blocks, Wait, await_volume, make_wait
 from proto.states import TaskState
@@ -43,8 +44,13 @@ class ListedWait(NamedTuple):
     task_ids: tuple[TaskID, ...]
 
 
-def list_waits(view: View, service_id: ServiceID, now: float) -> list[ListedWait]:
-    """Return what a service's tasks and its update wait for at `now`, seconds since the epoch."""
+def list_waits(
+    view: View, service_id: ServiceID, now: float, clients: Outcome | None = None
+) -> list[ListedWait]:
+    """Return what a service's tasks and its update wait for at `now`, seconds since the epoch.
+
+    Only the leader knows `clients`; without it, the waits for requests are missing.
+    """
     state, nodes = state_of(view, service_id), Nodes(view.nodes)
     service, history_limit = state.service, history_limit_of(view)
     context = read_context(view, state, None if service is None else find_pin(view, service))
@@ -58,7 +64,7 @@ def list_waits(view: View, service_id: ServiceID, now: float) -> list[ListedWait
         rng=random.Random(0),  # noqa: S311 -- for the IDs of tasks that are discarded
         is_thorough=True,
         is_retiring=context.retiring is not None,
-        context=replace(context, queued=queued),
+        context=replace(context, queued=queued, clients=clients),
     )
     start, update = find_start_wait(view, service_id, now), find_update_wait(view, service_id)
     decide(draft, Usage((), lambda _task: Needs()), Waits(start, update), history_limit)

@@ -85,6 +85,7 @@ class _Runtime(machine.Runtime):
         super().__init__(owner)
         self.on_signal, self.on_exit, self.cpu_seconds = [], [], Counter()
         self._ended_at, self.delay_seconds_max = {}, 0
+        self.is_rushed = False
 
     async def _delay(self):
         if self.delay_seconds_max:
@@ -106,6 +107,11 @@ class _Runtime(machine.Runtime):
     async def remove(self, container):
         await self._delay()
         await super().remove(container)
+
+    async def exec(self, container, *arguments, **options):
+        """Health checks fail in a rush."""
+        code, output = await super().exec(container, *arguments, **options)
+        return code or int(self.is_rushed), output
 
     def ended_for(self, container):
         """Measure by the monotonic clock, since the time of day jumps."""

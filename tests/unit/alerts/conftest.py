@@ -127,6 +127,8 @@ class Story:
             for route, counts in self.traffic.items():
                 self.failures.add(route, *counts, self.now)
             facts = self.facts._replace(failing_routes=self.failures.find_failing(self.now))
+            flapping = (key for key, is_so in self.failures.list_gapped(self.now).items() if is_so)
+            facts = facts._replace(flapping_routes=frozenset(flapping))
             situation = Situation(self.view, facts, self.now)
             conditions = apply_rules((*RULES, *SLOW_RULES), situation)
             silences = list(self.view.table(AlertSilence))

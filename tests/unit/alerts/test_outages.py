@@ -300,3 +300,26 @@ def test_outage_after_a_rename_is_reported_when_the_removed_service_stops(shop):
     shop.put(replace(old, desired_state=TaskState.REMOVE))
     shop.report("web", state=TaskState.FAILED)
     assert shop.wait(40) == ["firing route-down service/web"]
+
+
+def test_site_that_keeps_going_down_is_reported_once(shop):
+    """No single gap is long enough for an alert."""
+    got = []
+    for count in range(1, 9):
+        shop.failures.note_gap("web.test", shop.now)
+        got += shop.wait(120)
+        assert len(got) == (count >= 3)
+    assert [row.rule for row in shop.alerts] == ["route-flapping"]
+    assert len(shop.wait(1500)) == 1
+    assert all(row.resolved_at for row in shop.alerts)
+
+
+def test_alert_names_the_rollback_of_a_version_that_never_answered(shop):
+    """Its update has completed, since it had no visitors then."""
+    spec, status = shop.view.services.get("web").spec, UpdateStatus(UpdateState.COMPLETED)
+    shop.change(Service, "web", previous_spec=spec, update_status=status)
+    shop.traffic["web.test"] = BAD
+    shop.facts = shop.facts._replace(unanswered=frozenset({"web"}))
+    shop.wait(120)
+    (alert,) = shop.alerts
+    assert "swarm service rollback web" in alert.advice

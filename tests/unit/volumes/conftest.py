@@ -50,6 +50,7 @@ class VolumeWorld(World):
         self.rounds = 12  # of each `settle`
         self.slow = set()  # the IDs of the tasks that do not stop
         self.rejecting = set()  # the nodes that reject tasks
+        self.clients = None  # what the proxies have reported
         super().__init__(clock=self)
 
     def wall(self):
@@ -93,6 +94,7 @@ class VolumeWorld(World):
                     feature_level=view.feature_level,
                     view=view,
                     pin=(row := view.services.get(service_id)) and find_pin(view, row),
+                    clients=self.clients,
                 )
                 assert await self.store.update(lambda tx, plan=plan: write(tx, plan))
             await self.store.update(self._report_tasks)

@@ -49,6 +49,7 @@ from worker.task.events import (
 from worker.task.machine import (
     KILL_REPEAT_SECONDS,
     NETWORK_LOST,
+    SPARED,
     UNHEALTHY,
     UNSEEN,
     VANISHED,
@@ -370,6 +371,29 @@ def test_running_container_that_turns_unhealthy(assigned: Make) -> None:
         machine.handle(Tick(T), now)
         out = machine.handle(HealthcheckDone(T, 1), now)
     assert out == [Withdraw(T)]
+
+
+def _check(machine: TaskMachine, code: int) -> list:
+    now = machine.next_timer()
+    machine.handle(Tick(T), now)
+    return machine.handle(HealthcheckDone(T, code), now)
+
+
+def test_spared_task_outlasts_its_failed_checks(assigned: Make) -> None:
+    """The leader hears of the first failure, and can take its verdict back."""
+    plain = assigned()
+    routed = replace(plain, spec=replace(plain.spec, labels={"swarm.route": "a.test:80"}))
+    machine = running(lambda: routed, health())
+    _check(machine, 0)
+    assert [report.status.is_failing_checks for report in _check(machine, 1)] == [True]
+    machine.handle(Assigned(T, replace(routed, task=replace(routed.task, is_spared=True))), 20)
+    assert said(_check(machine, 1)) == [(S.RUNNING, SPARED)]
+    assert _check(machine, 1) == []
+    assert said(_check(machine, 0)) == [(S.RUNNING, "")]
+    assert not machine.status.is_failing_checks
+    machine.handle(Assigned(T, routed), 50)
+    _check(machine, 1)
+    assert _check(machine, 1) == [Kill(T, "SIGTERM")]
 
 
 def test_failures_in_the_start_period_do_not_count(assigned: Make) -> None:

@@ -48,6 +48,7 @@ _VERSIONS = (
     "--image web:2",
     "--image crash:1",
     "--env-add BROKEN=1",
+    "--env-add MUTE=1",
     "--replicas 2",
     "--replicas 1",
 )

@@ -1,7 +1,7 @@
 """The way of a request: from a node's HAProxy over the proxy links to the port of a container.
 
 A container listens on port 80, or on that of its variable PORT, from shortly after its start. With
-the variable BROKEN it answers with status 500.
+the variable BROKEN it answers with status 500, and with MUTE not at all.
 """
 
 import asyncio
@@ -15,6 +15,7 @@ from unittest import mock
 
 from proto.networking.networks import proxy_address
 from proto.objects import DATA_PATH_PORT
+from proto.routing.routes import TIMEOUT_SECONDS_DEFAULT
 from proto.world import get_world
 
 from .haproxy import Processes, replace_haproxy
@@ -126,6 +127,9 @@ class Edge:
             ):
                 return None
         (chosen,) = self._rng.choices(reached, [found.server.weight for found in reached])
+        if "MUTE=1" in chosen.config.env:
+            with proxy.count_request(answer.backend, chosen.server, 504):
+                return await asyncio.sleep(TIMEOUT_SECONDS_DEFAULT)
         status = 500 if "BROKEN=1" in chosen.config.env else 200
         with proxy.count_request(answer.backend, chosen.server, status):
             await asyncio.sleep(seconds)

@@ -181,3 +181,13 @@ def test_full_access_log_is_moved_and_its_writer_goes_on(tmp_path):
             writer.write(line)
             accesslog.rotate(path, bytes_max=8)
     assert (path.read_text(), (tmp_path / "access.log.1").read_text()) == ("new\n", "one\ntwo\n")
+
+
+@pytest.mark.parametrize(
+    ("fields", "waiting"), [({}, 2), ({"answered": 1}, 0), ({"upgrades": 1}, 0)]
+)
+def test_requests_wait_only_at_a_task_that_has_answered_none(fields, waiting):
+    """Elsewhere they are slow requests, streams or tunnels."""
+    layout = plan.fresh_layout(target(SHOP, web=servers(1)), "")
+    row = Row("r0", next(iter(layout.servers["r0"])), 2, 0, 0, 0, **fields)
+    assert sum(found.waiting for found in Tally().advance([row], layout)) == waiting

@@ -1,0 +1,75 @@
+"""Updates, health checks and alerts go by what the clients of a route get."""
+
+import asyncio
+
+import pytest
+
+from .cluster import open_cluster
+from .oracles.visitors import SITE
+from .play import Player
+
+_UPDATE = "service update -d --no-resolve-image"
+
+
+@pytest.fixture
+def cluster():
+    """Two nodes, and `route-site`, which starts first and rolls back."""
+    with open_cluster(1) as opened:
+        Player(opened).perform("cluster 1 1 route")
+        opened.wait(20)
+        yield opened
+
+
+def _visit(cluster, seconds):
+    edge = cluster.features["route"].edge
+
+    async def request(delay):
+        await asyncio.sleep(delay)
+        await edge.send_request(SITE, 0.05)
+
+    return [cluster.loop.create_task(request(number / 2)) for number in range(2 * seconds)]
+
+
+def _list_tasks(cluster):
+    return {container.task for container in cluster.list_running("route-site")}
+
+
+def _read_update(cluster):
+    return cluster.inspect_service("n1", "route-site")["UpdateStatus"]
+
+
+def test_version_that_never_answers_is_rolled_back(cluster):
+    """The old task serves throughout."""
+    before, _requests = _list_tasks(cluster), _visit(cluster, 100)
+    cluster.require("n1", f"{_UPDATE} --env-add MUTE=1 route-site")
+    cluster.wait(170)
+    assert _read_update(cluster)["State"] == "rollback_completed"
+    assert _list_tasks(cluster) == before
+
+
+def test_failure_after_the_update_is_rolled_back(cluster):
+    """Having no visitors is no failure."""
+    cluster.require("n1", f"{_UPDATE} --env-add BROKEN=1 route-site")
+    cluster.wait(120)
+    assert _read_update(cluster)["State"] == "completed"
+    _requests = _visit(cluster, 5)
+    cluster.wait(40)
+    assert _read_update(cluster)["State"] == "rollback_completed"
+    assert ["BROKEN" in c.variables for c in cluster.list_running("route-site")] == [False]
+
+
+@pytest.mark.parametrize("retries", [1, 3])
+@pytest.mark.parametrize("has_visitors", [True, False])
+def test_rush_does_not_end_tasks_that_answer(cluster, retries, has_visitors):
+    """Without answers, failed checks end them."""
+    check = f"--health-cmd true --health-interval 2s --health-retries {retries}"
+    cluster.require("n1", f"{_UPDATE} --replicas 2 {check} route-site")
+    cluster.wait(60)
+    before, _requests = _list_tasks(cluster), _visit(cluster, 70 * has_visitors)
+    with cluster.disturb("rush"):
+        for is_rushed, seconds in ((False, 10), (True, 40), (False, 30)):
+            for host in cluster.hosts.values():
+                host.machine.runtime.is_rushed = is_rushed
+            cluster.wait(seconds)
+    assert len(before) == 2
+    assert before & _list_tasks(cluster) == (before if has_visitors else set())

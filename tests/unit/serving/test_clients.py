@@ -1,0 +1,186 @@
+"""A version and a task are judged by what their clients get."""
+
+import pytest
+from msgspec.structs import replace
+
+from manager.control import proxy
+from manager.orchestrator.updates import errorwatch
+from manager.orchestrator.updates.errorrates import explain_silence, may_roll_back_late
+from manager.orchestrator.waits.listing import list_waits
+from manager.proxy.reports import note_report, read_outcome
+from proto.objects import RestartCondition, RestartPolicy, UpdateConfig, UpdateState, WaitKind
+from proto.routing.outcomes import Outcome, Outcomes, Rollout
+from proto.routing.proxy import RouteCounters
+from proto.routing.proxywire import ProxySpec
+from proto.routing.routes import ROUTE_LABEL
+from proto.routing.traffic import TrafficLog
+from proto.services.dependencies import DEPENDS_ON
+from tests.unit.serving.conftest import app
+
+ROUTED = {ROUTE_LABEL: "site.test:80"}
+SILENT = Outcome(is_unanswered=True)
+
+
+def _site(version, *, labels=None, replicas=1, **update):
+    config = UpdateConfig(order="start-first", **update)
+    return app("web", version, labels=ROUTED | (labels or {}), update=config, replicas=replicas)
+
+
+def _list_waits(world):
+    listed = list_waits(world.view, world.service("web").id, world.now, world.clients)
+    return [found.wait.kind for found in listed]
+
+
+@pytest.mark.parametrize(
+    ("reports", "expected"),
+    [
+        ([], Outcome()),
+        ([(99, 1, 0, 0)], Outcome(frozenset({"t"}))),
+        ([(99, 9, 1, 0)], Outcome()),
+        ([(60, 0, 1, 0), (99, 1, 0, 0)], Outcome(frozenset({"t"}))),
+        ([(60, 1, 0, 0), (99, 0, 9, 9)], Outcome()),
+        ([(98, 0, 2, 0), (99, 0, 1, 0)], Outcome(is_unanswered=True, failed=3)),
+        ([(60, 0, 2, 0)], Outcome(failed=2)),
+        ([(80, 0, 0, 1), (99, 0, 0, 1)], Outcome(is_unanswered=True, waited_seconds=20)),
+        ([(90, 0, 0, 1)], Outcome()),
+    ],
+)
+def test_record_of_a_version(reports, expected):
+    """Each report is a time, and the answered, failed and waiting requests."""
+    outcomes = Outcomes()
+    for at, *counts in reports:
+        outcomes.add("web", "t", Rollout(2, 50.0), tuple(counts), at)
+    assert outcomes.read("web", Rollout(2, 50.0), 100) == expected
+    assert outcomes.read("web", Rollout(2, 99.0), 100) == Outcome(expected.answering)
+
+
+async def test_only_requests_to_the_new_version_count_against_it(world):
+    """Those that their clients have abandoned do not."""
+    await world.store.update(lambda tx: proxy.enable(tx, ProxySpec()))
+    await world.deploy(_site("1"))
+    (old,) = world.list_tasks("web")
+    await world.deploy(_site("2"))
+    (new,), log = world.list_tasks("web"), TrafficLog()
+    counters = [
+        RouteCounters("site.test", old.id, 5, 5),
+        RouteCounters("site.test", "", 5, abandoned=5),
+        RouteCounters("site.test", new.id, 2, 2),
+    ]
+    note_report(log, world.view, "m1", counters, 1.0)
+    assert read_outcome(log, world.service("web"), 1.0) == Outcome(is_unanswered=True, failed=2)
+
+
+async def test_old_version_serves_until_the_new_one_has_answered(world):
+    """The monitoring time alone does not complete the update."""
+    await world.deploy(_site("1", replicas=2))
+    world.clients = SILENT
+    await world.deploy(_site("2", replicas=2))
+    assert world.list_running("web").count("1") == 2
+    assert WaitKind.ANSWER in _list_waits(world)
+    world.clients = Outcome()
+    await world.settle()
+    assert world.list_running("web") == ["2", "2"]
+    assert world.service("web").update_status.state is UpdateState.COMPLETED
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"failure_action": "continue"}, {"labels": {"swarm.update.max-error-rise": "100%"}}],
+)
+async def test_update_that_failures_cannot_stop_waits_for_no_answer(world, options):
+    """Nothing would ever end that wait."""
+    await world.deploy(_site("1", **options))
+    world.clients = SILENT
+    await world.deploy(_site("2", **options))
+    assert world.list_running("web") == ["2"]
+
+
+@pytest.mark.parametrize(
+    ("labels", "outcome", "words"),
+    [
+        ({}, Outcome(failed=2), ""),
+        ({}, Outcome(failed=3), "failed 3 requests"),
+        ({}, Outcome(waited_seconds=89), ""),
+        ({}, Outcome(waited_seconds=90), "waiting for 90 s"),
+        ({ROUTE_LABEL: "site.test:80,timeout=10m"}, Outcome(waited_seconds=200), ""),
+        ({"swarm.update.timeout": "20s"}, Outcome(waited_seconds=20), "waiting for 20 s"),
+    ],
+)
+async def test_version_that_answers_nothing_fails(world, labels, outcome, words):
+    """A request may take as long as its route allows."""
+    await world.deploy(_site("1", labels=labels))
+    world.clients = SILENT
+    await world.deploy(_site("2", labels=labels))
+    reason = explain_silence(world.service("web"), outcome)
+    assert words in reason
+    assert bool(reason) == bool(words)
+
+
+async def test_completed_update_is_rolled_back_only_as_asked_and_soon(world):
+    """A leader that has not seen all requests to the version does not judge it."""
+    began = world.now
+    await world.deploy(_site("1"))
+    await world.deploy(_site("2"))
+
+    def is_watched(since=began, later=0):
+        service = world.service("web")
+        return may_roll_back_late(world.view, service, since=since, wall=world.now + later)
+
+    assert not is_watched()
+    await world.deploy(_site("3", failure_action="rollback"))
+    assert [is_watched(), is_watched(since=world.now), is_watched(later=600)] == [1, 0, 0]
+    await world.store.update(lambda tx: errorwatch._mark(tx, world.service("web"), "no answer"))
+    await world.settle()
+    assert world.list_running("web") == ["2"]
+    assert world.service("web").update_status.state is UpdateState.ROLLBACK_COMPLETED
+    assert not is_watched()
+
+
+async def test_completed_update_stays_after_a_migration(world):
+    """The former code may not work with the new schema."""
+    began = world.now
+    for version in "12":
+        labels = {DEPENDS_ON: "migrate=completed"}
+        web = _site(version, labels=labels, failure_action="rollback")
+        await world.deploy(
+            web,
+            app(
+                "migrate",
+                f"exits-{version}",
+                restart=RestartPolicy(condition=RestartCondition.NONE),
+            ),
+        )
+    assert world.service("web").update_status.state is UpdateState.COMPLETED
+    assert not may_roll_back_late(world.view, world.service("web"), since=began, wall=world.now)
+
+
+async def _set_checks(world, task, *, is_failing):
+    def write(tx):
+        row = tx.tasks.get(task.id)
+        tx.update(replace(row, status=replace(row.status, is_failing_checks=is_failing)))
+
+    await world.store.update(write)
+
+
+def _list_spared(world):
+    return {task.id for task in world.list_tasks("web") if task.is_spared}
+
+
+async def test_last_tasks_that_answer_are_spared(world):
+    """Until one has been healthy for a while, or they cease to answer."""
+    await world.deploy(_site("1", replicas=2))
+    first, second = world.list_tasks("web")
+    world.clients = Outcome(frozenset({first.id, second.id}))
+    await _set_checks(world, first, is_failing=True)
+    await world.settle()
+    assert not _list_spared(world)
+    await _set_checks(world, second, is_failing=True)
+    await world.settle()
+    assert _list_spared(world) == {first.id, second.id}
+    assert _list_waits(world) == [WaitKind.STAND_IN]
+    world.clients = Outcome(frozenset({first.id}))
+    await world.settle()
+    assert _list_spared(world) == {first.id}
+    await _set_checks(world, second, is_failing=False)
+    await world.settle()
+    assert not _list_spared(world)
