@@ -1,4 +1,4 @@
-"""Findings about the nodes' HTTPS proxies, and about routed tasks that they cannot reach. Pure."""
+"""Findings about the HTTPS proxies, the tasks that they cannot reach, and failing routes. Pure."""
 
 from __future__ import annotations
 
@@ -7,9 +7,11 @@ from manager.proxy import reach
 from manager.proxy.table import route_table
 from manager.store import View
 from proto.monitoring.checks import Check, Grade, Topic, or_else_ok, some_of
-from proto.objects import Node, ProxySettings
+from proto.objects import Alert, Node, ProxySettings
+from proto.objects.alerts import ERRORS_RULE, FLAPPING_RULE
 
 _TOPIC: Topic = "proxy"
+_GRADES: dict[str, Grade] = {ERRORS_RULE: "failure", FLAPPING_RULE: "warning"}
 
 
 def proxy_checks(view: View) -> list[Check]:
@@ -42,6 +44,11 @@ def proxy_checks(view: View) -> list[Check]:
     if closed := sorted(c.route.name for c in route_table(view).claims if c.route and c.is_closed):
         what = f"The secret or the forward-auth service of {some_of(closed)} is unusable."
         found.append(Check(_TOPIC, "failure", what, "Requests get 503; swarm route ls says why."))
+    alerts = (row for row in view.table(Alert) if row.rule in _GRADES and not row.resolved_at)
+    found += sorted(
+        (Check(_TOPIC, _GRADES[row.rule], f"{row.summary}.", row.advice) for row in alerts),
+        key=lambda check: check.what,
+    )
     return or_else_ok(_TOPIC, found, "The HTTPS proxy runs on its nodes.")
 
 

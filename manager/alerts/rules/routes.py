@@ -23,11 +23,10 @@ from manager.store import View
 from proto.ids import ServiceID
 from proto.monitoring.checks import some_of
 from proto.objects import BackupSet, Service, Task, UpdateState
-from proto.objects.alerts import CRITICAL
+from proto.objects.alerts import CRITICAL, ERRORS_RULE, FLAPPING_RULE
 from proto.services.causes import read_closed_ports
 from proto.states import TaskState
 
-ERRORS_RULE, FLAPPING_RULE = "route-errors", "route-flapping"
 UNROUTED_SECONDS = 45.0
 """The hold without a route. A crash loop is recognized sooner, and says more."""
 

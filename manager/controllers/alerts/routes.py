@@ -6,7 +6,7 @@ import asyncio
 import math
 from collections.abc import Mapping
 
-from manager.alerts.rules.routes import ERRORS_RULE, FLAPPING_RULE, find_rejected_routes
+from manager.alerts.rules.routes import find_rejected_routes
 from manager.alerts.situation import Facts
 from manager.controllers.context import Context
 from manager.proxy.reports import find_rollout
@@ -14,6 +14,7 @@ from manager.proxy.table import KINDS
 from manager.store import View
 from proto.ids import ServiceID
 from proto.objects import Alert
+from proto.objects.alerts import ERRORS_RULE, FLAPPING_RULE
 from proto.routing.routes import read_routes
 
 _TABLE_SECONDS = 10.0

@@ -4,6 +4,7 @@ import pytest
 
 from manager.alerts.rules.routes import find_rejected_routes
 from manager.alerts.situation import Checkup
+from manager.doctor.proxies import proxy_checks
 from proto.levels import SERVING_LEVEL
 from proto.monitoring.checks import Check
 from proto.names import NAMESPACE_LABEL
@@ -323,3 +324,4 @@ def test_alert_names_the_rollback_of_a_version_that_never_answered(shop):
     shop.wait(120)
     (alert,) = shop.alerts
     assert "swarm service rollback web" in alert.advice
+    assert Check("proxy", "failure", f"{alert.summary}.", alert.advice) in proxy_checks(shop.view)
