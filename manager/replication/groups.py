@@ -10,6 +10,7 @@ from manager.replication.observations import Observations
 from manager.store import View
 from manager.store.interruptions.successors import (
     find_misfit,
+    list_expected,
     list_needed,
     list_templates,
 )
@@ -20,7 +21,7 @@ from manager.store.replicated import (
 from manager.store.volume_groups import find_linked
 from manager.store.volume_places import homes_of
 from proto.ids import NodeID
-from proto.objects import Node, ReplicatedVolume, Service, TaskSpec
+from proto.objects import Node, ReplicatedVolume, Service, Task, TaskSpec
 from proto.objects.replication import NO_NODE
 from scheduler import eligible
 from scheduler.place import suits
@@ -42,6 +43,10 @@ class Group(NamedTuple):
         return [
             spec for service in self.services for spec in list_templates(view, service)
         ] or list(unused)
+
+    def list_tasks(self, view: View) -> list[Task]:
+        """Return the running tasks of each service, or else one that waits or has failed."""
+        return [task for service in self.services for task in list_expected(view, service)]
 
     def is_suited(self, view: View, node: Node) -> bool:
         """Tell whether the constraints and rights allow a node, whatever its state."""

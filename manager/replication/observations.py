@@ -6,7 +6,7 @@ A new leader begins without any of it. Times are those of its monotonic clock.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 
 from proto.ids import NodeID
 from proto.objects import ReplicatedVolume
@@ -39,6 +39,7 @@ class Observations:
         self._since: dict[str, dict[str, float]] = {}
         self._refusals: dict[str, dict[NodeID, tuple[str, float]]] = {}
         self._misfits: dict[str, dict[NodeID, tuple[str, float]]] = {}
+        self._check_errors: dict[str, dict[NodeID, str]] = {}
 
     def forget_others(self, ids: Collection[str]) -> None:
         """Keep only what concerns some volumes and operations."""
@@ -80,6 +81,21 @@ class Observations:
         if node_id not in known or self.now >= known[node_id][1] + MISFIT_SECONDS:
             known[node_id] = find(), self.now
         return known[node_id][0]
+
+    def note_check(self, version_id: str, node_id: NodeID, error: str) -> None:
+        """Remember why a node could not start a spec version; "" if it could."""
+        if error:
+            self._check_errors.setdefault(version_id, {})[node_id] = error
+        else:
+            self._check_errors.get(version_id, {}).pop(node_id, None)
+
+    def get_check_errors(self, version_id: str) -> Mapping[NodeID, str]:
+        """Return the nodes whose last check of a spec version has failed, also former standbys."""
+        return self._check_errors.get(version_id, {})
+
+    def forget_checks(self, kept: Collection[str]) -> None:
+        """Keep only the errors of some spec versions."""
+        self._check_errors = {key: e for key, e in self._check_errors.items() if key in kept}
 
     def note_refusal(self, row: ReplicatedVolume, node_id: NodeID, reason: str) -> None:
         """Remember why a node cannot keep a copy."""

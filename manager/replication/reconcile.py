@@ -135,7 +135,7 @@ def _plan_escape(
     is_split = any(row.owner != rows[0].owner for row in rows)
     if stranding is None or is_split or find_unrestartable(view, group.services):
         return (), []
-    return stranding.tasks, fitness.list_destinations(view, group, stranding)
+    return stranding.tasks, fitness.list_destinations(view, group, stranding, seen)
 
 
 def _is_locking(row: ReplicatedVolume, node_id: NodeID, seen: Observations) -> bool:

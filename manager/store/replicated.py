@@ -20,6 +20,7 @@ from proto.objects import (
     TaskSpec,
     VolumeOperation,
     WaitKind,
+    spec_version_id,
 )
 from proto.objects.replication import (
     MIGRATE,
@@ -171,11 +172,22 @@ def list_migrations(view: View) -> Iterator[VolumeOperation]:
 
 
 def list_arriving_versions(view: View, node_id: NodeID) -> list[str]:
-    """Return the spec versions whose images a node fetches because their volumes move to it."""
+    """Return the spec versions whose images a node fetches for a move, or as a standby."""
     running = view.table(VolumeOperation).find("state", RUNNING)
-    return sorted(
-        key for found in running if found.destination == node_id for key in found.unchecked
-    )
+    keys = {key for found in running if found.destination == node_id for key in found.unchecked}
+    for row in view.table(ReplicatedVolume):
+        if node_id in row.members:
+            keys.update(_list_next_versions(view, row))
+    return sorted(keys)
+
+
+def _list_next_versions(view: View, row: ReplicatedVolume) -> Iterator[str]:
+    from manager.store.interruptions import successors  # noqa: PLC0415 -- only with volumes
+
+    for service in list_users(view, row.name):
+        if row in list_mounted(view, service.spec.task):
+            for task in successors.list_expected(view, service):
+                yield spec_version_id(service.id, successors.find_next_version(view, task))
 
 
 def find_pin(view: View, service: Service) -> VolumePin | None:

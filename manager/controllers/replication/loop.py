@@ -10,6 +10,7 @@ from manager.controllers.context import Context
 from manager.controllers.replication.checks import check_destination
 from manager.controllers.replication.migrations import run_migration
 from manager.controllers.replication.nodes import NodeSession
+from manager.controllers.replication.standbys import prepare_standbys
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import IDLE, Result
 from manager.replication.groups import Group, find_group, list_groups
@@ -59,7 +60,8 @@ class _Loop:
         watch = self._store.watch(ReplicatedVolume, VolumeOperation, Node, Service)
         # Nodes get committed rows at once, also while a decision waits for the store.
         rows = Reconciler(self._direct_nodes, _RETRY)
-        await run_together(rows.run(watch), self._decisions.run(), self._queue.run())
+        standbys = prepare_standbys(self._context, self._seen)
+        await run_together(rows.run(watch), self._decisions.run(), self._queue.run(), standbys)
 
     async def _direct_nodes(self) -> Result:
         self._follow_rows()

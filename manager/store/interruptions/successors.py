@@ -13,6 +13,7 @@ from proto.errors import ConflictError
 from proto.objects import (
     Node,
     NodeAvailability,
+    ReplicatedMode,
     Service,
     ServiceSpec,
     Task,
@@ -44,6 +45,18 @@ def list_needed(view: View, services: Sequence[Service]) -> list[Task]:
     """Return the running tasks, or one of each service if none runs, as after a node's failure."""
     waiting = (task for service in services for task in _list_wanted(view, service)[:1])
     return list_running(view, services) or list(waiting)
+
+
+def list_expected(view: View, service: Service) -> list[Task]:
+    """Return `list_needed` of a service, or during a restart's backoff the task that has failed."""
+    mode = service.spec.mode
+    if needed := list_needed(view, [service]):
+        return needed
+    if not isinstance(mode, ReplicatedMode) or not mode.replicas:
+        return []
+    tasks = view.tasks.find("service_id", service.id)
+    last = max(tasks, key=lambda task: (task.created_at, task.id), default=None)
+    return [last] if last and last.status.state in {TaskState.FAILED, TaskState.REJECTED} else []
 
 
 def _is_paused(service: Service) -> bool:

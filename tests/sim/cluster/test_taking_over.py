@@ -5,6 +5,7 @@ import json
 import pytest
 
 from .cluster import open_cluster
+from .models.registry import DOMAIN
 from .play import Player
 
 _CREATE = "service create -d --no-resolve-image --name"
@@ -45,3 +46,25 @@ def test_database_gets_past_a_standby_whose_port_is_taken(database, seconds):
     Player(cluster).perform(f"after 0 unplug {owner} for 100")
     cluster.wait(50)
     assert _locate(cluster, "replica_db.") == [spare]
+
+
+@pytest.mark.parametrize("is_cached", [False, True])
+def test_failover_does_not_need_the_registry(is_cached):
+    """The standby has pulled the image, itself or through the cluster's cache."""
+    with open_cluster(2989) as cluster:
+        tell = Player(cluster).perform
+        tell("cluster 1 2 replica pull")
+        if not is_cached:
+            cluster.require("n1", "registry cache disable")
+        registry = cluster.features["pull"]._user.registry
+        registry.add_image("db", "/pull db")
+        cluster.require("n1", "volume create -d replicated -o size=256M -o max-loss=30s kept")
+        options = "--constraint node.role==worker --mount source=kept,target=/kept"
+        cluster.require("n1", f"service create -d --name kept {options} {DOMAIN}/pull:db")
+        cluster.wait(40)
+        (owner,) = _locate(cluster, "kept.")
+        cluster.require("n1", "registry cache disable")
+        tell("pull server fails 200")
+        tell(f"after 0 unplug {owner} for 100")
+        cluster.wait(30)
+        assert _locate(cluster, "kept.") == sorted({"n2", "n3"} - {owner})

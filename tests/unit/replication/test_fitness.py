@@ -3,13 +3,26 @@
 import pytest
 from msgspec.structs import replace
 
-from proto.objects import Mount, Node, NodeAvailability, ReplicatedMode, Service, VolumeOperation
+from manager.replication.checks import list_standby_checks
+from manager.store.replicated import list_arriving_versions
+from proto.objects import (
+    Mount,
+    Node,
+    NodeAvailability,
+    Placement,
+    ReplicatedMode,
+    Service,
+    VolumeOperation,
+    spec_version_id,
+)
 from proto.replication.reports import NO_SPACE
-from tests.unit.access.conftest import spec_of
+from proto.states import TaskState
+from tests.unit.access.conftest import node_of, spec_of
 from tests.unit.replication.test_decisions import drain, kill, list_problems
 from tests.unit.replication.test_interruptions import TaskStory
 
 FULL = "cannot run service db: insufficient resources"
+FIRST = spec_version_id("db", 1)
 
 
 @pytest.fixture
@@ -158,3 +171,67 @@ def test_new_service_without_room_does_not_interrupt_the_database(story):
     story.add_service("sidecar", 30)
     story.settle(100)
     assert story.list_running() == before
+
+
+def list_checks(story):
+    """Return the nodes and spec versions that are checked in advance."""
+    return [check for check, _ in list_standby_checks(story.view, story.seen)]
+
+
+def test_standby_fetches_the_version_that_it_would_run(story):
+    """Only nodes with a copy may read its image."""
+    assert list_checks(story) == [("w2", FIRST)]
+    story.add_service("db", version=2)
+    second = spec_version_id("db", 2)
+    assert list_checks(story) == [("w2", second)]
+    assert [list_arriving_versions(story.view, key) for key in ("w2", "w3")] == [[second], []]
+
+
+def test_standby_that_may_not_run_the_service_gets_no_order(story):
+    """An order has the registry credentials."""
+    spec = story.view.services.get("db").spec
+    task = replace(spec.task, placement=Placement(constraints=("node.id!=w2",)))
+    story.change(Service, "db", spec=replace(spec, task=task))
+    assert list_checks(story) == []
+
+
+def test_standby_without_the_image_is_replaced_but_not_for_ever(story):
+    """The third failure suggests that the registry is at fault."""
+    for name in ("w4", "w5"):
+        story.put(
+            replace(
+                node_of(name),
+                description=replace(story.view.nodes.get("w3").description, hostname=name),
+            )
+        )
+    asked = set()
+    for _ in range(150):
+        for node_id, key in list_checks(story):
+            asked.add(node_id)
+            story.seen.note_check(key, node_id, "no image")
+        story.settle(15)
+    assert (asked, len(story.find("db").standbys)) == ({"w2", "w3", "w4"}, 1)
+    assert list_problems(story) == ["a standby could not take over: no image"]
+    story.seen.note_check(FIRST, story.find("db").standbys[0].node_id, "")
+    story.settle(1)
+    assert list_problems(story) == []
+
+
+def test_volume_moves_on_from_a_promoted_standby_without_the_image(story):
+    """That node rejects each task."""
+    story.seen.note_check(FIRST, "w2", "no image")
+    story.outcomes["w2"] = TaskState.REJECTED
+    kill(story, "w1")
+    story.settle(45)
+    assert "w3" in story.locate()
+
+
+def test_volume_stays_if_no_node_has_the_image(story):
+    """It must not move back and forth while the registry is away."""
+    for node_id in ("w2", "w3"):
+        story.seen.note_check(FIRST, node_id, "no image")
+        story.outcomes[node_id] = TaskState.REJECTED
+    kill(story, "w1")
+    story.settle(200)
+    assert (story.find("db").owner, len(story.view.table(VolumeOperation))) == ("w2", 1)
+    assert "no image" in list_problems(story)
