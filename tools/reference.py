@@ -41,7 +41,7 @@ These are the keys of `/etc/swarm/swarmd.toml`, as `swarmd --print-config` print
 _LABELS_INTRO = """\
 # Labels
 
-Swarm stores the settings that Docker's API lacks in labels. `swarm` has flags for them; with the
+Swarm stores the settings that Docker's API lacks in labels. `swarm` has flags for most; with the
 `docker` client use `--label`, and in a stack file `deploy.labels`. They are service labels, except:
 
 - `swarm.drain.order` and [`swarm.builder`](build.md#building-on-another-node) are node labels, and

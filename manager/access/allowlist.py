@@ -133,7 +133,7 @@ LABELS: Mapping[str, Rule] = {
         "swarm.job.schedule swarm.job.zone swarm.placement.strategy swarm.publish.address "
         "swarm.publish.source swarm.stopped swarm.update.canary swarm.update.steps "
         "swarm.update.timeout swarm.versions.kept swarm.volume.stay swarm.volume.writers "
-        "swarm.archives swarm.variables "
+        "swarm.archives swarm.variables swarm.rebalance.auto "
         "swarm.route swarm.update.max-error-rise swarm.update.on-push swarm.update.poll "
         "swarm.job.once swarm.volume.adopts swarm.volume.origin swarm.volumes.from "
         "swarm.project.source swarm.volumes.keep "

@@ -97,6 +97,16 @@ def _has_volumes(view: View) -> bool:
     return is_reported or len(view.table(LocalVolume)) > 0
 
 
+def _load_spreading() -> Loop:
+    from manager.controllers.spreading.loop import keep_spread
+
+    return keep_spread
+
+
+def _can_spread(view: View) -> bool:
+    return len(view.nodes) > 1 and bool(view.services.count("routed", True))
+
+
 def _load_git() -> Loop:
     from manager.controllers.git.loop import keep_following
 
@@ -126,6 +136,7 @@ LOCAL_ALERTS = Controller("local alerts", (Cluster,), _load_local_alerts, is_lea
 BACKUPS = Controller("backups", (BackupTarget,), _load_backups)
 REPLICATION = Controller("replication", (ReplicatedVolume, VolumeOperation), _load_replication)
 VOLUMES = Controller("volumes", (Node, LocalVolume), _load_volumes, is_needed=_has_volumes)
+SPREADING = Controller("spreading", (Node, Service), _load_spreading, is_needed=_can_spread)
 GIT = Controller("git", (StackSource,), _load_git)
 TAGS = Controller(
     "tags", (Service,), _load_tags, is_needed=lambda view: bool(view.services.count("polled", True))
@@ -133,5 +144,5 @@ TAGS = Controller(
 
 CONTROLLERS = (
     *(IMAGES, REGISTRY, SCANNING, STORAGE, CACHE, CERTIFICATES),
-    *(ALERTS, LOCAL_ALERTS, BACKUPS, REPLICATION, VOLUMES, GIT, TAGS),
+    *(ALERTS, LOCAL_ALERTS, BACKUPS, REPLICATION, VOLUMES, SPREADING, GIT, TAGS),
 )

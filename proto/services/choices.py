@@ -224,6 +224,12 @@ JOINED_MOVES = Count(
     "maximum number of tasks to rebalance for each node that joins or recovers",
 )
 """This is a label of the cluster."""
+AUTO_REBALANCE = Choice(
+    "swarm.rebalance.auto",
+    ("true", "false"),
+    "whether the replicas of a routed service are spread when they all share one node, and "
+    "another has been ready for ten minutes",
+)
 DRAIN_ORDER = Choice(
     "swarm.drain.order",
     ("stop-first", "start-first"),
@@ -315,7 +321,16 @@ UPDATE_ON_PUSH = Choice(
     ("false", "true"),
     "whether the service is updated whenever its tag in the cluster's registry gets another image",
 )
-CHOICES = (UPDATE_ON_PUSH, CANARY, AFFINITY, CLIENT_SOURCE, FILE_UPDATE, OVERLAP, STRATEGY)
+CHOICES = (
+    UPDATE_ON_PUSH,
+    CANARY,
+    AFFINITY,
+    CLIENT_SOURCE,
+    FILE_UPDATE,
+    OVERLAP,
+    STRATEGY,
+    AUTO_REBALANCE,
+)
 VERSIONS_KEPT = Count(
     "swarm.versions.kept",
     5,

@@ -12,8 +12,8 @@ _NAMES = {
     "service": (
         "autoscale depends.on drain.delay drain.timeout endpoint.affinity file.signal file.update "
         "job.deadline job.once job.overlap job.schedule job.zone placement.strategy priority "
-        "publish.address publish.source route stopped update.canary update.max-error-rise "
-        "update.on-push update.poll update.steps update.timeout versions.kept"
+        "publish.address publish.source rebalance.auto route stopped update.canary "
+        "update.max-error-rise update.on-push update.poll update.steps update.timeout versions.kept"
     ),
     "container": "api.account api.socket devices gpus image.store ipc pid privileged uts "
     "archives variables volumes.from volumes.keep",

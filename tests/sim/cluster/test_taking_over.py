@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from msgspec.structs import replace
 
 from .cluster import open_cluster
 from .models.registry import DOMAIN
@@ -68,3 +69,56 @@ def test_failover_does_not_need_the_registry(is_cached):
         tell(f"after 0 unplug {owner} for 100")
         cluster.wait(30)
         assert _locate(cluster, "kept.") == sorted({"n2", "n3"} - {owner})
+
+
+def test_replicas_of_a_route_spread_ten_minutes_after_a_return():
+    """The time begins again when the node leaves, and the other services stay where they are."""
+    route = "--label swarm.route={}.example.com:80"
+    others = {
+        "off": f"{route} --label swarm.rebalance.auto=false",
+        "packed": f"{route} --placement-strategy binpack",
+        "stopping": f"{route} --update-order stop-first",
+        "writing": f"{route} --update-order start-first --mount type=volume,target=/scratch",
+        "unrouted": "--update-order start-first",
+    }
+    with open_cluster(1) as cluster:
+        tell = Player(cluster).perform
+        tell("cluster 1 1")
+        tell("after 0 unplug n2 for 30")
+        cluster.wait(15)
+        for name, options in {"shop": route, **others}.items():
+            cluster.require("n1", f"{_CREATE} {name} --replicas 2 {options.format(name)} web:1")
+        cluster.wait(100)
+        tell("after 0 unplug n2 for 10")
+        cluster.wait(600)
+        assert _locate(cluster, "shop.") == ["n1", "n1"]
+        for _ in range(200):
+            cluster.wait(0.25)
+            assert len(_locate(cluster, "shop.")) >= 2
+        assert _locate(cluster, "shop.") == ["n1", "n2"]
+        assert {name: _locate(cluster, f"{name}.") for name in others} == {
+            name: ["n1", "n1"] for name in others
+        }
+
+
+def test_replicas_stay_if_their_successors_do_not_start():
+    """Both keep running, and the move is not tried again."""
+    with open_cluster(1) as cluster:
+        Player(cluster).perform("cluster 1 1")
+        cluster.require("n1", "node update --availability drain n2")
+        route = "--label swarm.route=shop.example.com:80"
+        cluster.require("n1", f"{_CREATE} shop --replicas 2 {route} web:1")
+        cluster.wait(10)
+        before = {container.config.id for container in cluster.list_running("shop.")}
+        runtime = cluster.hosts["n2"].machine.runtime
+        usual, tried = runtime.script_of, set()
+
+        def refuse(config):
+            tried.add(config.id)
+            return replace(usual(config), start_error="exec format error")
+
+        runtime.script_of = refuse
+        cluster.require("n1", "node update --availability active n2")
+        cluster.wait(1300)
+        assert {container.config.id for container in cluster.list_running("shop.")} == before
+        assert len(tried) == 1

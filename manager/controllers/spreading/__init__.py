@@ -1,0 +1,1 @@
+"""Spreads the replicas of routes that share one node."""
