@@ -117,6 +117,23 @@ def test_cut_of_thirty_seconds_replaces_nothing(managers, cut):
         assert cluster.pids("m1") == before
 
 
+@pytest.mark.parametrize(("managers", "survivor", "dead"), [(1, "w1", "m1"), (3, "m1", "m2 m3")])
+def test_survivor_without_a_quorum_stops_sending_to_dead_nodes(managers, survivor, dead):
+    """It sends to them again when they have returned."""
+    with run_cluster("alone", managers, int(managers == 1)) as cluster:
+        hosts = (survivor, *dead.split())
+        create_site(cluster, len(hosts))
+        wait_for_served(cluster, survivor, *hosts)
+        for host in dead.split():
+            cluster.lab.kill(host)
+        wait_for_served(cluster, survivor, survivor)
+        for host in dead.split():
+            cluster.lab.start(host)
+        wait_for_state(cluster, "Ready")
+        cluster.swarm("m1", "service", "scale", f"site={2 * len(hosts)}")
+        wait_for_served(cluster, survivor, *hosts)
+
+
 def test_tasks_spread_after_a_power_failure(cluster):
     """The manager takes none, and the workers return after their tasks were given up."""
     cluster.swarm("m1", "update", "--outage-wait", "1s")

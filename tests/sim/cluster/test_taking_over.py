@@ -122,3 +122,29 @@ def test_replicas_stay_if_their_successors_do_not_start():
         cluster.wait(1300)
         assert {container.config.id for container in cluster.list_running("shop.")} == before
         assert len(tried) == 1
+
+
+@pytest.mark.parametrize(
+    ("shape", "survivor", "dead"),
+    [("1 1", "n2", "n1"), ("3 0", "n1", "n2 n3"), ("3 0", "n3", "n1 n2")],
+)
+def test_survivor_without_a_quorum_sends_only_to_itself(shape, survivor, dead):
+    """Nobody is left to mark the other nodes down."""
+    with open_cluster(1) as cluster:
+        tell = Player(cluster).perform
+        tell(f"cluster {shape}")
+        cluster.require("n1", f"{_CREATE} shop --mode global --publish 8080:80 web:1")
+        cluster.wait(10)
+
+        def list_targets():
+            port = cluster.hosts[survivor].machine.network.networks.ports[8080, "tcp"]
+            names = {found.node: found.host.name for found in cluster.list_running("shop.")}
+            return sorted(names.get(node, "dead") for node, weight in port.weights if weight)
+
+        assert list_targets() == sorted(cluster.hosts)
+        for name in dead.split():
+            tell(f"after 0 unplug {name} for 60")
+        cluster.wait(15)
+        assert list_targets() == [survivor]
+        cluster.wait(80)
+        assert list_targets() == sorted(cluster.hosts)
