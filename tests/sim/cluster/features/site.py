@@ -1,5 +1,6 @@
 """A site with start-first updates serves whenever it can, and bystanders are left alone."""
 
+import math
 from functools import partial
 from typing import ClassVar
 
@@ -11,6 +12,9 @@ from tests.sim.node.machine import TASK_LABEL
 
 _PORT = 8100
 _FAIL_OVER_SECONDS = 30.0
+_OUTAGE_SECONDS = 40.0
+"""How much longer the leader waits if half of the nodes go silent together."""
+_LOSSES = ("unplug", "isolate", "reboot")
 _IMAGES = ("web:1", "web:2", "web:3", "web:2", "crash:1", "sick:1", "nowhere.test/web:1")
 _UPDATE = "service update -d --no-resolve-image"
 _OPTIONS = (
@@ -30,7 +34,10 @@ _STOPS = {"kill", "unplug", "restart", "reboot"}
 class Site(Feature):
     """A visitor asks each node four times a second. `site-global` and `site-still` never change."""
 
-    rare_states = ("a site fails over", "a site serves beside a failed update")
+    rare_states = (
+        *("a site fails over", "a site serves beside a failed update"),
+        *("a site serves after a drain", "a site outlasts two faults"),
+    )
     procedures: ClassVar = {
         "steps": ["cluster 1 1 site", f"n1$ {_UPDATE} --update-steps 1,2s --image web:2 site"]
     }
@@ -48,8 +55,17 @@ class Site(Feature):
                 yield f"after 0 slow-kernel {rng.choice(hosts)} for 20"
             yield f"{rng.choice(managers)}$ {rng.choice((update, update, *others))} site"
             if rng.random() < 0.15:
-                kind = rng.choice(("unplug", "isolate", "reboot"))
-                yield f"after 0 {kind} {rng.choice(hosts)} for 35\nwait 32"
+                yield f"after 0 {rng.choice(_LOSSES)} {rng.choice(hosts)} for 35\nwait 32"
+            elif rng.random() < 0.08:
+                first, second = (f"{rng.choice(_LOSSES)} {rng.choice(hosts)}" for _ in range(2))
+                gap = rng.choice((0, 2, 8))
+                yield f"after 0 {first} for 85\nafter {gap} {second} for 85\nwait 82"
+            elif rng.random() < 0.08:
+                node, change = (
+                    rng.choice(hosts),
+                    f"{rng.choice(managers)}$ node update --availability",
+                )
+                yield f"{change} drain {node}\nwait 32\n{change} active {node}"
 
     def set_up(self):
         cluster, create = self.cluster, "service create -d --no-resolve-image --name"
@@ -64,6 +80,7 @@ class Site(Feature):
         cluster.wait(4)
         self._served_at, self._withdrawn, self._is_open = None, set(), True
         self._is_rebalanced, self._replicas_min = False, 2
+        self._withdrawn_at = -math.inf
         for host in cluster.hosts.values():
             host.on_signal.append(partial(self._see_stop, host))
         self._stopped_early = set()
@@ -77,6 +94,7 @@ class Site(Feature):
     def announce(self, words):
         if words[0] == "node" and {"drain", "pause"} & set(words):
             self._withdrawn.add(words[-1])
+            self._withdrawn_at = self.cluster.loop.time()
         self._is_rebalanced |= "--rebalance-joined" in words or "--all" in words
         if words[-3:] == ["--replicas", "1", "site"]:
             self._replicas_min = 1
@@ -119,10 +137,12 @@ class Site(Feature):
 
     def _visit(self):
         cluster, hosts = self.cluster, list(self.cluster.hosts.values())
-        if not self._is_open or self._withdrawn:
+        if not self._is_open or cluster.loop.time() < self._withdrawn_at + _FAIL_OVER_SECONDS:
             return
         if cluster.is_calm() and not self._find_failure(hosts):
             self._served_at = cluster.loop.time()
+            if self._withdrawn:
+                cluster.reach("a site serves after a drain")
             if any(c.config.argv[0] != "/web" for c in cluster.list_running("site.")):
                 cluster.reach("a site serves beside a failed update")
         elif self._served_at and (failure := self._find_failure(self._list_able(hosts))):
@@ -132,16 +152,24 @@ class Site(Feature):
         """Return the hosts that must serve, given the faults since all of them last did."""
         cluster = self.cluster
         faults = [fault for fault in cluster.faults if fault.began >= self._served_at]
+        now = cluster.loop.time()
         if all(fault.kind in _OF_CONTROL_PLANE for fault in faults):
-            return hosts
-        fault, others = faults[0], [host for host in hosts if host not in faults[0].hosts]
-        is_one_loss = len(faults) == 1 and fault.kind in {"unplug", "isolate", "reboot"}
-        is_due = fault.began + _FAIL_OVER_SECONDS < cluster.loop.time() < fault.ended
-        has_quorum = 2 * sum(host in others for host in fault.managers) > len(fault.managers)
-        if is_one_loss and len(fault.hosts) == 1 and is_due and has_quorum:
-            cluster.reach("a site fails over")
-            return others
-        return []
+            is_drain_delayed = faults and self._withdrawn_at >= self._served_at
+            return hosts if self._can_run(hosts) and not is_drain_delayed else []
+        if len(faults) > 2 or any(f.kind not in _LOSSES or len(f.hosts) != 1 for f in faults):
+            return []
+        changes = (at for fault in faults for at in (fault.began, fault.ended) if at <= now)
+        is_due = max(changes) + _FAIL_OVER_SECONDS + _OUTAGE_SECONDS * (len(faults) - 1) < now
+        lost = [fault.hosts[0] for fault in faults if now < fault.ended]
+        others, managers = [host for host in hosts if host not in lost], faults[0].managers
+        has_quorum = 2 * sum(host in others for host in managers) > len(managers)
+        if not (lost and is_due and has_quorum and self._can_run(others)):
+            return []
+        cluster.reach("a site outlasts two faults" if len(faults) > 1 else "a site fails over")
+        return others
+
+    def _can_run(self, hosts):
+        return any(host.name not in self._withdrawn for host in hosts)
 
     def repair_services(self, manager):
         self.cluster.settle(self._check_recovery, seconds_max=RECOVERY_SECONDS)
@@ -149,7 +177,8 @@ class Site(Feature):
         self.cluster.require(manager, f"{_UPDATE} {options} site")
 
     def check_recovery(self, manager):
-        return () if self._withdrawn else self._check_recovery(self.cluster, manager)
+        can_run = self._can_run(self.cluster.hosts.values())
+        return self._check_recovery(self.cluster, manager) if can_run else ()
 
     def _check_recovery(self, cluster, _manager):
         """Whatever has become of its updates, a version that has served returns by itself."""
