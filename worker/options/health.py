@@ -5,6 +5,9 @@ HEALTHY. After `retries` failed checks in a row it is UNHEALTHY; failures in the
 count as long as no check has succeeded. The pause between two checks counts from the end of the
 earlier one. In the start period, until the first success, the pause is the start interval.
 
+Swarm can add *early* checks between these, until the first success. Their failures do not count,
+and they move a regular check only if they are still running when it is due.
+
 Source: Docker's Dockerfile reference, HEALTHCHECK (30 s, 30 s, 3, 0 s, 5 s).
 """
 
@@ -21,6 +24,8 @@ TIMEOUT_SECONDS = 30.0
 RESULTS_KEPT = 5
 RETRIES = 3
 START_INTERVAL_SECONDS = 5.0
+EARLY_SECONDS_MIN, EARLY_SECONDS_MAX = 1.0, 5.0
+"""The pause before an early check: a tenth of the container's age, within these bounds."""
 
 
 class Health(Enum):
@@ -81,8 +86,8 @@ class HealthMonitor:
     `next_check_at` is None while a check is running. The result is reported by `finished`.
     """
 
-    def __init__(self, config: HealthConfig, now: float) -> None:
-        """Begin in the state STARTING; the first check is one interval after `now`."""
+    def __init__(self, config: HealthConfig, now: float, *, checks_early: bool = False) -> None:
+        """Begin in the state STARTING; the first regular check is one interval after `now`."""
         self.argv = command_of(config)
         assert self.argv
         self.timeout_seconds = _seconds(config.timeout_ns, TIMEOUT_SECONDS)
@@ -92,8 +97,10 @@ class HealthMonitor:
         self._start_interval = _seconds(config.start_interval_ns, START_INTERVAL_SECONDS)
         self._retries = config.retries or RETRIES
         self._start_period_end = now + config.start_period_ns / NANOSECONDS
-        self._began_at = now
-        self.next_check_at: float | None = now + self._pause(now)
+        self._checks_early = checks_early
+        self._started_at = self._began_at = now
+        self._regular_at = now + self._pause(now)
+        self.next_check_at: float | None = self._find_next_time(now)
 
     def begin(self, now: float) -> None:
         """Record that a check has begun."""
@@ -107,16 +114,36 @@ class HealthMonitor:
         if is_success:
             self.health = Health.HEALTHY
             self.failing_streak = 0
-        elif self.health is not Health.STARTING or self._began_at >= self._start_period_end:
+        elif self._counts_failure():
             self.failing_streak += 1
             if self.failing_streak >= self._retries:
                 self.health = Health.UNHEALTHY
-        self.next_check_at = now + self._pause(now)
+        self._schedule(now)
 
     def skipped(self, now: float) -> None:
         """Schedule the next check after one that the node could not run."""
         assert self.next_check_at is None
-        self.next_check_at = now + self._pause(now)
+        self._schedule(now)
+
+    def _was_early(self) -> bool:
+        is_starting = self._checks_early and self.health is Health.STARTING
+        return is_starting and self._began_at < self._regular_at
+
+    def _counts_failure(self) -> bool:
+        if self.health is not Health.STARTING:
+            return True
+        return self._began_at >= self._start_period_end and not self._was_early()
+
+    def _schedule(self, now: float) -> None:
+        if not self._was_early():
+            self._regular_at = now + self._pause(now)
+        self.next_check_at = self._find_next_time(now)
+
+    def _find_next_time(self, now: float) -> float:
+        if not self._checks_early or self.health is not Health.STARTING:
+            return self._regular_at
+        pause = min(max((now - self._started_at) / 10, EARLY_SECONDS_MIN), EARLY_SECONDS_MAX)
+        return min(now + pause, max(self._regular_at, now))
 
     def _pause(self, now: float) -> float:
         is_within_start = self.health is Health.STARTING and now < self._start_period_end

@@ -40,10 +40,12 @@ from proto.objects import (
     Mount,
     Platform,
     ResourceRequirements,
+    ServiceSpec,
     StandaloneSpec,
     Task,
     TaskSpec,
 )
+from proto.routing.routes import route_labels
 from proto.services.choices import KEEP_VOLUMES
 from worker.api import Assignment
 from worker.images.api import Image, ImageConfig
@@ -101,6 +103,7 @@ __all__ = [
     "env_of",
     "full_name",
     "hosts_of",
+    "is_checked_early",
     "labels_of",
     "limits_of",
     "log_of",
@@ -238,6 +241,11 @@ def labels_of(
         **{_SWARM_LABEL_PREFIX + key: value for key, value in swarm.items()},
         PREPARED_LABEL: prepared_label(prepared),
     }
+
+
+def is_checked_early(spec: ServiceSpec) -> bool:
+    """Tell whether a service is routed or has Compose's meaning, which sets `KEEP_VOLUMES`."""
+    return bool(route_labels(spec.labels)) or KEEP_VOLUMES in spec.task.container.labels
 
 
 def prepared_of(

@@ -42,7 +42,7 @@ from worker.api import Assignment
 from worker.images.api import ImageConfig
 from worker.options.health import Health, HealthMonitor, HealthResult, with_result
 from worker.runtime.api import ContainerState, ExitStatus
-from worker.task.container import node_network_of, prepared_of
+from worker.task.container import is_checked_early, node_network_of, prepared_of
 from worker.task.events import (
     Assigned,
     CancelPrepare,
@@ -733,7 +733,9 @@ class TaskMachine:
     def _monitor(self, now: float) -> HealthMonitor | None:
         assert self.prepared is not None
         config = self.prepared.healthcheck
-        return None if config is None else HealthMonitor(config, now)
+        # An adopted task that is running has passed its check before.
+        is_early = self.status.state < TaskState.RUNNING and is_checked_early(self.assignment.spec)
+        return None if config is None else HealthMonitor(config, now, checks_early=is_early)
 
     def _next_check(self) -> float | None:
         if self._health is None or self.phase not in {
