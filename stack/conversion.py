@@ -31,6 +31,7 @@ from stack.keys import CHOICE_KEYS
 from stack.loading import Manifest
 from stack.names import DEFAULT_NETWORK as DEFAULT_NETWORK  # noqa: PLC0414 -- exported
 from stack.names import undefined, undefined_names
+from stack.order import ROLLBACK, UPDATE, choose_orders
 from stack.ports import common_address
 from stack.references import is_variable_secret, name_variable_secret
 from stack.securityoptions import has_no_new_privileges
@@ -211,7 +212,7 @@ class Conversion:
                 "Name": logging.get("driver", ""),
                 "Options": logging.get("options", {}),
             }
-        return _compact(
+        spec: Body = _compact(
             {
                 "Name": self.scoped(name),
                 "Labels": labels,
@@ -225,6 +226,8 @@ class Conversion:
                 "RollbackConfig": _change(deploy.get("rollback_config")),
             }
         )
+        choose_orders(spec, [key for key in (UPDATE, ROLLBACK) if spec.get(key, {}).get("Order")])
+        return spec
 
     def _container(
         self, service: dict[str, Any], identifiers: Mapping[str, Mapping[str, str]]

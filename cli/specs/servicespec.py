@@ -50,6 +50,7 @@ from proto.services.choices import (
 from proto.services.dependencies import DEPENDS_ON
 from proto.services.updatesteps import UPDATE_STEPS
 from stack.capabilities import effective_capabilities
+from stack.order import ROLLBACK, UPDATE, choose_orders
 from stack.ports import Port, common_address
 
 Spec: TypeAlias = dict[str, Any]
@@ -177,6 +178,12 @@ def apply_policies(spec: Spec, flags: Flags) -> None:
             parent[path[-1]] = {**(parent.get(path[-1]) or defaults), **given}
 
 
+def apply_default_orders(spec: Spec, flags: Flags, former: Spec | None = None) -> None:
+    """Choose the orders that no flag names. The spec has to be complete otherwise."""
+    policies = {"update-order": UPDATE, "rollback-order": ROLLBACK}
+    choose_orders(spec, [policy for flag, policy in policies.items() if flag in flags], former)
+
+
 def health_command(command: str) -> list[str]:
     """Return the test of a health check. With an empty command, the image's test applies."""
     return ["CMD-SHELL", command] if command else []
@@ -291,6 +298,7 @@ def create_spec(
     spec["EndpointSpec"] |= given({"Ports": [port.engine() for port in published]})
     if address := _address_of(published):
         spec["Labels"] = {**spec["Labels"], PUBLISH_ADDRESS.label: address}
+    apply_default_orders(spec, flags)
     return spec
 
 

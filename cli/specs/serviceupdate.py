@@ -26,6 +26,7 @@ from cli.specs.servicespec import (
     References,
     Spec,
     apply_choices,
+    apply_default_orders,
     apply_policies,
     apply_scalars,
     at,
@@ -80,6 +81,7 @@ def update_spec(spec: Spec, flags: Flags, references: References) -> Spec:
         new["TaskTemplate"]["LogDriver"] = log_driver(flags, driver.get("Name", ""))
     if flags.is_on("force"):
         new["TaskTemplate"]["ForceUpdate"] = new["TaskTemplate"].get("ForceUpdate", 0) + 1
+    apply_default_orders(new, flags, spec)
     return new
 
 

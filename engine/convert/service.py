@@ -178,7 +178,11 @@ def _job_status(service: Service) -> Json:
 
 def _filled(spec: ServiceSpec) -> ServiceSpec:
     """Add the defaults that `insertDefaults` adds. Source: swarmkit `api/defaults/service.go`."""
-    default = UpdateConfig(order="start-first" if starts_first(spec, None) else "stop-first")
+
+    def default(*, is_rollback: bool) -> UpdateConfig:
+        is_first = starts_first(spec, None, is_rollback=is_rollback)
+        return UpdateConfig(order="start-first" if is_first else "stop-first")
+
     container = spec.task.container
     if container.stop_grace_period_ns is None:
         container = msgspec.structs.replace(
@@ -187,8 +191,8 @@ def _filled(spec: ServiceSpec) -> ServiceSpec:
     return msgspec.structs.replace(
         spec,
         task=msgspec.structs.replace(spec.task, container=container),
-        update=spec.update or default,
-        rollback=spec.rollback or default,
+        update=spec.update or default(is_rollback=False),
+        rollback=spec.rollback or default(is_rollback=True),
     )
 
 

@@ -6,6 +6,7 @@ from manager.orchestrator.draft import Draft
 from manager.proxy.overlap import starts_first
 from proto.objects import NANOSECONDS, Service, Task, UpdateConfig
 from proto.services.choices import MAX_ERROR_RISE, VOLUME_WRITERS, has_canary
+from proto.services.defaultorder import has_default_order
 from proto.services.updatesteps import UpdateStep, update_steps
 from scheduler import must_be_replaced
 from scheduler.filters import names_replicated_driver
@@ -53,7 +54,15 @@ def is_start_first(service: Service) -> bool:
 
     If both would write to a volume that only one may have, it does not, whatever the settings say.
     """
-    return starts_first(service.spec, _get_given_config(service)) and not has_lone_volume(service)
+    config = _get_given_config(service)
+    is_chosen = starts_first(service.spec, config, is_rollback=is_rollback(service))
+    return is_chosen and not has_lone_volume(service)
+
+
+def overlaps_only_with_room(service: Service) -> bool:
+    """Tell whether start-first is only the client's default, for which no update waits."""
+    is_default = has_default_order(service.spec.labels, is_rollback=is_rollback(service))
+    return is_default and is_start_first(service)
 
 
 def has_lone_volume(service: Service) -> bool:

@@ -2,6 +2,7 @@
 
 With Docker's default order, stop-first, a service with one replica answers no requests during an
 update. So a routed service without update settings overlaps its tasks, where that is harmless.
+So does one for which the client has chosen that order (`stack.order`).
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ from __future__ import annotations
 from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import ReplicatedMode, Resources, ServiceSpec, UpdateConfig
 from proto.routing.routes import route_labels
+from proto.services.defaultorder import has_default_order
 
 
 def _has_writable_mount(spec: ServiceSpec) -> bool:
@@ -17,17 +19,22 @@ def _has_writable_mount(spec: ServiceSpec) -> bool:
     )
 
 
-def starts_first(spec: ServiceSpec, config: UpdateConfig | None) -> bool:
+def starts_first(
+    spec: ServiceSpec, config: UpdateConfig | None, *, is_rollback: bool = False
+) -> bool:
     """Tell whether a service's order is start-first, given its update or rollback settings."""
-    if config is not None:
-        return config.order == "start-first"
+    if config is not None and config.order != "start-first":
+        return False
+    is_default = has_default_order(spec.labels, is_rollback=is_rollback)
+    if config is not None and not is_default:
+        return True
     task = spec.task
     return (
         bool(route_labels(spec.labels))
         # Two tasks could write to the same files, or need the same address or capacity.
         and not _has_writable_mount(spec)
         and not any(has_fixed_address(place.driver_options) for place in task.networks)
-        and task.resources.reservations == Resources()
+        and (is_default or task.resources.reservations == Resources())
     )
 
 

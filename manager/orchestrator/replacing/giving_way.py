@@ -4,7 +4,7 @@ With start-first a new task starts while the old one still runs. That is impossi
 same port of the only node that is left for them, if that node may have no more tasks of the
 service, or if it has the data of both and no room for two. Then this one task is replaced as with
 stop-first, instead of waiting for ever. Otherwise no task gives way for want of CPUs or memory,
-since there may be enough in a moment.
+since there may be enough in a moment, unless start-first is only the client's default.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from manager.orchestrator.replacing.procedure import (
 )
 from manager.orchestrator.replacing.serving import is_preflight
 from manager.orchestrator.replacing.table import Method, Phase
+from manager.orchestrator.rollout import overlaps_only_with_room
 from proto.aliases import module_getattr
 from proto.objects import StopReason, Task
 from proto.services.causes import (
@@ -59,12 +60,13 @@ def give_way(draft: Draft, task: Task, group: TaskGroup, usage: Usage) -> None:
         return  # The old task was not counted.
     if task.moved_from:
         return  # The old task only moves, and stays where it is if that is not possible.
+    needs_room = draft.service is not None and overlaps_only_with_room(draft.service)
     for old in draft.rows(slot_of(task)):
         if old.status.state is not TaskState.RUNNING or not is_wanted(old):
             continue
         ports = set(needs_of(draft.spec_of(old)).host_ports).intersection(group.host_ports)
         has_data_here = task.home == old.node_id and is_bound(group.spec)
-        if not (ports or has_data_here or group.spec.placement.max_replicas_per_node):
+        if not (ports or has_data_here or needs_room or group.spec.placement.max_replicas_per_node):
             continue
         usage.apply(old, None)
         alone = msgspec.structs.replace(group, task_ids=(task.id,))

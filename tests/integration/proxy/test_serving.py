@@ -18,7 +18,7 @@ def _deploy(lab, version, name="web", migration="true", **more):
         "depends_on": {"migrate": {"condition": "service_completed_successfully"}},
         "deploy": {
             "labels": {"swarm.route": "serving.test:80"},
-            "update_config": {"monitor": "1s"},
+            "update_config": {"monitor": "1s", "order": "stop-first"},
         },
     }
     migrate = {"image": "web:1", "restart": "no", "entrypoint": [migration]}

@@ -35,3 +35,43 @@ def test_routed_and_compose_services_are_checked_early(lone):
     assert list_replicas() == ["1/1", "1/1", "0/1"]
     lone.wait(30)
     assert list_replicas() == ["1/1"] * 3
+
+
+def count_most_tasks(cluster, command):
+    """Run a command that replaces the task of `web`; return the most that ran at once."""
+    cluster.wait(10)
+    before, counts = cluster.list_running("web"), set()
+    cluster.require("n1", command)
+    for _ in range(300):
+        cluster.wait(0.05)
+        counts.add(len(cluster.list_running("web")))
+    (after,) = cluster.list_running("web")
+    assert [after] != before
+    return max(counts)
+
+
+@pytest.mark.parametrize(
+    ("created", "updated", "overlaps"),
+    [
+        ("--update-failure-action rollback", "", True),
+        ("", "--update-delay 1s", True),
+        ("--reserve-memory 16M", "", True),
+        ("--update-delay 1s", "--reserve-memory 16M", True),
+        ("--reserve-cpu MOST", "", False),
+        ("--reserve-cpu MOST --update-delay 1s", "", False),
+        ("--reserve-cpu MOST --mode global", "", False),
+        ("--update-order stop-first", "--update-delay 1s", False),
+        ("--update-delay 1s", "--update-order stop-first", False),
+        ("--update-delay 1s", "--mount-add source=files,target=/files", False),
+    ],
+)
+def test_routed_service_starts_first_where_it_can(lone, created, updated, overlaps):
+    """Where two tasks do not fit, the update still completes."""
+    cpus = int(lone.require("n1", "node inspect -f {{.Description.Resources.NanoCPUs}} n1")) / 1e9
+    options = created.replace("MOST", f"{cpus * 0.6:g}")
+    lone.require("n1", f"{_CREATE} web --route a.test:80 {options} web:1")
+    command = f"service update -d --no-resolve-image --image web:2 {updated} web"
+    assert count_most_tasks(lone, command) == (2 if overlaps else 1)
+    state = lone.require("n1", "service inspect -f {{.UpdateStatus.State}} web")
+    assert state.strip() == "completed"
+    assert count_most_tasks(lone, "service rollback -d web") <= (1 if "MOST" in created else 2)

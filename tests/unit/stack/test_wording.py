@@ -34,12 +34,15 @@ def test_keys_and_units_are_those_of_the_file():
         resources: {limits: {cpus: '0.5', memory: 512M}, reservations: {cpus: '10'}}}"""
     assert plan(before, after) == [
         'command.1: "fast" becomes "slow"',
+        'deploy.labels.default.swarm.rollback-order: "start-first" is added',
+        'deploy.labels.default.swarm.update-order: "start-first" is added',
         'deploy.labels.swarm.route: "a.test:80" is added',
         "deploy.replicas: 1 becomes 3",
         "deploy.resources.limits.cpus: 0.5 is added",
         "deploy.resources.limits.memory: 512M is added",
         "deploy.resources.reservations.cpus: 10 is added",
         "deploy.update_config.delay: 2s is added",
+        'deploy.update_config.order: "start-first" is added',
         "deploy.update_config.parallelism: 1 is added",
         'environment.GONE: "" is removed',
         'environment.TITLE: "Morning" becomes "a=b"',
