@@ -124,6 +124,8 @@ UNCONFIRMED_LEVEL = 19
 """From this level on a restored cluster asks its nodes whether they still have their volumes."""
 FORMER_TARGETS_LEVEL = 20
 """From this level on a cluster remembers the keys of the backup targets that it has left."""
+NO_REUSE_LEVEL = 20
+"""From this level on managers and proxies know the route option `no-reuse`."""
 CAUSES_LEVEL = 20
 """From this level on rows have typed causes beside their messages."""
 STAND_IN_LEVEL = 20

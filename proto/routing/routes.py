@@ -77,6 +77,7 @@ class RouteOptions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
         headers: to be set in responses, each as `parse_header` takes it.
         forward_auth: the service that admits requests, as `parse_auth_address` takes it.
         maintenance_page: the name of a config with the HTML for the proxy's 503.
+        avoids_reuse: whether each request gets a new connection to its task.
     """
 
     is_sticky: bool = False
@@ -96,6 +97,7 @@ class RouteOptions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     headers: tuple[str, ...] = ()
     forward_auth: str = ""
     maintenance_page: str = ""
+    avoids_reuse: bool = False
 
     @property
     def shapes_responses(self) -> bool:
@@ -451,6 +453,7 @@ def _secret(what: str, text: str, kind: str = "secret") -> str:
 _OPTIONS: Mapping[str, tuple[str, Callable[[str, str], object]]] = {
     "sticky": ("is_sticky", _flag),
     "timeout": ("timeout_seconds", _timeout),
+    "no-reuse": ("avoids_reuse", _flag),
     "rate": ("rate", _rate),
     "auth": ("auth", _secret),
     "cert": ("certificate", _secret),

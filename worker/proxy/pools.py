@@ -32,8 +32,9 @@ def is_pooled(item: TargetRoute, config: ProxyConfig) -> bool:
     """Tell whether a route's reads go through its pool."""
     options = item.route.options
     return not (
+        options.avoids_reuse
         # HAProxy does not log an attempt that it repeats.
-        config.has_access_log
+        or config.has_access_log
         # The service may replace the credentials, so that the fallback could not ask it again.
         or options.forward_auth
         or (options.timeout_seconds or TIMEOUT_SECONDS_DEFAULT) < _SHORT_TIMEOUT_SECONDS

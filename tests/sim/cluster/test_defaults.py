@@ -75,3 +75,31 @@ def test_routed_service_starts_first_where_it_can(lone, created, updated, overla
     state = lone.require("n1", "service inspect -f {{.UpdateStatus.State}} web")
     assert state.strip() == "completed"
     assert count_most_tasks(lone, "service rollback -d web") <= (1 if "MOST" in created else 2)
+
+
+def test_reuse_of_connections_is_turned_off_and_on(lone):
+    """The option works with any timeout, and a short timeout still has that effect."""
+    lone.require("n1", f"{_CREATE} web web:1")
+    for options, is_reused in (
+        *(("", True), (",no-reuse,timeout=5m", False)),
+        *((",no-reuse=false", True), (",timeout=29s", False)),
+    ):
+        lone.require("n1", f"service update -d --route-add a.test:80{options} web")
+        lone.wait(5)
+        (proxy,) = lone.features["route"].edge.list_proxies().values()
+        read, write = (proxy.answer("a.test", is_read=is_read) for is_read in (True, False))
+        assert (read.status, read.backend is not write.backend) == (200, is_reused)
+
+
+def test_no_reuse_needs_every_node_to_know_it():
+    """An older proxy would go on reusing connections without a word."""
+    with open_cluster(1) as cluster:
+        tell = Player(cluster).perform
+        tell("cluster 1 1 upgrade")
+        for name in ("n1", "n2"):
+            outcome = cluster.run("n1", f"{_CREATE} web --route a.test:80,no-reuse web:1")
+            assert (outcome.code, "needs feature level 20" in outcome.errors) == (1, True)
+            tell(f"upgrade {name}")
+            tell(f"after 0 restart {name} for 1")
+            cluster.wait(60)
+        cluster.require("n1", f"{_CREATE} web --route a.test:80,no-reuse web:1")
