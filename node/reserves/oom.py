@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import signal
+from collections import deque
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -18,6 +19,7 @@ import structlog
 from node.reserves import policy, readings
 from node.reserves.policy import ContainerMemory, NodeMemory, Pressure
 from proto.errors import reason_of
+from proto.ids import ContainerID
 from worker.runtime import cgroups, procfs
 from worker.runtime.api import ContainerConfig
 from worker.runtime.directory import NODE_OOM, ContainerDirectory, stored_configs
@@ -40,6 +42,10 @@ class OomGuard:
         self._measured: dict[str, ContainerMemory] = {}
         self._marked: ContainerConfig | None = None
         self._exhausted_since: Pressure | None = None
+        # The last sample before memory became low, and the most recent ones from then on.
+        self._first_sample: list[ContainerMemory] = []
+        self._samples: deque[list[ContainerMemory]] = deque(maxlen=policy.SAMPLES_KEPT)
+        self._sample_at = 0.0
 
     def clear_marks(self) -> None:
         """Remove all marks, including those of a daemon that was killed."""
@@ -50,9 +56,11 @@ class OomGuard:
     def poll(self, node: NodeMemory, now: float) -> None:
         """Move the mark to the container at fault, and kill one that thrashes or fills a tmpfs."""
         containers = self._measure_containers() if node.is_low else []
-        culprit = policy.find_culprit(node, containers, prefers_expendable=False)
-        # A mark would also change what happens when a container reaches its own limit.
-        wanted = None if culprit is None or culprit.has_limit else self._configs[culprit.id]
+        grower = self._find_grower(node, containers, now)
+        culprit = policy.find_culprit(node, containers, prefers_expendable=False, grower=grower)
+        wanted = None
+        if culprit is not None and policy.needs_mark(node, containers, culprit, grower):
+            wanted = self._configs[culprit.id]
         if self._marked is not None and self._marked is not wanted:
             self._unmark(self._marked)
         self._marked = wanted
@@ -60,11 +68,28 @@ class OomGuard:
             self._mark(node, containers, culprit)
         before, self._measured = self._measured, {row.id: row for row in containers}
         has_thrashed = self._has_thrashed(node, now)
-        victim = policy.find_culprit(node, containers, prefers_expendable=True)
+        victim = policy.find_culprit(node, containers, prefers_expendable=True, grower=grower)
         if victim is not None and (
             has_thrashed or policy.is_filling_tmpfs(node, before.get(victim.id, victim), victim)
         ):
             self._kill(victim)
+
+    def _find_grower(
+        self, node: NodeMemory, containers: list[ContainerMemory], now: float
+    ) -> ContainerID | None:
+        """Take a sample if one is due, and compare the containers with the earlier ones."""
+        if now >= self._sample_at:
+            self._sample_at = now + policy.SAMPLE_SECONDS
+            sample = containers
+            if not node.is_low:
+                sample = self._measure_containers()
+                self._configs = {}
+                self._samples.clear()
+            if not self._samples:
+                self._first_sample = sample
+            self._samples.append(sample)
+        samples = [self._samples[0], self._first_sample] if self._samples else []
+        return policy.find_grower(node, containers, samples)
 
     def _find_directory(self, name: str) -> ContainerDirectory:
         return ContainerDirectory(self._containers_dir / name, self._containers_dir / name)
@@ -86,12 +111,15 @@ class OomGuard:
                     continue
                 held = readings.read_held_bytes(cgroup)
                 low = (cgroup / "memory.low").read_text().strip()
+                limit = (cgroup / "memory.max").read_text().strip()
                 containers.append(
                     ContainerMemory(
                         id=config.id,
                         held_bytes=held,
                         reserved_bytes=held if low == "max" else int(low),
-                        has_limit=(cgroup / "memory.max").read_text().strip() != "max",
+                        has_limit=limit != "max",
+                        limit_bytes=0 if limit == "max" else int(limit),
+                        has_volume=_writes_to_volume(config),
                         oom_score=config.oom_score_adj,
                         tmpfs_bytes=readings.read_tmpfs_bytes(cgroup),
                     )
@@ -144,6 +172,15 @@ class OomGuard:
         except OSError as error:
             log.warning("oom_not_recorded", container_id=victim.id, error=reason_of(error))
         procfs.send_signal(record.pid, record.pid_started, signal.SIGKILL)
+
+
+def _writes_to_volume(config: ContainerConfig) -> bool:
+    """A volume is mounted by its path, which unlike that of a bind mount is not in the spec."""
+    return any(
+        mount.type == "bind"
+        and not (mount.read_only or mount.options.source or mount.target.startswith("/dev/"))
+        for mount in config.mounts
+    )
 
 
 @contextlib.contextmanager

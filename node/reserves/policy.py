@@ -14,6 +14,11 @@ DAEMON_CACHE_BYTES = 64 << 20
 SERVERS_CACHE_BYTES = 24 << 20
 RESERVED_PIDS = 512
 THRASHING_SECONDS = 10.0
+SAMPLE_SECONDS = 60.0
+"""How often the containers' memory is remembered, to tell later which one has grown."""
+SAMPLES_KEPT = 10
+_NOTABLE_SHARE = 0.01
+"""Less of the machine's memory than this is no growth, and not worth a kill in another's place."""
 _STALLED_SHARE = 0.4
 _SCORE_MAX = 1000
 _SCORE_MARGIN = 100
@@ -50,7 +55,12 @@ class NodeMemory(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ContainerMemory(msgspec.Struct, frozen=True, kw_only=True):
-    """The memory that a running container holds, and its settings."""
+    """The memory that a running container holds, and its settings.
+
+    Attributes:
+        limit_bytes: 0 without a limit.
+        has_volume: whether it can write to a volume.
+    """
 
     id: ContainerID
     held_bytes: int
@@ -58,6 +68,8 @@ class ContainerMemory(msgspec.Struct, frozen=True, kw_only=True):
     has_limit: bool = False
     oom_score: int = 0
     tmpfs_bytes: int = 0
+    limit_bytes: int = 0
+    has_volume: bool = False
 
 
 class Pressure(msgspec.Struct, frozen=True):
@@ -84,13 +96,42 @@ def compute_pids_limit(kernel_limit: int, host_pids: int) -> int:
     return max(kernel_limit - host_pids - RESERVED_PIDS, kernel_limit // 2)
 
 
+def find_grower(
+    node: NodeMemory,
+    containers: Sequence[ContainerMemory],
+    samples: Sequence[Sequence[ContainerMemory]],
+) -> ContainerID | None:
+    """Return the container that has grown most since the first sample that shows any growth."""
+    for sample in samples:
+        before = {container.id: container.held_bytes for container in sample}
+        # A task that was killed and restarted only takes back what it had.
+        net = _sum_stateless(containers) - _sum_stateless(sample)
+        growth = {c.id: c.held_bytes - before.get(c.id, 0) for c in containers}
+        growth |= {c.id: min(growth[c.id], net) for c in containers if not c.has_volume}
+        if max(growth.values(), default=0) >= _NOTABLE_SHARE * node.total_bytes:
+            return max(growth, key=growth.__getitem__)
+    return None
+
+
+def _sum_stateless(containers: Sequence[ContainerMemory]) -> int:
+    return sum(container.held_bytes for container in containers if not container.has_volume)
+
+
+def _is_spared(container: ContainerMemory, grower: ContainerID | None) -> bool:
+    return container.has_volume and container.oom_score <= 0 and container.id != grower
+
+
 def find_culprit(
-    node: NodeMemory, containers: Sequence[ContainerMemory], *, prefers_expendable: bool
+    node: NodeMemory,
+    containers: Sequence[ContainerMemory],
+    *,
+    prefers_expendable: bool,
+    grower: ContainerID | None = None,
 ) -> ContainerMemory | None:
     """Return the container that is furthest above its reservation; None if the host holds more.
 
     With `prefers_expendable`, positive OOM scores count as they do in the kernel. Negative ones
-    always count.
+    always count. A container with a volume comes after the others, unless it is the `grower`.
     """
 
     def weigh(container: ContainerMemory) -> int:
@@ -99,7 +140,40 @@ def find_culprit(
         return excess + score * node.total_bytes // _SCORE_MAX
 
     host_bytes = max(node.held_bytes - sum(container.held_bytes for container in containers), 0)
-    return max((c for c in containers if weigh(c) > host_bytes), key=weigh, default=None)
+    culprit = max((c for c in containers if weigh(c) > host_bytes), key=weigh, default=None)
+    # Without a mark, the kernel would take the largest.
+    exposed = culprit or _find_largest(containers)
+    if exposed is None or exposed.held_bytes <= host_bytes or not _is_spared(exposed, grower):
+        return culprit
+    others = (
+        other
+        for other in containers
+        if not _is_spared(other, grower)
+        and other.oom_score >= 0
+        and other.held_bytes >= _NOTABLE_SHARE * node.total_bytes
+    )
+    return max(others, key=lambda other: (other.id == grower, weigh(other)), default=culprit)
+
+
+def _find_largest(containers: Sequence[ContainerMemory]) -> ContainerMemory | None:
+    return max(containers, key=lambda container: container.held_bytes, default=None)
+
+
+def needs_mark(
+    node: NodeMemory,
+    containers: Sequence[ContainerMemory],
+    culprit: ContainerMemory,
+    grower: ContainerID | None,
+) -> bool:
+    """Tell whether the kernel is to be directed to the culprit.
+
+    A mark also changes what happens when a container reaches its own limit. So one with a limit is
+    marked only to spare a volume's task, and if the node's memory would run out first.
+    """
+    if not culprit.has_limit:
+        return True
+    spared = (c for c in containers if c is not culprit and _is_spared(c, grower))
+    return any(spared) and culprit.limit_bytes - culprit.held_bytes > node.available_bytes
 
 
 def compute_oom_score(

@@ -1,5 +1,6 @@
 """A node's reserves, on directories that stand for cgroups; tests/long/vm has a real kernel."""
 
+import shutil
 import signal
 import subprocess
 
@@ -10,6 +11,9 @@ from node.host.limits import can_reserve_resources
 from node.reserves import gaps, policy, settings
 from node.reserves.oom import OomGuard
 from node.reserves.policy import ContainerMemory, NodeMemory
+from proto.objects import Mount
+from worker.images.api import ImageConfig
+from worker.options.mounts import VolumePath, container_mount, planned_of
 from worker.runtime import helpers, procfs
 from worker.runtime.api import ContainerConfig, ContainerLimits
 from worker.runtime.directory import ContainerDirectory, ProcessRecord
@@ -53,6 +57,44 @@ def test_culprit(first, second, marked, killed):
         policy.find_culprit(node(), [first, second], prefers_expendable=p) for p in (False, True)
     ]
     assert [culprit and culprit.id for culprit in found] == [marked, killed]
+
+
+def database(held, **more):
+    """Return a container with a volume."""
+    return container("db", held, has_volume=True, **more)
+
+
+@pytest.mark.parametrize(
+    ("before", "now", "killed"),
+    [
+        ([database(600)], [database(600), container("new", 100)], "new"),
+        ([database(600), container("a", 99)], [database(600), container("a", 99)], "a"),
+        ([database(300), container("a", 99)], [database(600), container("a", 99)], "db"),
+        ([database(550), container("a", 99)], [database(600), container("again", 99)], "db"),
+        ([database(600)], [database(600, reserved_bytes=600 * MIB), container("new", 99)], "new"),
+        ([database(600)], [database(600), container("new", 100, oom_score=-500)], "db"),
+        ([database(600)], [database(600), container("new", 5)], "db"),
+        ([database(600)], [database(600, oom_score=900), container("new", 100)], "db"),
+        ([database(200)], [database(200), container("new", 100)], None),
+    ],
+    ids=[
+        *("arrival", "steady", "grows", "leaks-beside-restarts", "reserved"),
+        *("exempt", "tiny", "preview", "host"),
+    ],
+)
+def test_task_with_a_volume_is_killed_last_unless_it_grows(before, now, killed):
+    """The database is the largest container in each case."""
+    grower = policy.find_grower(node(), now, [before])
+    culprit = policy.find_culprit(node(), now, prefers_expendable=True, grower=grower)
+    assert (culprit and culprit.id) == killed
+
+
+@pytest.mark.parametrize(("limit", "is_marked"), [(105, False), (200, True)])
+def test_container_with_a_limit_is_marked_to_spare_a_volume(limit, is_marked):
+    """But not if it would reach its own limit first, where the mark would kill all of it."""
+    web = container("web", 100, has_limit=True, limit_bytes=limit * MIB)
+    assert policy.needs_mark(node(), [database(600), web], web, None) == is_marked
+    assert not policy.needs_mark(node(), [container("other", 600), web], web, None)
 
 
 def test_score_outweighs_a_larger_container():
@@ -162,6 +204,32 @@ def write_config(root, limit):
 def create_guard(root):
     """Return the guard of a new daemon."""
     return OomGuard(root / "containers", "/swarm", root, root)
+
+
+@pytest.mark.parametrize(
+    ("kind", "before", "is_spared"),
+    [("volume", 800, True), ("volume", 300, False), ("bind", 800, False)],
+)
+@pytest.mark.usefixtures("process")
+def test_guard_knows_volumes_and_earlier_use(tmp_path, kind, before, is_spared):
+    """The sample is from the time when memory was not low yet."""
+    mount = Mount(type=kind, source="/data" if kind == "bind" else "data", target="/data")
+    volume = VolumePath(path="/volumes/data", record="")
+    (planned,) = planned_of([mount], ImageConfig(), "a")
+    mounts = (container_mount(planned, volume),)
+    for name, own in (("a", mounts), ("b", ())):
+        config = ContainerConfig(id=name, name=name, argv=("sleep",), layers=(), mounts=own)
+        text = msgspec.json.encode(config).decode()
+        write_files(tmp_path, {f"containers/{name}/container.json": text})
+    shutil.copy(tmp_path / "containers/a/process.json", tmp_path / "containers/b")
+    shutil.copytree(tmp_path / "swarm/a", tmp_path / "swarm/b")
+    guard = create_guard(tmp_path)
+    for now, (available, held) in enumerate(((500, before), (10, 800))):
+        write_files(tmp_path, {"swarm/a/memory.stat": f"anon {held * MIB}"})
+        write_files(tmp_path, {"swarm/b/memory.stat": f"anon {50 * MIB}"})
+        guard.poll(node(available), now)
+    marks = [int((tmp_path / f"swarm/{name}/memory.oom.group").read_text()) for name in "ab"]
+    assert marks == ([0, 1] if is_spared else [1, 0])
 
 
 @pytest.mark.parametrize("end", ["relief", "restart", "limit"])
