@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING
 import structlog
 
 from manager.certificates import hosts as certificates
-from manager.certificates import privateca, upkeep
+from manager.certificates import privateca, selfcheck, upkeep
 from manager.certificates.hosts import Source, managed, sources_of
 from manager.certificates.settings import acme_account, issuer_settings, private_ca
-from manager.controllers.certificates import messages
+from manager.controllers.certificates import messages, probe
 from manager.controllers.certificates.child import run_job
 from manager.controllers.certificates.messages import Failed, Job, Ordered
 from manager.controllers.certificates.outcomes import ERROR_CHARACTERS_MAX, record
@@ -40,6 +40,8 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 JOBS_MAX = 4
 """How many child processes run at once."""
+SELF_CHECKS_MAX = 3
+"""How many run at once; each may occupy a thread for a DNS lookup."""
 ISSUED_AT_ONCE = 100
 IDLE_SECONDS = 60.0
 RETRY_SECONDS = 1.0
@@ -73,11 +75,17 @@ class CertificateKeeper:
             runs_max=JOBS_MAX,
             on_finish=self._loop.wake,
         )
+        self._names: dict[str, selfcheck.NameHistory] = {}
+        self._self_checks = WorkQueue(
+            self._check_name,
+            Retry("self_check_not_stored", UNSTORED_SECONDS),
+            runs_max=SELF_CHECKS_MAX,
+        )
 
     async def run(self) -> None:
         """Work until cancelled, which also ends the child processes."""
         watch = self._store.watch(*table.KINDS, *certificates.KINDS, WebSettings)
-        await until_first(self._loop.run(watch), self._jobs.run())
+        await until_first(self._loop.run(watch), self._jobs.run(), self._self_checks.run())
 
     def _note_events(self, events: Sequence[Event]) -> bool:
         """Drop the route table if events outdate it; tell whether they call for a pass."""
@@ -96,7 +104,23 @@ class CertificateKeeper:
         # The others follow the agenda, which has renewals first.
         names = sorted(jobs, key=lambda name: name not in self._jobs)
         self._jobs.set_keys(dict.fromkeys(names[:JOBS_MAX]))
+        failing = selfcheck.list_failing_hosts(self._store.view(), self._sources)
+        self._names = {host: self._names.get(host) or selfcheck.NameHistory() for host in failing}
+        self._self_checks.set_keys(dict.fromkeys(failing))
         return seconds
+
+    async def _check_name(self, host: str) -> Result:
+        """End the backoff of a host whose name has begun to lead to the cluster."""
+        leads_here = await probe.leads_here(host, certificates.acme_thumbprint(self._store.view()))
+        row, history = managed(self._store.view(), ACME, host), self._names.get(host)
+        now = self._clock.monotonic()
+        if row is None or history is None:
+            return selfcheck.SELF_CHECK_SECONDS
+        if history.is_order_due(row.retry, now, leads_here=leads_here):
+            await self._store.update(partial(selfcheck.end_backoff, host=host))
+            history.record_order(now)
+            log.info("name_reached_cluster", host=host)
+        return selfcheck.SELF_CHECK_SECONDS
 
     async def _update_rows(self) -> Mapping[str, Source]:
         """Do all that needs no ACME server."""

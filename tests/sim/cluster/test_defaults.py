@@ -3,8 +3,10 @@
 import json
 
 import pytest
+from aiohttp import web
 
 from .cluster import open_cluster
+from .models.web import serve_http
 from .play import Player
 
 _CREATE = "service create -d --no-resolve-image --name"
@@ -103,3 +105,35 @@ def test_no_reuse_needs_every_node_to_know_it():
             tell(f"after 0 restart {name} for 1")
             cluster.wait(60)
         cluster.require("n1", f"{_CREATE} web --route a.test:80,no-reuse web:1")
+
+
+@pytest.mark.parametrize("case", ["moved", "new-leader", "cdn", "split-dns"])
+def test_certificate_is_ordered_once_its_name_leads_here(lone, case):
+    """A self-check that always fails, or always passes, leaves the schedule as it is."""
+    route, host, address = lone.features["route"], "moved.example.com", "198.51.100.80"
+    (proxy,) = route.edge.list_proxies().values()
+    is_here = case == "split-dns"
+
+    def respond(request, _body):
+        return web.Response(text=proxy.answer(host, request.path, is_tls=False).text * is_here)
+
+    def count_orders():
+        return sum(order.host == host for order in route._authority.orders)
+
+    serve_http(lone, address, respond)
+    lone.loop.network.names[host] = address
+    route.perform(["acme", "misses", "700"])
+    lone.require("n1", f"{_CREATE} web --route {host}:80 web:1")
+    lone.wait(710)
+    assert count_orders() == 4  # The next one is due after 2,430 s.
+    is_here = case != "cdn"
+    if case == "new-leader":
+        Player(lone).perform("after 0 restart n1 for 1")
+    lone.wait(120)
+    is_early = case in {"moved", "new-leader"}
+    assert count_orders() == 4 + is_early
+    (row,) = [line for line in lone.require("n1", "certificate ls").splitlines() if host in line]
+    assert ("valid" in row.split()) == is_early
+    if case == "cdn":
+        lone.wait(1700)
+        assert count_orders() == 5

@@ -251,3 +251,13 @@ async def acme(cluster, pebble):
             await http.TCPSite(runner, "127.0.0.1", port, ssl_context=tls).start()
         stack.push_async_callback(cluster.stop)
         yield found
+
+
+@pytest.fixture(autouse=True)
+def no_public_dns(monkeypatch):
+    """The leader's self-checks must not look the tests' names up on the internet."""
+
+    async def resolve(_host):
+        return []
+
+    monkeypatch.setattr("manager.controllers.certificates.probe._resolve", resolve)
