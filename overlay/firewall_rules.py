@@ -22,7 +22,7 @@ ports, because it belongs to the manager and is there before the bridge is.
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 import msgspec
 
@@ -46,12 +46,14 @@ class Protected(msgspec.Struct, frozen=True, kw_only=True):
         members: IP addresses of the cluster's nodes.
         managers: address and port of what managers listen on, this one too.
         is_open_to_containers: whether containers may reach the ports as others may.
+        keeps_members: whether the members in the kernel stay, since not all are known yet.
     """
 
     ports: tuple[int, ...] = ()
     members: tuple[str, ...] = ()
     managers: tuple[tuple[str, int], ...] = ()
     is_open_to_containers: bool = False
+    keeps_members: bool = False
 
 
 def table_text(instance: Instance, protected: Protected) -> str:
@@ -101,6 +103,19 @@ def listed_ports(listing: str) -> tuple[int, ...]:
     return tuple(port for item in items for port in item.get("set", {}).get("elem", []))
 
 
+def has_chains(instance: Instance, listing: str) -> bool:
+    """Tell from the JSON of `list chains` whether our table is there."""
+    chains = (item.get("chain", {}) for item in msgspec.json.decode(listing)["nftables"])
+    return any(chain.get("table") == instance.ports_table for chain in chains)
+
+
+def read_members(instance: Instance, list_json: Callable[[str], str]) -> tuple[str, ...]:
+    """Read the addresses of the cluster's nodes from the table."""
+    commands = (f"list set inet {instance.ports_table} members{family}" for family in "46")
+    items = (item for text in commands for item in msgspec.json.decode(list_json(text))["nftables"])
+    return tuple(sorted(member for item in items for member in item.get("set", {}).get("elem", [])))
+
+
 def ports_of_others(own: Instance, listing: str) -> dict[int, Instance]:
     """Read from the JSON of `list sets` on which ports managers of other daemons here listen."""
     found: dict[int, Instance] = {}
@@ -126,7 +141,8 @@ def elements_text(instance: Instance, protected: Protected) -> str:
     }
     lines = []
     for name, elements in contents.items():
-        lines.append(f"flush set inet {instance.ports_table} {name}")
+        if not (protected.keeps_members and name in {"members4", "members6"}):
+            lines.append(f"flush set inet {instance.ports_table} {name}")
         if elements:
             lines.append(
                 f"add element inet {instance.ports_table} {name} {{ {', '.join(elements)} }}"

@@ -371,8 +371,9 @@ def _firewall(node: NodeReadings) -> Iterator[Check]:
         yield Check("firewall", "warning", what, f"Configure it to {remedy}.")
     for firewall, ports in sorted(node.blocked_ports.items()):
         what = (
-            f"The firewall ({firewall}) blocks TCP port {' and '.join(map(str, ports))}, so other "
-            "nodes cannot connect to this manager."
+            f"The firewall ({firewall}) blocks TCP port {' and '.join(map(str, ports))}, so new "
+            "nodes cannot join at this manager. Known nodes get through, unless a rule denies "
+            "them or host-firewall is off."
         )
         yield Check("firewall", "warning", what, _opening_remedy(firewall, ports))
     yield from web_port_checks(node.web_port, node.web_firewalls)

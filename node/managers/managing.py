@@ -272,6 +272,7 @@ class Managing:
         self._link.learn(manager.peers())
         await self._certificate.renew_ended()
         await manager.start()
+        self._protection.look_again()  # The nodes' addresses are known now.
         self._supervisor.start("store watch", lambda: self._watch(manager))
         if self.serve_tls is not None:
             self._supervisor.start("address", lambda: self._tell_address(identity, manager))

@@ -67,6 +67,8 @@ def protected_of(
             sorted((address, number) for name, number in managers for address in _addresses([name]))
         ),
         is_open_to_containers=is_open_to_containers,
+        # Until a restarted manager has read its state, the host's firewall would drop the workers.
+        keeps_members=bool(ports) and not nodes,
     )
 
 

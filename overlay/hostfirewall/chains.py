@@ -30,6 +30,9 @@ class Openings(msgspec.Struct, frozen=True):
         proxy_ports: the TCP ports of the node's HTTPS proxy; empty if it only leads the proxies to
             its tasks, and None while the cluster's proxy is off.
         volume_ports: the TCP port for the data of volumes, while the node sends or receives any.
+        manager_ports: the TCP ports of the node's manager, which are adjacent; empty on a worker,
+            and None while they are not known.
+        members: the IP addresses of the cluster's nodes, which may connect to these.
     """
 
     instance: Instance
@@ -38,6 +41,18 @@ class Openings(msgspec.Struct, frozen=True):
     user_bridges: tuple[str, ...] = ()
     proxy_ports: tuple[int, ...] | None = None
     volume_ports: tuple[int, ...] = ()
+    manager_ports: tuple[int, ...] | None = None
+    members: tuple[str, ...] = ()
+
+    def list_members(self, family: str) -> list[str]:
+        """Return the addresses of "ip" or "ip6" that may connect to the manager's ports."""
+        members = self.members if self.manager_ports else ()
+        return [address for address in members if (":" in address) == (family == "ip6")]
+
+    def format_manager_ports(self, separator: str) -> str:
+        """Write the manager's ports as a range."""
+        ports = self.manager_ports or ()
+        return separator.join(map(str, sorted({min(ports), max(ports)})))
 
     @property
     def bridges(self) -> tuple[str, ...]:
@@ -122,7 +137,10 @@ class BaseChain(msgspec.Struct, frozen=True):
         return found
 
     def blocks_tcp(self, port: int) -> bool:
-        """Tell whether no other machine can connect to a port; False if that is not certain."""
+        """Tell whether no other machine can connect to a port; False if that is not certain.
+
+        Swarm's rules for known nodes do not count, since a new node cannot join through them.
+        """
         seen, pending = {self.name}, [self.name]
         while pending:
             for rule in self.rules.get(pending.pop(), ()):

@@ -2,7 +2,8 @@
 
 firewalld accepts connections with a translated destination by itself, which covers published ports.
 The zone lets containers out, as dockerd's zone does. The policy opens the data-path ports, on which
-`underlay_rules` admits only the cluster's nodes. Source: firewalld.zone(5), firewalld.policy(5).
+`underlay_rules` admits only the cluster's nodes. A second one opens a manager's ports to these.
+Source: firewalld.zone(5), firewalld.policy(5).
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from collections.abc import Iterable
 from overlay.hostfirewall.chains import Openings
 from overlay.instance import Instance
 
+MEMBERS_POLICY = "swarmd-to"
 _HEADER = '<?xml version="1.0" encoding="utf-8"?>\n'
 _INTERFACE = re.compile(r"<interface\s+name=[\"']([^\"']*)")
 
@@ -25,6 +27,26 @@ def zone_file(instance: Instance) -> str:
 def policy_file(instance: Instance) -> str:
     """Return the policy's path. Its name has at most 18 characters, and is not that of a zone."""
     return f"policies/{instance.table}.xml".replace("swarm", "swarmd-in", 1)
+
+
+def members_file(instance: Instance) -> str:
+    """Return the path of the policy for the manager's ports."""
+    return f"policies/{instance.table}.xml".replace("swarm", MEMBERS_POLICY, 1)
+
+
+def members_policy(openings: Openings) -> str:
+    """Return that policy. With a positive priority it follows the zones and their denials."""
+    rules = "".join(
+        f'  <rule family="{name}"><source address="{address}"/>'
+        f'<port port="{openings.format_manager_ports("-")}" protocol="tcp"/><accept/></rule>\n'
+        for family, name in (("ip", "ipv4"), ("ip6", "ipv6"))
+        for address in openings.list_members(family)
+    )
+    return (
+        f'{_HEADER}<policy target="CONTINUE" priority="32000">\n'
+        "  <description>Nodes of Swarm. swarmd writes this file.</description>\n"
+        f'  <ingress-zone name="ANY"/>\n  <egress-zone name="HOST"/>\n{rules}</policy>\n'
+    )
 
 
 def unbound(openings: Openings, other_zones: Iterable[str]) -> list[str]:

@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from overlay import underlay_rules
+from overlay import firewall_rules, underlay_rules
 from overlay.conntrack import NETLINK_NETFILTER
 from overlay.hostfirewall import firewalld, iptables, nftables
 from overlay.hostfirewall.chains import BaseChain, Openings, names_link, names_user_bridge
@@ -122,22 +122,46 @@ class FirewallOpenings:
         port = underlay_rules.port_of(self._instance, found.listing)
         port = port if self._instance.has_peers else None
         notes = Table("inet", self._instance.replication_table).notes()
+        manager_ports, members = self._read_members(nft, found.listing)
         openings = Openings(
             *(self._instance, port, links, self._user_bridges, self._proxy_ports()),
             volume_ports=tuple(int(note.split()[1]) for note in notes),
+            manager_ports=manager_ports,
+            members=members,
         )
 
         def changes_of(head: nftables.ChainHead) -> str:
             return nftables.changes(head, nftables.read_chain(head, nft.list_json), openings)
 
         for program, table in found.tables.items():
-            changes = partial(iptables.changes, table, openings)
+            changes = partial(iptables.changes, table, openings, _family_of(program))
             self._change(program, changes, partial(_restore, program))
         for head in found.heads:
             self._change(head.path, partial(changes_of, head), nft.run)
         if found.of_firewalld and (is_retry or "firewalld" not in self._failures):
             with self._reporting("firewalld"):
-                self._configure_firewalld(openings)
+                is_needed = self._needs_members_policy(nft, found, openings)
+                self._configure_firewalld(openings, has_members=is_needed)
+
+    def _read_members(
+        self, nft: Nft, listing: str
+    ) -> tuple[tuple[int, ...] | None, tuple[str, ...]]:
+        """Read the manager's ports and the nodes' addresses from the table that protects them."""
+        instance = self._instance
+        if not instance.has_peers or not firewall_rules.has_chains(instance, listing):
+            return None, ()
+        ports = firewall_rules.listed_ports(nft.list_json(firewall_rules.listened_on(instance)))
+        return ports, firewall_rules.read_members(instance, nft.list_json) if ports else ()
+
+    def _needs_members_policy(self, nft: Nft, found: _HostFirewalls, openings: Openings) -> bool:
+        """Each new node costs a reload, so there is none where the ports are open anyway."""
+        if openings.manager_ports is None:
+            return False
+        if (FIREWALLD_DIR / firewalld.members_file(self._instance)).exists():
+            return True
+        heads = (head for head in found.of_firewalld if head.hook == "input")
+        chains = (nftables.read_chain(head, nft.list_json) for head in heads)
+        return any(chain.blocks_tcp(port) for chain in chains for port in openings.manager_ports)
 
     def _proxy_ports(self) -> tuple[int, ...] | None:
         """Read the ports of the HTTPS proxy from the note of `overlay.proxy.rules`."""
@@ -150,13 +174,16 @@ class FirewallOpenings:
                 run(text)
                 log.info("host_firewall_changed", firewall=firewall, bridge=self._instance.bridge)
 
-    def _configure_firewalld(self, openings: Openings) -> None:
+    def _configure_firewalld(self, openings: Openings, *, has_members: bool) -> None:
         own = FIREWALLD_DIR / firewalld.zone_file(self._instance)
         others = [path.read_text() for path in own.parent.glob("*.xml") if path != own]
         former = firewalld.interfaces_in(own.read_text()) if own.exists() else None
         # A reload drops the runtime settings of other programs, so a new network avoids it.
         is_running = former is not None and bool(openings.user_bridges) and not self._is_reload_due
-        for name, text in firewalld.files(openings, others).items():
+        files = firewalld.files(openings, others)
+        if has_members:
+            files[firewalld.members_file(self._instance)] = firewalld.members_policy(openings)
+        for name, text in files.items():
             path = FIREWALLD_DIR / name
             if not path.exists() or path.read_text() != text:
                 # firewalld watches the directory, and must not read half a file.
@@ -177,7 +204,8 @@ class FirewallOpenings:
             log.info("host_firewall_changed", firewall="firewalld", bridge=self._instance.bridge)
 
     def _remove_from_firewalld(self) -> None:
-        names = firewalld.zone_file(self._instance), firewalld.policy_file(self._instance)
+        files = firewalld.zone_file, firewalld.policy_file, firewalld.members_file
+        names = [file(self._instance) for file in files]
         paths = [path for name in names if (path := FIREWALLD_DIR / name).exists()]
         for path in paths:
             path.unlink()
@@ -226,7 +254,7 @@ def obstacles(
     with contextlib.closing(open_nft()) as nft:
         found = _find(nft, _legacy_tables())
         for program, table in found.tables.items():
-            its_family = "ip6" if program.startswith("ip6") else "ip"
+            its_family = _family_of(program)
             if table.chain("forward").drops_by_default:
                 kind = "legacy" if program.endswith("legacy") else "filter"
                 dropping[f"{its_family} {kind} FORWARD"] = table.text_from("FORWARD")
@@ -250,6 +278,10 @@ def obstacles(
         ),
         {name: ports for name, ports in blocked.items() if ports},
     )
+
+
+def _family_of(program: str) -> str:
+    return "ip6" if program.startswith("ip6") else "ip"
 
 
 def _find(nft: Nft, legacy: dict[str, iptables.FilterTable]) -> _HostFirewalls:

@@ -47,7 +47,10 @@ class FilterTable(msgspec.Struct, frozen=True):
 
     def chain(self, hook: Hook) -> BaseChain:
         """Return a built-in chain."""
-        rules = {name: [self._rule(line) for line in lines] for name, lines in self.lines.items()}
+        rules = {
+            name: [self._rule(line) for line in lines if not _is_for_member(name, line)]
+            for name, lines in self.lines.items()
+        }
         return BaseChain(hook.upper(), self.policies.get(hook.upper()) == "DROP", rules)
 
     def text_from(self, name: str) -> str:
@@ -73,6 +76,10 @@ class FilterTable(msgspec.Struct, frozen=True):
         )
 
 
+def _is_for_member(chain: str, line: str) -> bool:
+    return chain.startswith(_PREFIX) and line.startswith(" -s ")
+
+
 def parse(saved: str) -> FilterTable:
     """Read the output of `iptables-save -t filter`."""
     table = FilterTable({}, {})
@@ -91,12 +98,14 @@ def chain_name(instance: Instance, hook: Hook) -> str:
     return f"{_PREFIX}{hook.upper()}" + (f"-{instance.suffix}" if instance.suffix else "")
 
 
-def changes(table: FilterTable, openings: Openings) -> str:
+def changes(table: FilterTable, openings: Openings, family: str = "ip") -> str:
     """Write the input of `iptables-restore --noflush` that sets the rules; "" if they are set."""
     declared, commands = [], []
     for hook in HOOKS:
         chain, own = table.chain(hook), chain_name(openings.instance, hook)
         wanted, positions = _rules(table, openings, hook), chain.positions_of(own)
+        if hook == "input":
+            wanted += _member_rules(openings, family)
         if not wanted or not (positions or chain.drops_by_default):
             continue
         if table.lines.get(own) != wanted:
@@ -165,6 +174,14 @@ def _rules(table: FilterTable, openings: Openings, hook: Hook) -> list[str]:
     custom = sorted(link for link in named if not link.startswith(("docker", "br-")))
     rules += [f" -o {link} -j RETURN" for link in ("docker+", "br-+", *custom)]
     return [*rules, *(f" -i {bridge} -j ACCEPT" for bridge in bridges)]
+
+
+def _member_rules(openings: Openings, family: str) -> list[str]:
+    bits = 128 if family == "ip6" else 32
+    return [
+        f" -s {address}/{bits} -p tcp -m tcp --dport {openings.format_manager_ports(':')} -j ACCEPT"
+        for address in openings.list_members(family)
+    ]
 
 
 def _proxy_rules(openings: Openings, hook: Hook) -> list[str]:

@@ -21,6 +21,7 @@ from overlay.hostfirewall.chains import (
     Openings,
     Verdict,
 )
+from overlay.hostfirewall.firewalld import MEMBERS_POLICY
 from overlay.instance import Instance, is_own_table
 from proto.routing.proxy import PROXY_UID
 
@@ -119,7 +120,7 @@ def _rules(openings: Openings, hook: Hook) -> list[str]:
         ports = openings.udp_ports
         udp = [] if ports is None else [f"udp dport {ports[0]}-{ports[1]} ct state untracked"]
         tcp = [f"tcp dport {port}" for port in openings.volume_ports]
-        return udp + tcp + _proxy_rules(openings, hook)
+        return udp + tcp + _proxy_rules(openings, hook) + _member_rules(openings, hook)
     mesh, names = openings.instance.mesh_link, ", ".join(f'"{name}"' for name in openings.bridges)
     bridges = f"{{ {names} }}" if len(openings.bridges) > 1 else names
     # The networks of dockerd need no exception here, since its own chains see the packet too.
@@ -134,6 +135,14 @@ def _rules(openings: Openings, hook: Hook) -> list[str]:
             f'iifname "{mesh}" ct state established,related',
         ]
     return rules
+
+
+def _member_rules(openings: Openings, hook: Hook) -> list[str]:
+    return [
+        f"{family} saddr {{ {', '.join(members)} }} tcp dport {openings.format_manager_ports('-')}"
+        for family in ("ip", "ip6")
+        if hook == "input" and (members := openings.list_members(family))
+    ]
 
 
 def _proxy_rules(openings: Openings, hook: Hook) -> list[str]:
@@ -163,6 +172,9 @@ def _rule(listed: dict[str, Any]) -> FirewallRule:
                 verdict = "accept" if "accept" in outcome else verdict
                 targets += [outcome[kind]["target"] for kind in outcome.keys() & {"jump", "goto"}]
     comment = listed.get("comment", "")
+    is_own = comment.startswith(_PREFIX) or MEMBERS_POLICY in listed.get("chain", "")
+    if is_own and any(_matches_source(one["match"]) for one in statements if "match" in one):
+        limits.append(())  # It admits known nodes only.
     return FirewallRule(
         verdict=verdict,
         targets=tuple(targets),
@@ -171,6 +183,11 @@ def _rule(listed: dict[str, Any]) -> FirewallRule:
         owner=comment if comment.startswith(_PREFIX) else "",
         handle=listed["handle"],
     )
+
+
+def _matches_source(match: dict[str, Any]) -> bool:
+    left = match["left"]
+    return isinstance(left, dict) and left.get("payload", {}).get("field") == "saddr"
 
 
 def _tcp_ports(match: dict[str, Any]) -> tuple[tuple[int, int], ...] | None:

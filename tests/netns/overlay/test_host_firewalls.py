@@ -11,6 +11,8 @@ import pytest
 
 from overlay import node
 from overlay.api import PublishedPort
+from overlay.firewall import HostFirewall
+from overlay.firewall_rules import Protected
 from overlay.hostfirewall.host import FirewallOpenings, Obstacles, obstacles
 from overlay.instance import Instance
 from overlay.names import link_name
@@ -105,6 +107,57 @@ def test_traffic_passes_a_firewall_that_is_enabled_later(tmp_path: Path, firewal
         await one.do(leave())
         assert one.sh(f"({show}) | grep -v counter") == before
         assert len((await one.do(blocked())).forwarding) == (1 if firewall == "nftables" else 2)
+
+    play(scenario, tmp_path)
+
+
+@pytest.mark.parametrize("firewall", FIREWALLS)
+def test_known_nodes_reach_a_manager_behind_a_later_firewall(tmp_path: Path, firewall: str) -> None:
+    """Strangers, former nodes and explicitly denied ones do not, and the doctor still warns."""
+    enable, show = FIREWALLS[firewall]
+
+    async def scenario(cluster: Cluster) -> None:
+        manager, worker = cluster.hosts
+        await cluster.run(manager, 10, cluster.add(overlay()))
+        protection = HostFirewall()
+
+        async def admit(*members: str) -> None:
+            await manager.do(protection.protect(Protected(ports=(2377, 2378), members=members)))
+
+            async def is_applied() -> bool:
+                return (worker.address in manager.sh(show)) == (worker.address in members)
+
+            await eventually(is_applied)
+
+        def probe(source: Any) -> list[bool]:
+            """Nothing listens, so a connection that passes the firewall is refused."""
+            return [
+                "refused" in source.sh(f"timeout 1 bash -c ': </dev/tcp/{to}/2378' 2>&1 || true")
+                for to in (manager.address, manager.address6)
+            ]
+
+        manager.sh(enable)
+        await admit(worker.address, worker.address6)
+
+        async def is_open() -> bool:
+            return probe(worker) == [True, True]
+
+        await eventually(is_open)
+        # A restarted daemon has not read its state yet.
+        await manager.do(HostFirewall().protect(Protected(ports=(2377, 2378), keeps_members=True)))
+        assert worker.address in manager.sh("nft list set inet swarm_ports members4")
+
+        async def blocked() -> Obstacles:
+            return obstacles([], [2377])
+
+        assert list((await manager.do(blocked())).ports.values()) == [(2377,)]
+        if firewall == "nftables":
+            manager.sh(f"nft insert rule inet filter input ip6 saddr {worker.address6} drop")
+        else:
+            manager.sh(f"{firewall.replace('ip', 'ip6')} -I INPUT -s {worker.address6} -j DROP")
+        assert probe(worker) == [True, False]
+        await admit("192.0.2.99")
+        assert probe(worker) == [False, False]
 
     play(scenario, tmp_path)
 
