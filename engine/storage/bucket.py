@@ -92,6 +92,15 @@ def _problems(view: View, settings: StorageSettings) -> list[str]:
 async def use_bucket(request: web.Request) -> web.StreamResponse:
     """Check a bucket, and store its settings; the leader then moves the images there."""
     backend, change = image_backend_of(request), await body_decoder(BucketChange)(request)
+    wanted = await _claim_bucket(request, change)
+    if wanted.is_leaving and storage_of(backend.control().view()) is None:
+        wanted = await _claim_bucket(request, change)  # The move to the disks has just ended.
+    await backend.control().transact(lambda tx: changes.use_bucket(tx, wanted))
+    return web.Response(status=HTTPStatus.NO_CONTENT)
+
+
+async def _claim_bucket(request: web.Request, change: BucketChange) -> StorageSettings:
+    backend = image_backend_of(request)
     view = backend.control().view()
     wanted = changes.wanted_settings(storage_of(view), change, request.app[RNG])
     check_storable(wanted, view.feature_level)
@@ -103,8 +112,7 @@ async def use_bucket(request: web.Request) -> web.StreamResponse:
         except (ssl.SSLError, TypeError, ValueError):
             raise InvalidError("the CA file has no valid PEM certificate") from None
     await backend.cluster_images.claim_bucket(view, wanted)
-    await backend.control().transact(lambda tx: changes.use_bucket(tx, wanted))
-    return web.Response(status=HTTPStatus.NO_CONTENT)
+    return wanted
 
 
 async def use_disks(request: web.Request) -> web.StreamResponse:
