@@ -7,6 +7,7 @@ from tests.integration.backups.conftest import (
     list_running,
     run_cluster,
     set_directory_target,
+    wait_for,
 )
 from tests.integration.replication.conftest import OPTIONS, run_in_task, wait_for_copies
 from tests.support import needs
@@ -87,6 +88,21 @@ def test_move_needs_the_image_at_the_destination(cluster):
     cluster.swarm("m1", "image", "publish", "stored:1")
     cluster.swarm(*update, "stored:1")
     assert "moved to w1" in cluster.swarm("m1", "volume", "migrate", "app", "w1").stdout
+
+
+def test_standby_fetches_a_new_image_from_the_store(cluster):
+    """A worker may read it although it has no task with it."""
+    start_on_m1(cluster, "ahead", is_replicated=True)
+    cluster.docker("m1", "run", "--name=changed", "web:1", "sh", "-c", "echo new > /new")
+    image_id = cluster.docker("m1", "commit", "changed", "ahead:1").stdout.strip()
+    cluster.swarm("m1", "image", "publish", "ahead:1")
+    cluster.swarm("m1", "service", "update", "--image=ahead:1", "ahead")
+    wait_for(
+        lambda: not cluster.swarm("w1", "image", "inspect", image_id, check=False).returncode,
+        "the standby has the image",
+    )
+    assert wait_for_copies(cluster, "ahead") == ["m1", "w1"]
+    cluster.swarm("m1", "service", "rm", "ahead")
 
 
 def test_restore_fails_if_the_program_rejects_the_data(cluster, tmp_path):
