@@ -16,7 +16,6 @@ import msgspec
 import structlog
 
 from manager.alerts.conditions import Condition, Cover
-from manager.alerts.rules.routes import ERRORS_RULE
 from manager.alerts.rules.table import RULES, SLOW_RULES, Rule, apply_rules
 from manager.alerts.silences import find_orphans
 from manager.alerts.situation import Facts, Situation
@@ -37,6 +36,7 @@ from proto.objects import (
     ProxySettings,
     VulnDatabase,
 )
+from proto.objects.alerts import ERRORS_RULE
 from proto.world import get_world
 
 if TYPE_CHECKING:

@@ -58,12 +58,9 @@ def note_status(tx: Transaction, old: Task, new: Task) -> None:
         _join_sharers(tx, service, new)
     for bound in list_task_volumes(tx, spec, new):
         places = {row.id for row in _list_held(tx, service, bound)}
-        if is_started and (places or _has_successor_elsewhere(tx, new)):
-            continue
-        if (
-            not places
-            and new.desired_state > TaskState.RUNNING
-            and _is_shared_elsewhere(tx, service, bound)
+        is_unbound_and_late = not places and new.desired_state > TaskState.RUNNING
+        if (is_started and (places or _has_successor_elsewhere(tx, new))) or (
+            is_unbound_and_late and _is_shared_elsewhere(tx, service, bound)
         ):
             continue
         # A node may report a task long after its successor has started elsewhere.
