@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 from manager.proxy.table import proxy_settings
 from manager.store import View
@@ -15,6 +15,7 @@ from proto.routing.outcomes import Outcome, Rollout
 from proto.routing.proxy import RouteCounters
 from proto.routing.routes import read_routes
 from proto.routing.traffic import Source, Traffic, TrafficLog
+from proto.states import TaskState
 
 
 def note_report(
@@ -36,7 +37,7 @@ def note_report(
         if not counted.requests:
             continue
         if services:
-            if counted.errors and not counted.task_id and not _is_planned(view, services):
+            if counted.errors and not counted.task_id and _has_lost_tasks(view, services):
                 log.failures.note_gap(route, now)
             failed = min(counted.errors + max(counted.abandoned, 0), counted.requests)
             log.failures.add(route, counted.requests, failed, now)
@@ -70,10 +71,14 @@ def _note_outcome(
     log.outcomes.add(service.id, task.id, rollout, counts, now)
 
 
-def _is_planned(view: View, service_ids: Iterable[str]) -> bool:
-    """Tell whether an update explains that a route has no task."""
+def _has_lost_tasks(view: View, service_ids: Sequence[str]) -> bool:
+    """Tell whether a route is without a task for another reason than its start or an update."""
     statuses = (row.update_status for row in filter(None, map(view.services.get, service_ids)))
-    return any(status is not None and status.state.is_active for status in statuses)
+    tasks = (task for key in service_ids for task in view.tasks.find("service_id", key))
+    return not any(status is not None and status.state.is_active for status in statuses) and any(
+        task.status.running_at and max(task.status.state, task.desired_state) > TaskState.RUNNING
+        for task in tasks
+    )
 
 
 def _name_route(view: View, name: str, task: Task | None) -> str:

@@ -88,7 +88,10 @@ def find_failing_requests(situation: Situation, service: Service) -> Problem | N
 
 def find_flapping_routes(situation: Situation, service: Service) -> Problem | None:
     """Return the problem of a site whose outages are each too short for an alert."""
-    if not (routes := situation.flapping.get(service.id)):
+    is_open = f"{FLAPPING_RULE}/{service.id}" in situation.open_alerts
+    # The present outage may last, and then needs its own alert.
+    is_early = service.id in situation.down and not is_open
+    if is_early or not (routes := situation.flapping.get(service.id)):
         return None
     return Problem(
         FLAPPING_RULE,

@@ -67,7 +67,8 @@ class RouteObserver:
         own = {row.key.partition("/")[2] for row in alerts if row.rule == FLAPPING_RULE}
         told = {key for row in alerts for key in (row.key.partition("/")[2], *row.items)} - own
         for route in list(gapped):
-            if not told.isdisjoint(view.services.find_ids("route", route)):
+            services = view.services.find_ids("route", route)
+            if not services or not told.isdisjoint(services):
                 self._failures.forget_gaps(route)
                 del gapped[route]
         return frozenset(route for route, is_flapping in gapped.items() if is_flapping)

@@ -73,3 +73,15 @@ def test_rush_does_not_end_tasks_that_answer(cluster, retries, has_visitors):
             cluster.wait(seconds)
     assert len(before) == 2
     assert before & _list_tasks(cluster) == (before if has_visitors else set())
+
+
+def test_site_that_keeps_going_down_gets_one_alert(cluster):
+    """Each outage is too short for an alert, and its program exits with 0."""
+    with cluster.disturb("rough"):
+        for count in range(1, 6):
+            (container,) = cluster.list_running("route-site")
+            runtime, _requests = container.host.machine.runtime, _visit(cluster, 20)
+            runtime._end(runtime._containers[container.config.id], 0)
+            cluster.wait(100)
+            assert len(cluster.list("n1", "alert ls")) == (count >= 3)
+    assert [row["Rule"] for row in cluster.list("n1", "alert ls")] == ["route-flapping"]

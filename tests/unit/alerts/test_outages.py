@@ -325,3 +325,17 @@ def test_alert_names_the_rollback_of_a_version_that_never_answered(shop):
     (alert,) = shop.alerts
     assert "swarm service rollback web" in alert.advice
     assert Check("proxy", "failure", f"{alert.summary}.", alert.advice) in proxy_checks(shop.view)
+
+
+@pytest.mark.parametrize("pause", [0, 60])
+def test_short_outages_hide_no_long_one(shop, pause):
+    """It may be the last of them, or follow their alert."""
+    for _ in range(3):
+        shop.wait(60)
+        shop.failures.note_gap("web.test", shop.now)
+    if pause:
+        shop.wait(pause)
+    shop.traffic["web.test"] = BAD
+    shop.follow("web", TaskState.STARTING, "m1")
+    shop.wait(700)
+    assert {row.rule for row in shop.alerts} == {"route-down", *["route-flapping"] * bool(pause)}
