@@ -2,8 +2,9 @@
 
 `Convergence.observe` takes the state that the manager reports, and returns the lines to show and
 whether to go on watching. A service has converged when all its tasks run, or have exited with 0 and
-are not restarted. The command then waits for the monitoring period of the update. If the update
-pauses, the command ends with an error, unless a step of the update was to end with a pause.
+are not restarted. The command then waits for the monitoring period of the update, and for its
+end if the service has routes. If the update pauses, the command ends with an error, unless a step
+of the update was to end with a pause.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from cli.specs.routes import has_routes
 from proto.errors import SwarmError
 from proto.services.choices import STOPPED
 from proto.services.updates import UPDATE_IN_PROGRESS
@@ -81,6 +83,7 @@ class Convergence:
         self._slots: dict[int, int] = {}
         self._is_settled = False
         self._started = False
+        self._is_judged = False
 
     @property
     def is_converged(self) -> bool:
@@ -104,7 +107,10 @@ class Convergence:
         if self._follow_update(update, lines):
             return ProgressStep(lines, is_done=True)
         monitor = self._monitor(view.service)
-        if self._converged_at is not None and now - self._converged_at >= monitor:
+        # The manager may still find that the new version fails its requests.
+        self._is_judged = update.get("State") == "updating" and has_routes(view.service["Spec"])
+        is_stable = self._converged_at is not None and now - self._converged_at >= monitor
+        if is_stable and not self._is_judged:
             lines.append(Line("verify", f"Service {self._reference} converged"))
             lines += [Line("rollback", self._final)] if self._final else []
             return ProgressStep(lines, is_done=True)
@@ -128,6 +134,8 @@ class Convergence:
     def _follow_update(self, update: Mapping[str, Any], lines: list[Line]) -> bool:
         """Add lines about the update's state; return whether the command can end."""
         message = update.get("Message", "")
+        if self._is_judged and update.get("State", "").startswith("rollback"):
+            self._converged_at = None
         match update.get("State", ""):
             case "updating":
                 self._rolling_back = False

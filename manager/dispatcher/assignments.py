@@ -23,6 +23,7 @@ from manager.store.watch import Change
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.networking.ports import with_allocated_numbers
 from proto.objects import PortConfig, PortMode, Service, ServiceSpec, Task, spec_version_id
+from proto.services.choices import DRAIN_TIMEOUT
 from proto.sessions.assignments import Assignment, AssignmentChanges, CompleteAssignments
 from proto.states import TaskState
 from proto.volumes.labellevels import limit_spec
@@ -93,11 +94,17 @@ def republished(change: Change) -> ServiceID | None:
 
 
 def list_republished_tasks(view: View, changes: Iterable[Change]) -> Iterator[Task]:
-    """Yield the tasks whose ports may differ after changes of their own or other services."""
+    """Yield the tasks whose ports or drain timeout may differ after changes of any services."""
     has_new_ports = False
     for change in changes:
         if (service_id := republished(change)) is not None:
             yield from view.tasks.find("service_id", service_id)
+        elif (
+            isinstance(change.old, Service)
+            and isinstance(change.new, Service)
+            and _read_timeout(change.old.spec) != _read_timeout(change.new.spec)
+        ):
+            yield from view.tasks.find("service_id", change.new.id)
         if isinstance(change.new, Service) and (service_id or change.old is None):
             has_new_ports |= bool(service_id or change.new.endpoint.ports)
         elif isinstance(change.old, Service) and change.new is None:
@@ -218,6 +225,10 @@ def _assignment(view: View, task: Task) -> Assignment:
         spec = limit_spec(spec, node.description.engine.feature_level)
     service = find_reachable(view, task.service_id)
     is_present = service is not None and service.spec_version == task.spec_version
+    if service and not is_present and _read_timeout(service.spec) != _read_timeout(spec):
+        # A host that shuts down reads it, and a new label replaces no task.
+        labels = {**spec.labels, DRAIN_TIMEOUT.label: f"{_read_timeout(service.spec):f}s"}
+        spec = msgspec.structs.replace(spec, labels=labels)
     # Most have no ports, and comparing specs takes long.
     has_ports = service and (
         not is_present or (service.spec.endpoint and service.spec.endpoint.ports)
@@ -226,6 +237,10 @@ def _assignment(view: View, task: Task) -> Assignment:
         return Assignment(task, spec, ports)
     # A node takes the spec's ports if it is given none.
     return Assignment(task, spec, tuple(map(_close, spec.endpoint.ports if spec.endpoint else ())))
+
+
+def _read_timeout(spec: ServiceSpec) -> float:
+    return DRAIN_TIMEOUT.of(spec.labels)
 
 
 def list_task_ports(view: View, spec: ServiceSpec, service: Service) -> tuple[PortConfig, ...]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from manager.orchestrator.draft import Draft
 from manager.proxy.overlap import starts_first
 from proto.objects import NANOSECONDS, Service, Task, UpdateConfig
+from proto.routing.routes import route_labels
 from proto.services.choices import MAX_ERROR_RISE, VOLUME_WRITERS, has_canary
 from proto.services.defaultorder import has_default_order
 from proto.services.updatesteps import UpdateStep, update_steps
@@ -13,6 +14,8 @@ from scheduler.filters import names_replicated_driver
 
 DOUBT_SECONDS = 0.5
 """How often a pass looks whether a new version has answered."""
+UNHEARD_SECONDS = 10.0
+"""How long a new leader gives the proxies to report the requests of an update that it inherits."""
 
 
 def is_paused(service: Service) -> bool:
@@ -125,6 +128,20 @@ def is_judged(service: Service) -> bool:
 
 
 def is_in_doubt(draft: Draft) -> bool:
+    """Tell whether the version of an update may have requests, and no answer to one."""
+    service, times = draft.service, draft.times
+    assert service is not None
+    if draft.context.clients is None or not is_active(service):
+        return False
+    status = service.update_status
+    is_inherited = status is not None and (status.started_at or 0.0) < times.known_since
+    is_unheard = is_inherited and draft.now - times.known_since < UNHEARD_SECONDS
+    if is_unheard and route_labels(service.spec.labels) and is_judged(service):
+        return True
+    return is_unanswered(draft)
+
+
+def is_unanswered(draft: Draft) -> bool:
     """Tell whether the version of an update gets requests, and has yet to answer one."""
     service, clients = draft.service, draft.context.clients
     assert service is not None

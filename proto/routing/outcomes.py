@@ -15,7 +15,9 @@ import msgspec
 from proto.ids import ServiceID, TaskID
 
 RECENT_SECONDS = 30.0
-"""For how long an answer or a failure says something about the present."""
+"""For how long a failure says something about the present."""
+ANSWERING_SECONDS = 10.0
+"""A task that has given no answer for this long may hang."""
 FAILURES_MIN = 3
 """Fewer failed requests say nothing about a version."""
 _WAITING_SECONDS = 3.0
@@ -114,7 +116,8 @@ class Outcomes:
         answering = frozenset(
             task_id
             for task_id, record in self._tasks.get(service_id, {}).items()
-            if now - record.answered_at <= RECENT_SECONDS < now - record.failed_at
+            if now - record.answered_at <= ANSWERING_SECONDS
+            and now - record.failed_at > RECENT_SECONDS
         )
         known, record = self._rollouts.get(service_id, (None, None))
         if record is None or known != rollout or record.answered:

@@ -103,9 +103,7 @@ VANISHED = f"task: container disappeared {NOT_MONITORED}"
 UNSEEN = f"task: container exited {NOT_MONITORED}"
 NETWORK_LOST = f"task: container lost its network {NOT_MONITORED}"
 UNHEALTHY = "task: unhealthy container"
-SPARED = (
-    "its health check fails; it runs on since it answers requests, and no other task is healthy"
-)
+SPARED = "its health check fails; it runs on while it answers requests, until another stays healthy"
 SPARING_SECONDS = 2.0
 """How long a routed task has for the leader's verdict if its first failed check would end it."""
 

@@ -74,7 +74,7 @@ def _delays_shutdown(draft: Draft, task: Task) -> bool:
     spec, absence = service.spec, nodes.by_id[task.node_id].absence
     if absence is None or absence.is_silent or not route_labels(spec.labels):
         return False
-    until = draft.times.begin(absence.since) + DRAIN_TIMEOUT.of(draft.spec_of(task).labels)
+    until = draft.times.begin(absence.since) + DRAIN_TIMEOUT.of(spec.labels)
     if until <= draft.now or not may_serve_on(spec) or not may_overlap(draft, task):
         return False
     tasks = chain(draft.closed.quiet.values(), draft.closed.stale.values(), draft.tasks())

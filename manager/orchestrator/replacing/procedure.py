@@ -22,9 +22,9 @@ from manager.orchestrator.rollout import (
     get_monitor_seconds,
     is_active,
     is_first_batch_observed,
-    is_in_doubt,
     is_paused,
     is_start_first,
+    is_unanswered,
 )
 from proto.ids import NodeID
 from proto.objects import StopReason, Task, WaitKind
@@ -122,7 +122,7 @@ def _judge_attempt(draft: Draft, method: Method, attempt: Task | None) -> tuple[
     if method is Method.MOVE:
         if not is_ended_by_itself(attempt):
             return Phase.DUE, 0.0
-    elif status.running_at and not is_in_doubt(draft):
+    elif status.running_at and not is_unanswered(draft):
         # It ran and ended between two passes. One that had seen it run would have accepted it.
         is_proven = status.running_at + get_monitor_seconds(draft.service) < status.timestamp
         if is_proven or not is_first_batch_observed(draft.service):

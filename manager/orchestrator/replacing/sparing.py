@@ -10,8 +10,8 @@ from __future__ import annotations
 from itertools import chain
 
 from manager.orchestrator.draft import Draft
+from manager.orchestrator.rollout import UNHEARD_SECONDS
 from proto.objects import Task, WaitKind
-from proto.routing.outcomes import RECENT_SECONDS
 from proto.services.restarts import STABLE_SECONDS
 from proto.services.waits import Blocks, make_wait
 from proto.states import TaskState
@@ -26,7 +26,7 @@ def spare_last_tasks(draft: Draft) -> None:
         return
     has_stand_in, clients = _has_stand_in(draft), draft.context.clients
     # A new leader has yet to hear from the proxies.
-    is_known = clients is not None and draft.now - draft.times.known_since > RECENT_SECONDS
+    is_known = clients is not None and draft.now - draft.times.known_since > UNHEARD_SECONDS
     for task in tasks:
         is_failing = task.status.is_failing_checks and _is_serving(task)
         answers = clients is not None and task.id in clients.answering

@@ -16,8 +16,8 @@ from manager.orchestrator.replacing.serving import is_preflight
 from manager.orchestrator.rollout import (
     config_of,
     get_monitor_seconds,
-    is_in_doubt,
     is_of_this_update,
+    is_unanswered,
 )
 from manager.orchestrator.updates.status import get_status, set_state
 from proto.objects import RestartCondition, Task, UpdateCause, UpdateState
@@ -39,7 +39,9 @@ def is_failure(draft: Draft, task: Task) -> bool:
     if is_one_off and task.status.state is TaskState.COMPLETE:
         return False  # Such as a migration: it is meant to exit with 0.
     lived = task.status.timestamp - task.status.running_at
-    return not task.status.running_at or lived <= get_monitor_seconds(service) or is_in_doubt(draft)
+    return (
+        not task.status.running_at or lived <= get_monitor_seconds(service) or is_unanswered(draft)
+    )
 
 
 def list_failures(draft: Draft) -> list[Task]:

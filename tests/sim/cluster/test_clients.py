@@ -4,6 +4,8 @@ import asyncio
 
 import pytest
 
+from proto.services.choices import DRAIN_TIMEOUT
+
 from .cluster import open_cluster
 from .oracles.visitors import SITE
 from .play import Player
@@ -85,3 +87,35 @@ def test_site_that_keeps_going_down_gets_one_alert(cluster):
             cluster.wait(100)
             assert len(cluster.list("n1", "alert ls")) == (count >= 3)
     assert [row["Rule"] for row in cluster.list("n1", "alert ls")] == ["route-flapping"]
+
+
+def test_new_leader_does_not_pass_a_version_that_never_answers():
+    """It has yet to hear from the proxies."""
+    with open_cluster(1) as cluster:
+        player = Player(cluster)
+        player.perform("cluster 3 0 route")
+        cluster.wait(20)
+        before, _requests = _list_tasks(cluster), _visit(cluster, 100)
+        cluster.require("n1", f"{_UPDATE} --env-add MUTE=1 route-site")
+        cluster.wait(15)
+        player.perform("after 0 kill leader for 2")
+        cluster.wait(170)
+        assert _read_update(cluster)["State"] == "rollback_completed"
+        assert _list_tasks(cluster) == before
+
+
+def test_command_fails_with_an_update_that_gets_no_answer(cluster):
+    """Its tasks run all the time."""
+    options = "--update-failure-action pause --update-timeout 20s --env-add MUTE=1"
+    _requests = _visit(cluster, 40)
+    outcome = cluster.run("n1", f"service update --no-resolve-image {options} route-site")
+    assert (outcome.code, "answered none" in outcome.errors) == (1, True)
+
+
+def test_running_task_gets_a_new_drain_timeout(cluster):
+    """Its host waits for so long when it shuts down."""
+    (container,) = cluster.list_running("route-site")
+    cluster.require("n1", f"{_UPDATE} --drain-timeout 40s route-site")
+    cluster.wait(5)
+    machine = container.host.node.agent._table.machines[container.task]
+    assert DRAIN_TIMEOUT.of(machine.assignment.spec.labels) == 40
