@@ -225,7 +225,7 @@ def _assignment(view: View, task: Task) -> Assignment:
         spec = limit_spec(spec, node.description.engine.feature_level)
     service = find_reachable(view, task.service_id)
     is_present = service is not None and service.spec_version == task.spec_version
-    if service and not is_present and _read_timeout(service.spec) != _read_timeout(spec):
+    if service and _read_timeout(service.spec) != _read_timeout(spec):
         # A host that shuts down reads it, and a new label replaces no task.
         labels = {**spec.labels, DRAIN_TIMEOUT.label: f"{_read_timeout(service.spec):f}s"}
         spec = msgspec.structs.replace(spec, labels=labels)

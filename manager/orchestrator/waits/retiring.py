@@ -127,6 +127,9 @@ def _is_gated(view: View, service: Service) -> bool:
 def _is_in_way(draft: Draft, view: View, service: Service, own: list[Task], usage: Usage) -> bool:
     """Tell whether a waiting task of another service could start without the retiring tasks."""
     wanted = list(filter(is_wanted, view.tasks.find("service_id", service.id)))
+    is_prepared = any(task.status.state is TaskState.READY for task in wanted)
+    if is_prepared and draft.state.service_id in list_removed_holders(view, service):
+        return True
     waiting = [
         t for t in wanted if t.status.state < TaskState.ASSIGNED and read_wait_kind(t.status)
     ]

@@ -428,7 +428,8 @@ class Route(Feature):
             if (rows[name]["Issuer"], rows[name]["State"]) != (issuer, "valid"):
                 is_forgotten = "accountDoesNotExist" in rows[name]["Error"]
                 rejections = self._count_orders("invalid")[name] + is_forgotten
-                if rejections > 1 and name not in self._requested:
+                has_failed_often = rejections > 1 or self._causes[name] > 3
+                if has_failed_often and name not in self._requested:
                     # The backoff is minutes by now, and the user does not wait for it.
                     self._requested[name] = self._run(manager, f"certificate renew -d {name}")
                 yield f"a certificate does not arrive: {rows[name]}"
