@@ -54,7 +54,7 @@ def _may_overlap(spec: Mapping[str, Any]) -> bool:
     mounts = (task.get("ContainerSpec") or {}).get("Mounts") or ()
     options = (place.get("DriverOpts") or {} for place in task.get("Networks") or ())
     return (
-        any(f"{name}.".startswith("swarm.route.") for name in spec.get("Labels") or ())
+        any(name.split(".")[:2] == ["swarm", "route"] for name in spec.get("Labels") or ())
         and not {"ReplicatedJob", "GlobalJob"} & set(spec.get("Mode") or ())
         and all(mount.get("ReadOnly") or mount.get("Type") == "tmpfs" for mount in mounts)
         and not any(map(has_fixed_address, options))
