@@ -518,14 +518,14 @@ class Draft:
     def present_residents(self, node_id: NodeID) -> Iterator[Resident]:
         """Iterate over the tasks of all services on a node, as this pass has changed them."""
         residents = self.context.residents
-        for one in residents(node_id) if residents is not None else ():
-            task_id = one.task.id
+        for resident in residents(node_id) if residents is not None else ():
+            task_id = resident.task.id
             if task_id in self._evicted:
-                yield msgspec.structs.replace(one, task=self._evicted[task_id][1])
+                yield msgspec.structs.replace(resident, task=self._evicted[task_id][1])
             elif task_id in self._tasks:
-                yield msgspec.structs.replace(one, task=self._tasks[task_id])
+                yield msgspec.structs.replace(resident, task=self._tasks[task_id])
             elif task_id not in self._before:
-                yield one
+                yield resident
 
     def evict(self, victim: Resident, reason: str) -> Task:
         """Stop a task of another service; return the changed task."""

@@ -173,7 +173,8 @@ def _rule(listed: dict[str, Any]) -> FirewallRule:
                 targets += [outcome[kind]["target"] for kind in outcome.keys() & {"jump", "goto"}]
     comment = listed.get("comment", "")
     is_own = comment.startswith(_PREFIX) or MEMBERS_POLICY in listed.get("chain", "")
-    if is_own and any(_matches_source(one["match"]) for one in statements if "match" in one):
+    matches = (statement["match"] for statement in statements if "match" in statement)
+    if is_own and any(map(_matches_source, matches)):
         limits.append(())  # It admits known nodes only.
     return FirewallRule(
         verdict=verdict,

@@ -1,7 +1,7 @@
 """The steps of an update: a few tasks get the new version, and have to prove it, before the others.
 
 Which step an update has reached is stored in its status, so the next leader goes on with that one.
-How many tasks a step has is computed anew in each pass, since services are scaled meanwhile. A
+How many tasks a step has is computed again in each pass, since services are scaled meanwhile. A
 rollback has no steps: nobody wants to try the former version on a few tasks.
 """
 
