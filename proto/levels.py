@@ -131,6 +131,8 @@ CAUSES_LEVEL = 20
 STAND_IN_LEVEL = 20
 """From this level on a renamed service is prepared before the old one stops, and tasks report
 failed health checks."""
+TRASH_LEVEL = 20
+"""From this level on nodes keep removed volumes for a while, and report them."""
 
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
@@ -306,6 +308,9 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("UpdateStatus.report", "UpdateReport", "UpdateCause"),
             # Failed health checks of a route's last tasks.
             *("TaskStatus.is_failing_checks", "Task.is_spared"),
+            # The trash of volumes.
+            *("TrashedVolume", "RemovalReason", "LocalVolume.removal"),
+            "ReplicatedVolume.is_trashed",
         ),
         worker_level_min=1,
         unneeded_by_workers=(

@@ -86,6 +86,7 @@ from proto.objects import (
     StackVariables,
     StorageSettings,
     Task,
+    TrashedVolume,
     TrustPolicy,
     UploadedBlob,
     VolumeOperation,
@@ -577,6 +578,13 @@ LOCAL_VOLUMES = TableSpec(
         Index("service", lambda row: tuple(sorted({b.service_name for b in row.bindings}))),
     ),
 )
+TRASHED_VOLUMES = TableSpec(
+    59,
+    "trashed_volumes",
+    "removed volume",
+    TrashedVolume,
+    (Index("name", lambda row: (row.name,)), Index("node_id", lambda row: (row.node_id,))),
+)
 
 TABLES: tuple[TableSpec[Any], ...] = (
     *(CLUSTERS, NODES, SERVICES, SPEC_VERSIONS, TASKS, NETWORKS),
@@ -595,6 +603,7 @@ TABLES: tuple[TableSpec[Any], ...] = (
     *(STACK_VARIABLES, STACK_SOURCES, GIT_DEPLOYMENTS, POLLED_TAGS),
     *(REPLICATED_VOLUMES, VOLUME_OPERATIONS, LOCAL_VOLUMES),
     RETIRING_SERVICES,
+    TRASHED_VOLUMES,
 )
 _DEFAULT_ACCESS_SETTINGS = AccessSettings()
 

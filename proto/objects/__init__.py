@@ -192,7 +192,13 @@ from proto.objects.standalone import (
 )
 from proto.objects.storage import CachedImage, CacheSettings, StorageSettings
 from proto.objects.trust import TrustPolicy
-from proto.objects.volumes import LocalVolume, VolumeBinding, VolumeContent
+from proto.objects.volumes import (
+    LocalVolume,
+    RemovalReason,
+    TrashedVolume,
+    VolumeBinding,
+    VolumeContent,
+)
 
 __all__ = [
     "ALL_ADDRESSES",
@@ -322,6 +328,7 @@ __all__ = [
     "Rebalance",
     "RegistryAuth",
     "RegistrySettings",
+    "RemovalReason",
     "RemovedNode",
     "ReplicatedJobMode",
     "ReplicatedMode",
@@ -359,6 +366,7 @@ __all__ = [
     "Task",
     "TaskSpec",
     "TaskStatus",
+    "TrashedVolume",
     "TrustPolicy",
     "Ulimit",
     "UpdateCause",

@@ -73,7 +73,7 @@ from proto.objects.spec import (
 from proto.objects.stacks import StackRevision
 from proto.objects.storage import CachedImage, CacheSettings, StorageSettings
 from proto.objects.trust import TrustPolicy
-from proto.objects.volumes import LocalVolume
+from proto.objects.volumes import LocalVolume, TrashedVolume
 from proto.states import TaskState
 
 
@@ -778,6 +778,7 @@ Object = (
     | ReplicatedVolume
     | VolumeOperation
     | LocalVolume
+    | TrashedVolume
 )
 
 ObservedObject = Cluster | Node | Service

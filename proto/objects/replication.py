@@ -109,6 +109,7 @@ class ReplicatedVolume(Stored, frozen=True):
         move_failed_at: when the last move has failed.
         pending_restore: the snapshot of a restore that lost its owner; the next one repeats it.
         move_error: why it has failed to leave its owner; its tasks run there despite a drain.
+        is_trashed: whether the nodes of a removed volume put their copies into the trash.
     """
 
     id: str
@@ -142,6 +143,7 @@ class ReplicatedVolume(Stored, frozen=True):
     problems: tuple[VolumeProblem, ...] = ()
     pending_restore: str = ""
     move_error: str = ""
+    is_trashed: bool = False
 
     @property
     def members(self) -> tuple[NodeID, ...]:

@@ -21,6 +21,15 @@ class VolumeContent(StrEnum):
     """It is gone, although a service is bound to it."""
 
 
+class RemovalReason(StrEnum):
+    """Why a volume was removed. Only `NAME` asks for a fresh start."""
+
+    NAME = "name"
+    PRUNE = "prune"
+    CONTAINER = "container"
+    """It was anonymous, and went with its task or container."""
+
+
 class VolumeBinding(Stored, frozen=True):
     """Says that a mount of a service means this volume. It outlives the service.
 
@@ -55,6 +64,7 @@ class LocalVolume(Stored, frozen=True):
         origin: the backup or node that its content came from, in words.
         target: the path of an anonymous volume in its container; "" for a named one.
         is_unconfirmed: whether only a restored state of the cluster says that it is here.
+        removal: why it is gone, while its content is `MISSING`; None if nobody has removed it.
     """
 
     id: str
@@ -71,8 +81,41 @@ class LocalVolume(Stored, frozen=True):
     target: str = ""
     bindings: tuple[VolumeBinding, ...] = ()
     is_unconfirmed: bool = False
+    removal: RemovalReason | None = None
 
     @property
     def node_id(self) -> NodeID:
         """The node that has it."""
         return NodeID(self.id.partition("/")[0])
+
+
+class TrashedVolume(Stored, frozen=True):
+    """A named volume in a node's trash, as last reported. `id` is `NODE/ENTRY`.
+
+    Each copy of a replicated volume has a row, and they share their `entry_id`.
+
+    Attributes:
+        volume_created_at: with the name, the identity that a restore gives back.
+        removed_at: by the node's clock.
+    """
+
+    id: str
+    version: int = 0
+    created_at: float = 0.0
+    updated_at: float = 0.0
+    name: str = ""
+    collection: str = "/"
+    volume_created_at: float = 0.0
+    removed_at: float = 0.0
+    reason: RemovalReason = RemovalReason.NAME
+    is_replicated: bool = False
+
+    @property
+    def node_id(self) -> NodeID:
+        """The node that has it."""
+        return NodeID(self.id.partition("/")[0])
+
+    @property
+    def entry_id(self) -> str:
+        """What `swarm volume trash restore` takes."""
+        return self.id.partition("/")[2]

@@ -7,7 +7,7 @@ import hashlib
 import msgspec
 
 from proto.ids import ID_LENGTH, TaskID, base36
-from proto.objects import VolumeContent
+from proto.objects import RemovalReason, VolumeContent
 
 NODE_PATH = "/volumes/v1/node"
 NODE_VOLUMES_MAX = 10_000
@@ -30,6 +30,19 @@ class VolumeReport(msgspec.Struct, frozen=True, array_like=True, gc=False):
     plugin: str = ""
     target: str = ""
     task_id: TaskID = TaskID("")
+
+
+class RemovalReport(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A named volume that was removed lately; `is_kept` if the trash has its data."""
+
+    id: str
+    name: str
+    created_at: float = 0.0
+    collection: str = "/"
+    removed_at: float = 0.0
+    reason: RemovalReason = RemovalReason.NAME
+    is_kept: bool = True
+    is_replicated: bool = False
 
 
 def derive_volume_id(name: str, created_at: float) -> str:

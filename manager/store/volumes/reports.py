@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
@@ -10,12 +11,14 @@ from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volumes import rows
 from manager.store.volumes.bindings import put_volume
+from manager.store.volumes.trash import is_trashed
 from manager.store.volumes.unconfirmed import follow_moves
 from proto.ids import NodeID
+from proto.levels import TRASH_LEVEL
 from proto.names import is_volume_name
 from proto.objects import BackupSet, LocalVolume, VolumeBinding, VolumeContent, ownership_of
 from proto.text import printable
-from proto.volumes.volumereports import VolumeReport
+from proto.volumes.volumereports import RemovalReport, VolumeReport
 
 VOLUMES_MAX = 100_000
 """With so many rows, a cluster adds only the volumes that services mount."""
@@ -47,6 +50,7 @@ def store_report(
         plugin=printable(report.plugin, _TEXT_CHARACTERS_MAX),
         content=report.content,
         target=printable(report.target, _TEXT_CHARACTERS_MAX),
+        removal=None,
     )
     if report.target:
         row = replace(row, bindings=_bind_anonymous(tx, node_id, report) or row.bindings)
@@ -73,16 +77,36 @@ def _bind_anonymous(view: View, node_id: NodeID, report: VolumeReport) -> tuple[
     return (VolumeBinding(task.service_id, spec.name, ownership_of(spec.task).collection, slots),)
 
 
-def store_absence(tx: Transaction, row_id: str, asked_at: int) -> None:
-    """Forget a volume that its node does not have, unless a service is bound to it."""
+def store_absence(
+    tx: Transaction, row_id: str, asked_at: int, removals: Sequence[RemovalReport] = ()
+) -> None:
+    """Forget a volume that its node does not have, unless its bindings may be needed again.
+
+    `removals` are those that the node reports for its name. Their rows are stored first.
+    """
     row = tx.table(LocalVolume).get(row_id)
     if row is None or (row.version > asked_at and not row.is_unconfirmed):
         return
-    if not row.target and rows.list_volume_users(tx, row):
-        tx.update(replace(row, content=VolumeContent.MISSING))
+    row = _mark_missing(row, removals if tx.feature_level >= TRASH_LEVEL else ())
+    if not row.target and (
+        rows.list_volume_users(tx, row) or (row.bindings and is_trashed(tx, row))
+    ):
+        tx.update(row)
         follow_moves(tx, row.name)
     else:
         tx.delete(LocalVolume, row.id)
+
+
+def _mark_missing(row: LocalVolume, removals: Sequence[RemovalReport]) -> LocalVolume:
+    """Keep a known reason, since the node forgets a removal after a while."""
+    if row.content is not VolumeContent.MISSING:
+        row = replace(row, content=VolumeContent.MISSING, removal=None)
+    own = [removal for removal in removals if row.volume_created_at in {0.0, removal.created_at}]
+    if not own:
+        return row
+    # A volume may be removed before its first report.
+    last = max(own, key=lambda removal: removal.removed_at)
+    return replace(row, volume_created_at=last.created_at, removal=last.reason)
 
 
 def forget_orphan(tx: Transaction, row_id: str) -> None:
