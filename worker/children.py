@@ -196,13 +196,7 @@ async def end_tool(process: asyncio.subprocess.Process) -> None:
     kill_child(process)
     if process.stdin is not None and not process.stdin.is_closing():
         process.stdin.transport.abort()
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(spawn.KILLED_SECONDS_MAX):
-            # asyncio reports the end only when the pipes were read to theirs.
-            await asyncio.sleep(0)
-            for stream in filter(None, (process.stdout, process.stderr)):
-                await stream.read()
-            await process.wait()
+    await _reap(process, (process.stdout, process.stderr))
 
 
 @external
@@ -222,11 +216,35 @@ async def end_child(process: asyncio.subprocess.Process, grace_seconds: float = 
             await _wait_for_exit(process, grace_seconds)
     finally:
         kill_child(process)
-        await _wait_for_exit(process, spawn.KILLED_SECONDS_MAX)
+        await _reap(process, (process.stdout,))
+
+
+async def _reap(
+    process: asyncio.subprocess.Process, streams: Sequence[asyncio.StreamReader | None]
+) -> None:
+    """Wait for a killed child, and only then raise a cancellation, so that none is left behind.
+
+    Give up after a while: it may wait for a disk, and asyncio reaps it later.
+    """
+    deadline = asyncio.get_running_loop().time() + spawn.KILLED_SECONDS_MAX
+    cancellation = None
+    while True:
+        try:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout_at(deadline):
+                    await asyncio.sleep(0)  # Cancelled readers let go of the streams.
+                    # asyncio reports the end only when the pipes were read to theirs.
+                    for stream in filter(None, streams):
+                        await stream.read()
+                    await process.wait()
+            break
+        except asyncio.CancelledError as error:
+            cancellation = error
+    if cancellation is not None:
+        raise cancellation
 
 
 async def _wait_for_exit(process: asyncio.subprocess.Process, seconds: float) -> None:
-    """Give up after a while: a killed process may wait for a disk, and asyncio reaps it later."""
     assert process.stdout is not None
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds):

@@ -1,13 +1,15 @@
 """What the daemon's child processes inherit, and how they end."""
 
+import asyncio
 import json
 import os
 import select
+import signal
 
 import pytest
 
 from proto.system import linux
-from worker.children import Program, end_child, start_child
+from worker.children import Program, end_child, end_tool, start_child, start_tool
 
 PROBE = """
 import json, os, resource, subprocess, sys
@@ -43,3 +45,20 @@ async def test_environment_limits_and_end(tmp_path, monkeypatch, inherits):
     await process.wait()
     assert given.keys() & names == {"PYTHONPATH", *["AWS_PROFILE"] * inherits}
     assert rest == [["a b"], [0, 1 << 30], 1000, 19]
+
+
+@pytest.mark.parametrize("end", [end_child, end_tool])
+async def test_cancelled_end_leaves_no_child(end):
+    """Nobody else would wait for it before the event loop closes."""
+    process = await start_tool(("sleep", "600"), {})
+
+    async def run():
+        asyncio.current_task().cancel()  # It arrives at the first wait after the kill.
+        await end(process)
+
+    async def observe():
+        with pytest.raises(asyncio.CancelledError):
+            await run()
+        return process.returncode
+
+    assert await asyncio.create_task(observe()) == -signal.SIGKILL
