@@ -21,6 +21,10 @@ class CommandError(SwarmError):
         self.exit_code = exit_code
 
 
+class UnreachableError(CommandError):
+    """The daemon cannot be reached, or the connection to it has broken."""
+
+
 class DaemonError(SwarmError):
     """The daemon answered with an error.
 

@@ -16,7 +16,7 @@ from cli.build.reporter import Reporter
 from cli.build.sources import Sources
 from cli.connection import dockerconfig
 from cli.connection.transport import DuplexStream, Engine, encoded
-from cli.errors import CommandError
+from cli.errors import CommandError, UnreachableError
 from proto.deployments.buildwire import FRAMING, Frame, Kind, encode_frame, encode_json
 
 _EPOCH = "SOURCE_DATE_EPOCH"
@@ -82,7 +82,7 @@ class Build:
                     calls.take(frame)
         if self._is_canceled:
             raise CommandError("the build was cancelled")
-        raise CommandError("ERROR: lost the connection to the builder: see the daemon's log")
+        raise UnreachableError("ERROR: lost the connection to the builder: see the daemon's log")
 
     def _path(self) -> str:
         pairs = [("t", tag) for tag in self._options.tags]

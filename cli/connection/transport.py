@@ -15,7 +15,7 @@ from typing import IO, Any, Self, TypeAlias
 
 from cli.connection.endpoint import DaemonAddress, connection_with, endpoint_of
 from cli.connection.http import ClosedError, Connection, HttpError, Response
-from cli.errors import CommandError, DaemonError
+from cli.errors import CommandError, DaemonError, UnreachableError
 from proto.clock import SystemClock
 
 API_VERSION = "1.56"
@@ -60,7 +60,7 @@ class DuplexStream:
         try:
             return self._response.read_some(CHUNK_BYTES)
         except (OSError, HttpError) as error:
-            raise CommandError(f"lost the connection to the swarm daemon: {error}") from error
+            raise UnreachableError(f"lost the connection to the swarm daemon: {error}") from error
 
     def write(self, data: bytes) -> None:
         """Send data; raises `OSError` if the other side has closed the connection."""
@@ -328,16 +328,16 @@ class Engine:
                 f"{self.host}: {_group_advice(path)}"
             )
         if isinstance(error, (FileNotFoundError, ConnectionRefusedError, socket.gaierror)):
-            return CommandError(
+            return UnreachableError(
                 f"Cannot connect to the swarm daemon at {self.host}. Is swarmd running?"
             )
         if self.endpoint.has_tls and (advice := _tls_advice(self.endpoint.certificates, error)):
             return CommandError(f"Cannot connect to the swarm daemon at {self.host}: {advice}")
         is_broken = isinstance(error, (BrokenPipeError, ConnectionResetError, HttpError))
         if isinstance(error, OSError) and not is_broken:
-            return CommandError(f"Cannot connect to the swarm daemon at {self.host}: {error}")
+            return UnreachableError(f"Cannot connect to the swarm daemon at {self.host}: {error}")
         detail = str(error) or type(error).__name__
-        return CommandError(f"lost the connection to the swarm daemon at {self.host}: {detail}")
+        return UnreachableError(f"lost the connection to the swarm daemon at {self.host}: {detail}")
 
 
 def _tls_advice(folder: str, error: Exception) -> str:

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import os
 import sys
+from http import HTTPStatus
 from pathlib import Path
 
 import msgspec
 
+from cli.errors import DaemonError, UnreachableError
 from cli.program import Console
 from node.git.deploy import deploy_commit
 from node.git.loading import Notes
@@ -16,6 +18,14 @@ from node.git.review import review_commit
 from proto.access.collections import COLLECTION_PARAMETER
 from proto.deployments.gitwire import CommitJob, JobOutcome
 from proto.errors import SwarmError, reason_of
+
+
+def _is_temporary(error: BaseException | None) -> bool:
+    """Tell whether an error, or one of its causes, is that the daemon or the leader is away."""
+    if error is None:
+        return False
+    is_away = isinstance(error, DaemonError) and error.status == HTTPStatus.SERVICE_UNAVAILABLE
+    return is_away or isinstance(error, UnreachableError) or _is_temporary(error.__cause__)
 
 
 def main() -> None:
@@ -39,7 +49,8 @@ def main() -> None:
             outcome = JobOutcome()
     except (SwarmError, OSError) as error:
         text = reason_of(error).replace("Error response from daemon: ", "")
-        outcome = JobOutcome(error=text.encode(errors="replace").decode())
+        text = text.encode(errors="replace").decode()
+        outcome = JobOutcome(error=text, is_temporary=_is_temporary(error))
     warnings, files, mounts = (
         tuple(text.encode(errors="replace").decode() for text in texts)
         for texts in (notes.warnings, notes.files, notes.mounts)

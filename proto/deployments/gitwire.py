@@ -304,6 +304,7 @@ class JobOutcome(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         trial: after a review, the request for a dry run, if the files amount to one.
+        is_temporary: whether the error says nothing about the commit, which is then tried again.
     """
 
     error: str = ""
@@ -313,3 +314,4 @@ class JobOutcome(msgspec.Struct, frozen=True, kw_only=True):
     mounts: tuple[str, ...] = ()
     review: WireReview | None = None
     trial: dict[str, Any] | None = None
+    is_temporary: bool = False

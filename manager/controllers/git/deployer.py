@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import signal
 import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -82,7 +83,9 @@ async def run_job(process: asyncio.subprocess.Process, job: CommitJob, log: Log)
     process.stdin.close()
     # An outcome with many warnings does not fit into its pipe.
     output, _ = await asyncio.gather(process.stdout.read(), _copy_log(process.stderr, log))
-    if await process.wait():
+    if await process.wait() == -signal.SIGTERM:  # As when systemd stops the daemon.
+        return JobOutcome(error="the deploying process was stopped", is_temporary=True)
+    if process.returncode:
         return JobOutcome(
             error=f"the deploying process has ended with status {process.returncode}; its files "
             "may need more memory than it has"

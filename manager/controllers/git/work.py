@@ -71,10 +71,11 @@ async def deploy(context: Context, source: StackSource, row: GitDeployment) -> N
         minutes = DEPLOYMENT_SECONDS_MAX / 60
         outcome = JobOutcome(error=f"the deployment has exceeded its {minutes:g} minutes")
     except (SwarmError, OSError) as error:
-        outcome = JobOutcome(error=reason_of(error))
-        is_temporary |= isinstance(error, UnavailableError)
+        is_away = isinstance(error, UnavailableError)
+        outcome = JobOutcome(error=reason_of(error), is_temporary=is_away)
     finally:
         await cancel_tasks([saving])
+    is_temporary |= outcome.is_temporary
     if outcome.error:
         output.add(outcome.error)
     outcome = JobOutcome(

@@ -1,12 +1,15 @@
 """What the result of a deployment lists, and how long `--force` holds."""
 
 import msgspec
+import pytest
 
 from cli.commands.git.deployments import format_notes
+from cli.errors import CommandError, DaemonError, UnreachableError
 from engine.git.convert import convert_deployment
 from manager.control.stacks.request import WantedService
 from manager.git import deployments, jobs, settings
 from manager.git.results import shorten_list
+from node.git.main import _is_temporary
 from proto.deployments.gitwire import JobOutcome
 from proto.objects import EndpointSpec, Mount, NodeState, NodeStatus, PortConfig
 from tests.unit.access.conftest import replace
@@ -79,3 +82,19 @@ async def test_failure_while_a_node_leaves_is_temporary(leader, world):
         await leader.poll("a")
         holds += [alert.hold_seconds for alert in leader.list_alerts()]
     assert holds == [600, 0]
+
+
+@pytest.mark.parametrize(
+    ("cause", "expected"),
+    [
+        (UnreachableError("gone"), True),
+        (DaemonError(503, "no leader"), True),
+        (DaemonError(400, "lost the connection"), False),
+        (None, False),
+    ],
+)
+def test_failure_is_temporary_if_the_daemon_is_away(cause, expected):
+    """Builds wrap the error in their own."""
+    error = CommandError("service web: it has failed")
+    error.__cause__ = cause
+    assert _is_temporary(error) == expected
