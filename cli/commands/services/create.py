@@ -89,7 +89,17 @@ def _update(console: Console, flags: Flags, arguments: list[str]) -> None:
     console.line(reference)
     if not flags.is_on("detach"):
         common.wait_for(console, reference, quiet=flags.is_on("quiet"))
+        _refuse_rolled_back(console, service)
         _print_addresses(console, flags, service["ID"])
+
+
+def _refuse_rolled_back(console: Console, before: Any) -> None:
+    from cli.output.failures import rollback_reason, update_began  # noqa: PLC0415 -- only when attached
+
+    if reason := rollback_reason(fetch(console, before["ID"]), update_began(before)):
+        raise CommandError(
+            f"the update of service {before['Spec']['Name']} was rolled back: {reason}"
+        )
 
 
 def _refuse_without_update(service: Any) -> None:
