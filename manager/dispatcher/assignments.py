@@ -23,6 +23,7 @@ from manager.store.watch import Change
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.networking.ports import with_allocated_numbers
 from proto.objects import PortConfig, PortMode, Service, ServiceSpec, Task, spec_version_id
+from proto.routing.routes import route_labels
 from proto.services.choices import DRAIN_TIMEOUT
 from proto.sessions.assignments import Assignment, AssignmentChanges, CompleteAssignments
 from proto.states import TaskState
@@ -94,7 +95,7 @@ def republished(change: Change) -> ServiceID | None:
 
 
 def list_republished_tasks(view: View, changes: Iterable[Change]) -> Iterator[Task]:
-    """Yield the tasks whose ports or drain timeout may differ after changes of any services."""
+    """Yield the tasks whose ports or labels may differ after changes of any services."""
     has_new_ports = False
     for change in changes:
         if (service_id := republished(change)) is not None:
@@ -102,7 +103,7 @@ def list_republished_tasks(view: View, changes: Iterable[Change]) -> Iterator[Ta
         elif (
             isinstance(change.old, Service)
             and isinstance(change.new, Service)
-            and _read_timeout(change.old.spec) != _read_timeout(change.new.spec)
+            and _with_present_labels(change.old.spec, change.new.spec) is not change.old.spec
         ):
             yield from view.tasks.find("service_id", change.new.id)
         if isinstance(change.new, Service) and (service_id or change.old is None):
@@ -225,10 +226,8 @@ def _assignment(view: View, task: Task) -> Assignment:
         spec = limit_spec(spec, node.description.engine.feature_level)
     service = find_reachable(view, task.service_id)
     is_present = service is not None and service.spec_version == task.spec_version
-    if service and _read_timeout(service.spec) != _read_timeout(spec):
-        # A host that shuts down reads it, and a new label replaces no task.
-        labels = {**spec.labels, DRAIN_TIMEOUT.label: f"{_read_timeout(service.spec):f}s"}
-        spec = msgspec.structs.replace(spec, labels=labels)
+    if service and service.spec.labels != spec.labels:
+        spec = _with_present_labels(spec, service.spec)
     # Most have no ports, and comparing specs takes long.
     has_ports = service and (
         not is_present or (service.spec.endpoint and service.spec.endpoint.ports)
@@ -237,6 +236,14 @@ def _assignment(view: View, task: Task) -> Assignment:
         return Assignment(task, spec, ports)
     # A node takes the spec's ports if it is given none.
     return Assignment(task, spec, tuple(map(_close, spec.endpoint.ports if spec.endpoint else ())))
+
+
+def _with_present_labels(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+    """Add what nodes read of a service's labels while a task runs, since these replace no task."""
+    added = {} if route_labels(spec.labels) else route_labels(present.labels)
+    if _read_timeout(present) != _read_timeout(spec):
+        added[DRAIN_TIMEOUT.label] = f"{_read_timeout(present):f}s"
+    return msgspec.structs.replace(spec, labels={**spec.labels, **added}) if added else spec
 
 
 def _read_timeout(spec: ServiceSpec) -> float:
