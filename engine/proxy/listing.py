@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from functools import reduce
+from typing import NamedTuple
 
 from aiohttp import web
 
 from engine.fairness.admission import run_in_thread
+from engine.gate.policy import Resource
 from engine.gate.rights import rights_of
 from engine.gate.targets import resource_of
 from engine.gate.visibility import visibility_of
@@ -20,8 +23,10 @@ from manager.proxy.table import Claim, RouteTable, format_url, proxy_settings, r
 from manager.store import View
 from proto.ids import ServiceID
 from proto.levels import PROXY_PORTS_LEVEL
-from proto.objects import ProxySettings, Task
-from proto.routing.proxywire import WireRoute, WireTraffic
+from proto.names import task_name
+from proto.objects import ProxySettings, Service, Task, ownership_of
+from proto.routing.outcomes import Counts, RouteTask
+from proto.routing.proxywire import WireRoute, WireRouteTask, WireTraffic
 from proto.routing.routes import Route, option_words
 from proto.routing.traffic import RATE_SECONDS, Traffic
 from proto.services.causes import read_closed_ports
@@ -30,12 +35,45 @@ _DISABLED = "the proxy is not enabled: an administrator can run swarm proxy enab
 _NO_PROXY = "the proxy runs on no node: an administrator sees why with swarm proxy status"
 
 
-def _traffic_to_json(traffic: Traffic) -> WireTraffic:
+class _Requests(NamedTuple):
+    """The recent requests of a service, and whether the caller may see its tasks."""
+
+    traffic: Mapping[str, Traffic]
+    counts: Mapping[RouteTask, Counts]
+    shows_tasks: bool
+
+
+def _traffic_to_json(requests: _Requests, route: str) -> WireTraffic:
+    traffic = requests.traffic.get(route, Traffic())
+    own = (counts for key, counts in requests.counts.items() if key.route == route)
+    total = reduce(Counts.plus, own, Counts())
     return WireTraffic(
         requests_per_second=traffic.requests / RATE_SECONDS,
         error_ratio=traffic.error_ratio,
         latency_seconds=traffic.latency_seconds,
+        answered=total.answered,
+        failed=total.failed,
+        waiting=total.waiting,
     )
+
+
+def _list_route_tasks(
+    view: View, service: Service, route: str, requests: _Requests, serving: Sequence[Task]
+) -> Iterator[WireRouteTask]:
+    counted = {k.task_id: c for k, c in requests.counts.items() if k.route == route}
+    busy = (key for key, c in counted.items() if c.answered or c.failed or c.waiting)
+    shown = {*busy, *(task.id for task in serving)} if requests.shows_tasks else ()
+    tasks = filter(None, map(view.tasks.get, shown))
+    for task in sorted(tasks, key=lambda task: (task.slot, task.created_at, task.id)):
+        counts = counted.get(task.id, Counts())
+        yield WireRouteTask(
+            task_id=task.id,
+            name=task_name(service.spec.name, task.slot, task.node_id),
+            answered=counts.answered,
+            failed=counts.failed,
+            waiting=counts.waiting,
+            is_avoided=counts.is_avoided,
+        )
 
 
 def _may_run(view: View, settings: ProxySettings) -> bool:
@@ -70,7 +108,7 @@ def _fault(view: View, route: Route, table: RouteTable, *, are_all_closed: bool)
 
 
 def _rows(
-    view: View, traffic: Mapping[ServiceID, Mapping[str, Traffic]], now: float, *, is_admin: bool
+    view: View, traffic: Mapping[ServiceID, _Requests], now: float, *, is_admin: bool
 ) -> Iterator[WireRoute]:
     """Describe the routes of the services that are keys of `traffic`."""
     settings, table = proxy_settings(view), route_table(view)
@@ -88,7 +126,8 @@ def _rows(
             if route is None:
                 yield WireRoute(service_id=service.id, service_name=service.spec.name, error=error)
                 continue
-            recent = traffic[service.id].get(route.name, Traffic())
+            requests = traffic[service.id]
+            recent = requests.traffic.get(route.name, Traffic())
             closed = sum(_is_closed(view, task, route.port, recent) for task in serving)
             # The proxy answers a redirect itself.
             are_all_closed = 0 < closed == len(serving) and not route.options.redirect
@@ -109,8 +148,14 @@ def _rows(
                 certificate=None
                 if status is None
                 else certificate_to_json(status, is_admin=is_admin),
-                traffic=_traffic_to_json(recent),
+                traffic=_traffic_to_json(requests, route.name),
+                tasks=tuple(_list_route_tasks(view, service, route.name, requests, serving)),
             )
+
+
+def _shows_tasks(request: web.Request, service: Service) -> bool:
+    collection = ownership_of(service.spec.task).collection
+    return visibility_of(request).shows(Resource("task", "", "", service.spec.labels, collection))
 
 
 async def list_routes(request: web.Request) -> web.StreamResponse:
@@ -121,7 +166,11 @@ async def list_routes(request: web.Request) -> web.StreamResponse:
         view.services.find("routed", True), lambda service: resource_of("service", service)
     )
     traffic = {
-        service.id: control.recent_traffic(service.id)
+        service.id: _Requests(
+            control.recent_traffic(service.id),
+            control.count_requests(service.id),
+            shows_tasks=_shows_tasks(request, service),
+        )
         for service in services
         if not names or not names.isdisjoint((service.id, service.spec.name))
     }

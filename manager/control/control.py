@@ -29,7 +29,7 @@ from pki.identity import CredentialsSource
 from proto.clock import Clock
 from proto.ids import NodeID, ServiceID
 from proto.objects import Alert, Config, Secret, Service
-from proto.routing.outcomes import Outcome
+from proto.routing.outcomes import Counts, Outcome, RouteTask
 from proto.routing.traffic import Traffic, TrafficLog
 from proto.world import get_world
 
@@ -116,6 +116,10 @@ class Control:
     def recent_traffic(self, service_id: ServiceID) -> dict[str, Traffic]:
         """Return the recent requests to a service, by route; only the leader knows of any."""
         return self._traffic.recent(service_id, self._clock.monotonic())
+
+    def count_requests(self, service_id: ServiceID) -> dict[RouteTask, Counts]:
+        """Return what the clients of each route and task have got lately; only the leader knows."""
+        return self._traffic.outcomes.count_recent(service_id, self._clock.monotonic())
 
     def read_outcome(self, service: Service) -> Outcome:
         """Return what a service's clients have got; only the leader knows."""

@@ -7,11 +7,11 @@ from collections.abc import Sequence
 
 from manager.proxy.table import proxy_settings
 from manager.store import View
-from proto.ids import NodeID
+from proto.ids import NodeID, ServiceID, TaskID
 from proto.monitoring.usage import REPORTED_MAX
 from proto.objects import Service, Task
 from proto.routing.forwardauth import AUTH_ROUTE_PREFIX
-from proto.routing.outcomes import Outcome, Rollout
+from proto.routing.outcomes import Counts, Outcome, Rollout, RouteTask
 from proto.routing.proxy import RouteCounters
 from proto.routing.routes import read_routes
 from proto.routing.traffic import Source, Traffic, TrafficLog
@@ -25,6 +25,7 @@ def note_report(
     settings, node = proxy_settings(view), view.nodes.get(node_id)
     if settings is None or node is None or not settings.selects(node.spec.labels):
         return
+    sums: dict[tuple[ServiceID, RouteTask], Counts] = {}
     for counted in counters[:REPORTED_MAX]:
         if not (0 <= counted.errors <= counted.requests and 0 <= counted.seconds < math.inf):
             continue
@@ -32,20 +33,23 @@ def note_report(
         task = view.tasks.get(counted.task_id)
         route = _name_route(view, counted.route, task)
         services = sorted(view.services.find_ids("route", route))
-        if task is not None and task.service_id in services:
-            _note_outcome(log, view, task, counted, now)
-        if not counted.requests:
-            continue
         if services:
-            if counted.errors and not counted.task_id and _has_lost_tasks(view, services):
-                log.failures.note_gap(route, now)
-            failed = min(counted.errors + max(counted.abandoned, 0), counted.requests)
-            log.failures.add(route, counted.requests, failed, now)
+            key = _attribute(route, task, services)
+            sums[key] = counted.to_counts().plus(sums.get(key, Counts()))
+        if not counted.requests or not services:
+            continue
+        if counted.errors and not counted.task_id and _has_lost_tasks(view, services):
+            log.failures.note_gap(route, now)
+        failed = min(counted.errors + max(counted.abandoned, 0), counted.requests)
+        log.failures.add(route, counted.requests, failed, now)
         if task is not None and task.service_id in services:
             log.add(task.service_id, Source(route, task.spec_version), traffic, now)
-        elif services and (service := view.services.get(services[0])) is not None:
+        elif (service := view.services.get(services[0])) is not None:
             # The proxy has answered itself, or the task is gone.
             log.add(service.id, Source(route, 0), traffic, now)
+    for (service_id, source), counts in sums.items():
+        rollout = _find_task_rollout(view, source.task_id)
+        log.outcomes.add(service_id, source, rollout, counts, now, node_id=node_id)
 
 
 def find_rollout(service: Service) -> Rollout | None:
@@ -61,14 +65,21 @@ def read_outcome(log: TrafficLog, service: Service, now: float) -> Outcome:
     return log.outcomes.read(service.id, find_rollout(service), now)
 
 
-def _note_outcome(
-    log: TrafficLog, view: View, task: Task, counted: RouteCounters, now: float
-) -> None:
-    service = view.services.get(task.service_id)
-    assert service is not None
-    rollout = find_rollout(service) if task.spec_version == service.spec_version else None
-    counts = (counted.requests - counted.errors, counted.errors, max(counted.waiting, 0))
-    log.outcomes.add(service.id, task.id, rollout, counts, now)
+def _attribute(
+    route: str, task: Task | None, services: Sequence[str]
+) -> tuple[ServiceID, RouteTask]:
+    """What no task of a route has answered counts for its first service."""
+    if task is not None and task.service_id in services:
+        return task.service_id, RouteTask(route, task.id)
+    return ServiceID(services[0]), RouteTask(route, TaskID(""))
+
+
+def _find_task_rollout(view: View, task_id: TaskID) -> Rollout | None:
+    task = view.tasks.get(task_id)
+    service = None if task is None else view.services.get(task.service_id)
+    if task is None or service is None or task.spec_version != service.spec_version:
+        return None
+    return find_rollout(service)
 
 
 def _has_lost_tasks(view: View, service_ids: Sequence[str]) -> bool:

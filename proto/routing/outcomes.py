@@ -1,12 +1,15 @@
-"""The leader's record of what the clients of each task get: answers, failures, or a wait. Pure.
+"""The record of what the clients of each route and task get: answers, failures, or a wait. Pure.
 
 Any status below 500 is an answer, and a request that its client has abandoned is nothing. A request
-counts as waiting only at a task that has answered none, so slow requests and streams are normal.
-The record is never stored, and times are monotonic.
+counts as waiting only if its task has answered none since it arrived, so slow requests beside quick
+ones, and streams, are normal. The leader has the record of all proxies, and each proxy its own. It
+is never stored, and times are monotonic.
 """
 
 from __future__ import annotations
 
+from collections import deque
+from functools import reduce
 from math import inf
 from typing import NamedTuple
 
@@ -14,19 +17,45 @@ import msgspec
 
 from proto.ids import ServiceID, TaskID
 
+RATE_SECONDS = 10.0
+"""Over how long requests are counted and rates are averaged."""
 RECENT_SECONDS = 30.0
 """For how long a failure says something about the present."""
 ANSWERING_SECONDS = 10.0
 """A task that has given no answer for this long may hang."""
 FAILURES_MIN = 3
 """Fewer failed requests say nothing about a version."""
-_WAITING_SECONDS = 3.0
+WAITING_SECONDS = 3.0
 """Proxies report waiting requests every second."""
 _KEPT_SECONDS = 3600.0
 """How long a record outlasts its last request."""
 
 
-class _Record(msgspec.Struct):
+class Counts(NamedTuple):
+    """Requests that were answered or have failed lately, and those that are waiting now.
+
+    Attributes:
+        is_avoided: whether a proxy has taken the task's share away, since it hangs.
+    """
+
+    answered: int = 0
+    failed: int = 0
+    waiting: int = 0
+    is_avoided: bool = False
+
+    def plus(self, other: Counts) -> Counts:
+        """Return the sum of both."""
+        return Counts(
+            self.answered + other.answered,
+            self.failed + other.failed,
+            self.waiting + other.waiting,
+            self.is_avoided or other.is_avoided,
+        )
+
+
+class Record(msgspec.Struct):
+    """What the clients of a task or a version have got, and when last."""
+
     answered: int = 0
     failed: int = 0
     answered_at: float = -inf
@@ -36,17 +65,48 @@ class _Record(msgspec.Struct):
 
     @property
     def seen_at(self) -> float:
+        """When it last had a request."""
         return max(self.answered_at, self.failed_at, self.waiting_at)
 
-    def add(self, answered: int, failed: int, waiting: int, now: float) -> None:
-        self.answered += answered
-        self.failed += failed
-        self.answered_at = now if answered else self.answered_at
-        self.failed_at = now if failed else self.failed_at
-        if waiting:
-            if now - self.waiting_at > RECENT_SECONDS:
+    def add(self, counts: Counts, now: float) -> None:
+        """Take a report. A task that is avoided would still keep its clients waiting."""
+        self.answered += counts.answered
+        self.failed += counts.failed
+        self.answered_at = now if counts.answered else self.answered_at
+        self.failed_at = now if counts.failed else self.failed_at
+        if counts.waiting or counts.is_avoided:
+            if now - self.waiting_at > RECENT_SECONDS or self.answered_at >= self.waiting_at:
                 self.waiting_since = now
             self.waiting_at = now
+
+
+class _TaskRecord(Record):
+    """It also has the counts of each recent second, and the last report of each proxy."""
+
+    seconds: deque[tuple[int, Counts]] = msgspec.field(
+        default_factory=lambda: deque(maxlen=int(RATE_SECONDS) + 1)
+    )
+    by_node: dict[str, tuple[float, Counts]] = {}
+
+    def count(self, node_id: str, counts: Counts, now: float) -> None:
+        self.add(counts, now)
+        ended = Counts(counts.answered, counts.failed)
+        if self.seconds and self.seconds[-1][0] == int(now):
+            ended = ended.plus(self.seconds.pop()[1])
+        self.seconds.append((int(now), ended))
+        self.by_node[node_id] = (now, counts._replace(answered=0, failed=0))
+
+    def sum_recent(self, now: float) -> Counts:
+        ended = (counts for second, counts in self.seconds if second >= now - RATE_SECONDS)
+        open_ = (counts for at, counts in self.by_node.values() if now - at <= WAITING_SECONDS)
+        return reduce(Counts.plus, (*ended, *open_), Counts())
+
+
+class RouteTask(NamedTuple):
+    """A route's name and a task; "" for the requests that the proxies have answered themselves."""
+
+    route: str
+    task_id: TaskID
 
 
 class Rollout(NamedTuple):
@@ -77,25 +137,28 @@ class Outcomes:
 
     def __init__(self) -> None:
         """Start without any."""
-        self._tasks: dict[ServiceID, dict[TaskID, _Record]] = {}
-        self._rollouts: dict[ServiceID, tuple[Rollout, _Record]] = {}
+        self._tasks: dict[ServiceID, dict[RouteTask, _TaskRecord]] = {}
+        self._rollouts: dict[ServiceID, tuple[Rollout, Record]] = {}
         self._swept_at = 0.0
 
     def add(
         self,
         service_id: ServiceID,
-        task_id: TaskID,
+        key: RouteTask,
         rollout: Rollout | None,
-        counts: tuple[int, int, int],
+        counts: Counts,
         now: float,
+        *,
+        node_id: str = "",
     ) -> None:
-        """Take a task's answered, failed and waiting requests; `rollout` if it is of the last."""
-        self._tasks.setdefault(service_id, {}).setdefault(task_id, _Record()).add(*counts, now)
+        """Take what a node's proxy says of a task; `rollout` if the task is of the last one."""
+        records = self._tasks.setdefault(service_id, {})
+        (records.get(key) or records.setdefault(key, _TaskRecord())).count(node_id, counts, now)
         if rollout is not None:
             known = self._rollouts.get(service_id)
             if known is None or known[0] != rollout:
-                known = self._rollouts[service_id] = (rollout, _Record())
-            known[1].add(*counts, now)
+                known = self._rollouts[service_id] = (rollout, Record())
+            known[1].add(counts, now)
         if now - self._swept_at > RECENT_SECONDS:
             self._sweep(now)
 
@@ -111,18 +174,23 @@ class Outcomes:
             key: pair for key, pair in rollouts if now - pair[1].seen_at < _KEPT_SECONDS
         }
 
+    def count_recent(self, service_id: ServiceID, now: float) -> dict[RouteTask, Counts]:
+        """Return the requests of a service in the last `RATE_SECONDS`."""
+        records = self._tasks.get(service_id, {}).items()
+        return {key: record.sum_recent(now) for key, record in records}
+
     def read(self, service_id: ServiceID, rollout: Rollout | None, now: float) -> Outcome:
         """Return what is known of a service, whose present version is that of `rollout`."""
+        records = self._tasks.get(service_id, {}).items()
         answering = frozenset(
-            task_id
-            for task_id, record in self._tasks.get(service_id, {}).items()
-            if now - record.answered_at <= ANSWERING_SECONDS
-            and now - record.failed_at > RECENT_SECONDS
-        )
+            key.task_id
+            for key, r in records
+            if key.task_id and now - r.answered_at <= ANSWERING_SECONDS
+        ) - {key.task_id for key, r in records if now - r.failed_at <= RECENT_SECONDS}
         known, record = self._rollouts.get(service_id, (None, None))
         if record is None or known != rollout or record.answered:
             return Outcome(answering)
-        is_waiting = now - record.waiting_at <= _WAITING_SECONDS
+        is_waiting = now - record.waiting_at <= WAITING_SECONDS
         return Outcome(
             answering,
             is_unanswered=is_waiting or now - record.failed_at <= RECENT_SECONDS,

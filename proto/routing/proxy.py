@@ -8,6 +8,7 @@ import msgspec
 from typing_extensions import override
 
 from proto.ids import ContainerID, ServiceID, TaskID
+from proto.routing.outcomes import Counts
 from proto.routing.routes import RouteOptions
 
 PROXY_UID = 64_880
@@ -235,7 +236,8 @@ class RouteCounters(msgspec.Struct, frozen=True, array_like=True):
         errors: the responses with a status of 500 or more, and requests that got no response.
         seconds: the sum of the requests' response times.
         abandoned: the requests whose clients gave up before a task answered; not among `errors`.
-        waiting: the requests that are in flight now, if the task has answered none.
+        waiting: the requests in flight since whose arrival the task has answered none.
+        is_avoided: whether this proxy has taken the task's share away, since it hangs.
     """
 
     route: str
@@ -245,3 +247,9 @@ class RouteCounters(msgspec.Struct, frozen=True, array_like=True):
     seconds: float = 0.0
     abandoned: int = 0
     waiting: int = 0
+    is_avoided: bool = False
+
+    def to_counts(self) -> Counts:
+        """Return what the clients have got."""
+        answered = max(self.requests - self.errors - max(self.abandoned, 0), 0)
+        return Counts(answered, self.errors, max(self.waiting, 0), self.is_avoided)

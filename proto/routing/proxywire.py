@@ -69,11 +69,32 @@ class WireRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class WireTraffic(_Wire, frozen=True, kw_only=True):
-    """The recent requests through all proxies: their rate, share of errors and mean latency."""
+    """The recent requests through all proxies: their rate, share of errors and mean latency.
+
+    `Answered` and `Failed` count the last 10 s. `Waiting` are those in flight since whose arrival
+    their task has answered none.
+    """
 
     requests_per_second: float = 0.0
     error_ratio: float = 0.0
     latency_seconds: float = 0.0
+    answered: int = 0
+    failed: int = 0
+    waiting: int = 0
+
+
+class WireRouteTask(_Wire, frozen=True, kw_only=True):
+    """What the clients of a route's task have got, as in its traffic.
+
+    `IsAvoided` if a proxy sends it almost no requests, since it answers none.
+    """
+
+    task_id: str = msgspec.field(name="TaskID")
+    name: str
+    answered: int
+    failed: int
+    waiting: int
+    is_avoided: bool
 
 
 class WireRoute(_Wire, frozen=True, kw_only=True):
@@ -85,6 +106,7 @@ class WireRoute(_Wire, frozen=True, kw_only=True):
         healthy_tasks: how many tasks get its requests.
         closed_tasks: how many others run, but do not listen on its port.
         error: why it is not served; "" if it is.
+        tasks: those that serve it or have had requests lately, if the caller may list tasks.
     """
 
     host: str = ""
@@ -100,6 +122,7 @@ class WireRoute(_Wire, frozen=True, kw_only=True):
     error: str = ""
     traffic: WireTraffic = WireTraffic()
     certificate: WireCertificate | None = None
+    tasks: tuple[WireRouteTask, ...] = ()
 
 
 class WireDomain(_Wire, frozen=True, kw_only=True):

@@ -9,13 +9,12 @@ from collections import deque
 from typing import NamedTuple
 
 from proto.ids import ServiceID
+from proto.routing.outcomes import RATE_SECONDS as RATE_SECONDS  # noqa: PLC0414 -- exported
 from proto.routing.outcomes import Outcomes
 from proto.routing.routefailures import RouteFailures
 
 REPORT_SECONDS = 1.0
 """How often a proxy that has had requests reports them."""
-RATE_SECONDS = 10.0
-"""Over how long rates are averaged."""
 KEPT_SECONDS = 60.0
 """How long reports are remembered."""
 

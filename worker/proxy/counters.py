@@ -105,6 +105,7 @@ class Tally:
 
     def __init__(self) -> None:
         self._reported: dict[ServerName, tuple[int, int]] = {}
+        self._earlier: dict[ServerName, tuple[int, int]] = {}
         self._aborts: dict[ServerName, int] = {}
         self._retries: dict[ServerName, tuple[int, int, int]] = {}
 
@@ -126,8 +127,8 @@ class Tally:
                 totals = _find_own_totals(row, by_servers.get(row.backend, []))
             else:
                 continue
-            if server is not None and row.active and not (row.answered or row.upgrades):
-                counted.append(RouteCounters(route, server.task_id, waiting=row.active))
+            if server is not None and (waiting := self._count_waiting(row)):
+                counted.append(RouteCounters(route, server.task_id, waiting=waiting))
             aborts[row.backend] = aborts.get(row.backend, 0) + self._advance_aborts(row)
             before = self._reported.get((row.backend, row.server), (0, 0))
             requests, errors = max(0, totals[0] - before[0]), max(0, totals[1] - before[1])
@@ -144,6 +145,17 @@ class Tally:
                 abandoned = 0 if server else min(requests - errors, aborts[row.backend])
                 counted.append(RouteCounters(route, task_id, requests, errors, seconds, abandoned))
         return counted
+
+    def _count_waiting(self, row: Row) -> int:
+        """Return the requests that have arrived since a task's last answer, and are in flight.
+
+        A stream begins with an answer. So the fewest in flight since then include all streams.
+        """
+        answers, earlier = self._earlier.get((row.backend, row.server), (0, 0))
+        total = row.answered + row.upgrades
+        earlier = row.active if total != answers else min(earlier, row.active)
+        self._earlier[row.backend, row.server] = (total, earlier)
+        return row.active - earlier
 
     def _advance_retries(self, row: Row) -> int:
         """Return the total of a task's failures that show only as retries; a reset shows twice."""

@@ -42,7 +42,11 @@ class TrafficMeter:
         """Count until cancelled."""
         while True:
             await asyncio.sleep(REPORT_SECONDS)
-            counted = [found for found in await self._read() if found.requests or found.waiting]
+            counted = [
+                found
+                for found in await self._read()
+                if found.requests or found.waiting or found.is_avoided
+            ]
             for counters in (found for found in counted if found.requests):
                 traffic = Traffic(counters.requests, counters.errors, counters.seconds)
                 self._totals[counters.route] = traffic.plus(

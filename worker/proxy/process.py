@@ -24,7 +24,7 @@ from worker.proxy.control import REPLY_SECONDS_MAX, Control, is_error
 from worker.proxy.counters import Tally, parse_stat
 from worker.proxy.launch import PROGRAM
 from worker.proxy.plan import Layout, Plan, ServerName
-from worker.proxy.sessions import list_old_sessions
+from worker.proxy.sessions import has_response, list_old_sessions
 from worker.proxy.target import Target
 from worker.runtime import procfs, spawn
 
@@ -34,6 +34,8 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 # replaces the process. The former format has no pools, and is a subset of the present one.
 _LAYOUT, _FORMER_LAYOUT = "2.json", "json"
 _POLL_SECONDS = 0.005
+STREAM_SECONDS = 2.0
+"""A response that has begun, and is still open this long after its request, is a stream."""
 # For more backends than these, one query of all is faster.
 _SINGLE_QUERIES_MAX, _ALL = 50, "-1"
 
@@ -198,12 +200,15 @@ class Process:
         return {servers[backend][name].task_id for backend, name in asked & active}
 
     async def close_streams(self, tasks: Collection[TaskID]) -> None:
-        """Close the requests to some draining tasks that have had the time of an ordinary one."""
+        """Close the streams to some draining tasks, and the requests that have had their time."""
         servers = {} if self.layout is None else self.layout.servers
         names = {(b, name) for b, name in self._draining if servers[b][name].task_id in tasks}
         if names:
             (reply,) = await self._send(["show sess"])
             old = list_old_sessions(reply, names, REQUEST_SECONDS)
+            young = sorted(set(list_old_sessions(reply, names, STREAM_SECONDS)) - set(old))
+            dumps = await self._send([f"show sess {session}" for session in young])
+            old += [key for key, dump in zip(young, dumps, strict=True) if has_response(dump)]
             await self._send([f"shutdown session {session}" for session in old])
 
     async def counters(self) -> list[RouteCounters]:

@@ -20,6 +20,7 @@ from proto.errors import RuntimeFailedError, SwarmError, reason_of
 from proto.ids import TaskID
 from proto.routing.proxy import ProxyState, RouteCounters
 from worker.proxy import accesslog, config, launch, plan, stalled
+from worker.proxy.hanging import HangWatch, avoid_tasks
 from worker.proxy.process import Process, find_processes
 from worker.proxy.target import Target, needs_login, target_of
 from worker.runtime import helpers
@@ -72,6 +73,8 @@ class Proxy:
         self._ticks = 0
         self._was_idle = False
         self._unread: list[RouteCounters] = []
+        self._hangs = HangWatch()
+        self._avoided = self._hangs.avoided
         self._loops: list[asyncio.Task[None]] = []
 
     async def adopt(self) -> None:
@@ -124,7 +127,7 @@ class Proxy:
         for process in self._connected():
             await self._read_counters(process)
         counted, self._unread = self._unread, []
-        return counted
+        return counted + self._hangs.advance(counted, asyncio.get_running_loop().time())
 
     async def close(self) -> None:
         """Stop supervising. HAProxy keeps running."""
@@ -181,6 +184,8 @@ class Proxy:
         self._report()
 
     async def _converge(self, target: Target, *, must_reload: bool = False) -> None:
+        self._avoided = self._hangs.avoided
+        target = avoid_tasks(target, self._avoided)
         self._rejected &= {c.key for c in target.certificates.values()} | {
             item.key for item in target.routes.values()
         }
@@ -326,6 +331,9 @@ class Proxy:
         elif self._failure:
             if self._ticks % RETRY_TICKS == 0:
                 await self._converge(target)
+        elif self._avoided != self._hangs.avoided:
+            log.info("proxy_weights_changed", avoided=sorted(self._hangs.avoided))
+            await self._converge(target)
         elif self._ticks % UPKEEP_TICKS == QUIET_TICKS:
             # This also notices that HAProxy's package has been upgraded.
             if process is not None:

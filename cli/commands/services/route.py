@@ -8,8 +8,9 @@ from typing import Any
 from cli.commands import common
 from cli.commands.routing.certificate import minute_of, warn_about
 from cli.commands.services.service import fetch
+from cli.errors import CommandError
 from cli.output.views import Listing, Row
-from cli.parsing.flags import Flags
+from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from cli.specs.routes import traffic_texts
 from proto.errors import RuntimeFailedError
@@ -35,14 +36,21 @@ _HEADERS = {
     "Rate": "REQ/S",
     "Errors": "ERRORS",
     "Latency": "LATENCY",
+    "Answered": "ANSWERED",
+    "Failed": "FAILED",
+    "Waiting": "WAITING",
 }
+_COUNTS = ("Answered", "Failed", "Waiting")
 _LIST = Listing(
     headers=_HEADERS,
     columns=("Route", "Service", "Port", "Tasks", "Certificate", "Expires", "Error"),
 )
 _STATS = Listing(
-    headers=_HEADERS, columns=("Route", "Service", "Tasks", "Rate", "Errors", "Latency")
+    headers=_HEADERS, columns=("Route", "Service", "Tasks", "Rate", "Errors", "Latency", *_COUNTS)
 )
+_TASK_COLUMNS = ("Route", "Task", "ID", *_COUNTS, "State")
+_TASK_STATS = Listing({name: name.upper() for name in _TASK_COLUMNS}, _TASK_COLUMNS)
+_SHORT_ID = 12
 
 
 def _row(route: Any) -> Row:
@@ -65,21 +73,42 @@ def _row(route: Any) -> Row:
         "Rate": rate,
         "Errors": errors,
         "Latency": latency,
+        **{name: str(route["Traffic"].get(name, "-")) for name in _COUNTS},
     }
 
 
-def _rows(console: Console, services: list[str]) -> list[Row]:
+def _list_task_rows(route: Any) -> list[Row]:
+    if "Tasks" not in route:
+        raise CommandError("the leader does not count requests by task: upgrade the managers")
+    return [
+        {
+            "Route": route["Host"] + route["Path"],
+            "Task": task["Name"],
+            "ID": task["TaskID"][:_SHORT_ID],
+            **{name: str(task[name]) for name in _COUNTS},
+            "State": "avoided" if task["IsAvoided"] else "",
+        }
+        for task in route["Tasks"]
+    ]
+
+
+def _fetch_routes(console: Console, services: list[str]) -> list[Any]:
     ids = {fetch(console, name)["ID"] for name in services}
     routes = console.engine.get(ROUTES_PATH)
-    return [_row(route) for route in routes if not ids or route["ServiceID"] in ids]
+    return [route for route in routes if not ids or route["ServiceID"] in ids]
 
 
 def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
-    common.show(console, flags, _LIST, _rows(console, arguments))
+    common.show(console, flags, _LIST, list(map(_row, _fetch_routes(console, arguments))))
 
 
 def _stats(console: Console, flags: Flags, arguments: list[str]) -> None:
-    common.show(console, flags, _STATS, _rows(console, arguments))
+    routes = _fetch_routes(console, arguments)
+    if flags.is_on("tasks"):
+        rows = [row for route in routes for row in _list_task_rows(route)]
+        common.show(console, flags, _TASK_STATS, rows)
+    else:
+        common.show(console, flags, _STATS, list(map(_row, routes)))
 
 
 def print_addresses(console: Console, services: Collection[str]) -> None:
@@ -111,4 +140,9 @@ def print_addresses(console: Console, services: Collection[str]) -> None:
 
 
 LIST = Spec(_list, (common.FORMAT,), "[OPTIONS] [SERVICE...]", most=None)
-STATS = Spec(_stats, (common.FORMAT,), "[OPTIONS] [SERVICE...]", most=None)
+STATS = Spec(
+    _stats,
+    (common.FORMAT, Flag("tasks", "", "Show the requests of each task")),
+    "[OPTIONS] [SERVICE...]",
+    most=None,
+)

@@ -106,13 +106,14 @@ async def get(host, path="/", *, method="GET", headers=(), body=b"", **connectio
 
 
 class Task:
-    """An HTTP server that describes each request. `/hold` answers when `release` is set."""
+    """An HTTP server that describes each request. `/hold` and `/stream` end on `release`."""
 
     def __init__(self, name, address):
         self.server = Server(task_id=name, address=address, port=8000)
         self.requests = []
         self.connections = []
         self.release = asyncio.Event()
+        self.hangs = False
         self.runner = web.ServerRunner(
             web.Server(self.handle, access_log=None, max_field_size=1 << 17), shutdown_timeout=0.01
         )
@@ -132,7 +133,13 @@ class Task:
             async for message in websocket:
                 await websocket.send_str(message.data.upper())
             return websocket
-        if request.path == "/hold":
+        if request.path == "/stream":
+            stream = web.StreamResponse()
+            await stream.prepare(request)
+            await stream.write(b"first")
+            await self.release.wait()
+            return stream
+        if request.path == "/hold" or self.hangs:
             await self.release.wait()
         if request.path == "/crash":
             request.transport.close()

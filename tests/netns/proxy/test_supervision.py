@@ -9,6 +9,7 @@ import shutil
 import signal
 import socket
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import msgspec
@@ -18,7 +19,7 @@ from cryptography import x509
 from proto.routing.proxy import PROXY_UID, HostCertificate, ProxyConfig, Server
 from tests.netns.proxy.harness import Client, certificate, get, until
 from tests.support import needs
-from worker.proxy import launch, plan, process, supervisor
+from worker.proxy import hanging, launch, plan, process, supervisor
 from worker.proxy.supervisor import ProxyStatus
 from worker.runtime import procfs
 
@@ -154,6 +155,61 @@ async def test_old_requests_to_an_awaited_task_are_closed(site, monkeypatch, met
     assert (await stream).status in {502, 503}
     old.release.set()
     assert (await young).task == "web.1"
+
+
+@pytest.mark.parametrize("method", ["GET", "POST"])
+async def test_young_stream_to_an_awaited_task_is_closed(site, monkeypatch, method):
+    """A request of the same age that still waits for its response is not."""
+    monkeypatch.setattr(process, "REQUEST_SECONDS", 3600)
+    monkeypatch.setattr(process, "STREAM_SECONDS", 0)
+    await site.serve(["web.1"], web=ROUTE)
+    task = site.tasks["web.1"]
+    with contextlib.closing(Client()) as client:
+        client.socket.sendall(f"{method} /stream HTTP/1.1\r\nHost: shop.test\r\n\r\n".encode())
+        assert b" 200 " in await asyncio.to_thread(client.socket.recv, 4096)
+        held = asyncio.create_task(get("shop.test", "/hold", method=method))
+        await until(lambda: len(task.requests) == 2)
+        await site.serve([], awaited=["web.1"], web=ROUTE)
+        await site.proxy.busy()
+        await until(task.connections[0].is_closing)
+    task.release.set()
+    assert (await held).task == "web.1"
+
+
+@pytest.mark.parametrize("method", ["GET", "POST"])
+async def test_task_that_hangs_loses_its_share(site, monkeypatch, method):
+    """It has answered before, and has a stream open. Alone, it gets all requests again."""
+    monkeypatch.setattr(hanging, "ANSWERING_SECONDS", 1)
+    # Each request that is held occupies a thread.
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(500))
+    await site.serve(["web.1"], web=ROUTE)
+    stuck = site.tasks["web.1"]
+
+    async def is_reported(waiting):
+        return sum(found.waiting for found in await site.proxy.counters()) == waiting
+
+    with contextlib.closing(Client()) as client:
+        client.socket.sendall(f"{method} /stream HTTP/1.1\r\nHost: shop.test\r\n\r\n".encode())
+        await asyncio.to_thread(client.socket.recv, 4096)
+        assert [await is_reported(0), await is_reported(0)] == [True, True]
+        held = [asyncio.create_task(get("shop.test", "/hold", method=method)) for _ in range(3)]
+        await until(lambda: is_reported(3))
+        await site.serve(["web.1", "web.2"], web=ROUTE)
+        stuck.hangs = True
+        while not site.proxy._avoided:
+            held.append(asyncio.create_task(get("shop.test", method=method)))
+            await asyncio.sleep(0.1)
+            await site.proxy.counters()
+        await site.serve(["web.1", "web.2"], web=ROUTE)
+        before, answered = len(stuck.requests), site.tasks["web.2"].requests
+        total = before + len(answered) + 40
+        held += [asyncio.create_task(get("shop.test", method=method)) for _ in range(40)]
+        await until(lambda: len(stuck.requests) + len(answered) >= total)
+        assert len(stuck.requests) - before <= 3
+        stuck.release.set()
+        assert {response.status for response in await asyncio.gather(*held)} == {200}
+    await site.serve(["web.1"], web=ROUTE)
+    assert (await get("shop.test", method=method)).task == "web.1"
 
 
 async def test_idle_connection_of_a_replaced_process_reaches_the_new_tasks(site):

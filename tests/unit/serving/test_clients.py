@@ -4,12 +4,14 @@ import pytest
 from msgspec.structs import replace
 
 from manager.control import proxy
+from manager.dispatcher.assignments import changed_assignments, complete_assignments
 from manager.orchestrator.updates import errorwatch
 from manager.orchestrator.updates.errorrates import explain_silence, may_roll_back_late
 from manager.orchestrator.waits.listing import list_waits
 from manager.proxy.reports import note_report, read_outcome
+from manager.store import Updated
 from proto.objects import RestartCondition, RestartPolicy, UpdateConfig, UpdateState, WaitKind
-from proto.routing.outcomes import Outcome, Outcomes, Rollout
+from proto.routing.outcomes import Counts, Outcome, Outcomes, Rollout, RouteTask
 from proto.routing.proxy import RouteCounters
 from proto.routing.proxywire import ProxySpec
 from proto.routing.routes import ROUTE_LABEL
@@ -43,13 +45,14 @@ def _list_waits(world):
         ([(60, 0, 2, 0)], Outcome(failed=2)),
         ([(80, 0, 0, 1), (99, 0, 0, 1)], Outcome(is_unanswered=True, waited_seconds=20)),
         ([(90, 0, 0, 1)], Outcome()),
+        ([(80, 0, 0, 1), (99, 0, 0, 0, True)], Outcome(is_unanswered=True, waited_seconds=20)),
     ],
 )
 def test_record_of_a_version(reports, expected):
     """Each report is a time, and the answered, failed and waiting requests."""
     outcomes = Outcomes()
     for at, *counts in reports:
-        outcomes.add("web", "t", Rollout(2, 50.0), tuple(counts), at)
+        outcomes.add("web", RouteTask("a.test", "t"), Rollout(2, 50.0), Counts(*counts), at)
     assert outcomes.read("web", Rollout(2, 50.0), 100) == expected
     assert outcomes.read("web", Rollout(2, 99.0), 100) == Outcome(expected.answering)
 
@@ -68,6 +71,38 @@ async def test_only_requests_to_the_new_version_count_against_it(world):
     ]
     note_report(log, world.view, "m1", counters, 1.0)
     assert read_outcome(log, world.service("web"), 1.0) == Outcome(is_unanswered=True, failed=2)
+
+
+async def test_requests_are_counted_by_route_and_task(world):
+    """Answers add up for ten seconds; of waiting requests, only each proxy's last report counts."""
+    await world.store.update(lambda tx: proxy.enable(tx, ProxySpec()))
+    await world.deploy(_site("1"))
+    (task,), log = world.list_tasks("web"), TrafficLog()
+    counters = [
+        RouteCounters("site.test", task.id, 5, 1),
+        RouteCounters("site.test", task.id, waiting=1),
+        RouteCounters("site.test", task.id, waiting=2),
+        RouteCounters("site.test", "", 5, 2, abandoned=3),
+    ]
+    for now in (1.0, 19.0, 20.0):
+        note_report(log, world.view, "m1", counters, now)
+    assert log.outcomes.count_recent(task.service_id, 20.0) == {
+        ("site.test", task.id): Counts(8, 2, 3),
+        ("site.test", ""): Counts(0, 4, 0),
+    }
+    assert log.outcomes.count_recent(task.service_id, 25.0)["site.test", task.id] == Counts(8, 2)
+
+
+async def test_running_task_learns_of_a_route_that_a_label_adds(world):
+    """Its node reports failed checks only for a routed task."""
+    await world.deploy(app("web", "1"))
+    (task,), before = world.list_tasks("web"), world.service("web")
+    await world.deploy(app("web", "1", labels=ROUTED))
+    changes = [Updated(before, world.service("web"))]
+    assert list(changed_assignments(world.view, changes)) == [(task.node_id, task.id)]
+    (assignment,) = complete_assignments(world.view, task.node_id).assignments
+    assert assignment.task.id == task.id
+    assert assignment.spec.labels[ROUTE_LABEL] == ROUTED[ROUTE_LABEL]
 
 
 async def test_old_version_serves_until_the_new_one_has_answered(world):

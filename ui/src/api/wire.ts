@@ -1154,6 +1154,16 @@ export interface Route {
   Error: string;
   Traffic: Traffic;
   Certificate: Certificate | null;
+  Tasks: RouteTask[];
+}
+
+export interface RouteTask {
+  TaskID: string;
+  Name: string;
+  Answered: number;
+  Failed: number;
+  Waiting: number;
+  IsAvoided: boolean;
 }
 
 export interface Rule {
@@ -1455,6 +1465,9 @@ export interface Traffic {
   RequestsPerSecond: number;
   ErrorRatio: number;
   LatencySeconds: number;
+  Answered: number;
+  Failed: number;
+  Waiting: number;
 }
 
 export interface Ulimit {

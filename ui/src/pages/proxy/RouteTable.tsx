@@ -73,6 +73,7 @@ const columns = (hasService: boolean): (Column<Route> | false)[] => [
   trafficColumn("Rate", (route) => route.Traffic.RequestsPerSecond, "/s"),
   trafficColumn("Errors", (route) => 100 * route.Traffic.ErrorRatio, "%"),
   trafficColumn("Latency", (route) => 1000 * route.Traffic.LatencySeconds, " ms"),
+  { title: "Waiting", width: "80px", optional: true, value: (route) => route.Traffic.Waiting },
   { title: "Actions", width: "108px", cell: rowActions },
 ];
 
