@@ -133,6 +133,8 @@ STAND_IN_LEVEL = 20
 failed health checks."""
 TRASH_LEVEL = 20
 """From this level on nodes keep removed volumes for a while, and report them."""
+KEPT_VOLUMES_LEVEL = 20
+"""From this level on users' services stay on a manager with their data when a worker joins."""
 
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
@@ -308,6 +310,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("UpdateStatus.report", "UpdateReport", "UpdateCause"),
             # Failed health checks of a route's last tasks.
             *("TaskStatus.is_failing_checks", "Task.is_spared"),
+            *("Node.is_open_until_join", "Node.kept_volumes"),
             # The trash of volumes.
             *("TrashedVolume", "RemovalReason", "LocalVolume.removal"),
             "ReplicatedVolume.is_trashed",
@@ -317,6 +320,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("Task.stop_reason", "StopReason", "TaskStatus.wait", "WaitKind"),
             *("TaskStatus.failure", "FailureCause", "TaskStatus.closed_ports"),
             *("TaskStatus.image_volumes", "TaskStatus.is_failing_checks", "Task.is_spared"),
+            *("Node.is_open_until_join", "Node.kept_volumes"),
         ),
     ),
 }

@@ -211,7 +211,18 @@ def may_use_node(spec: TaskSpec, node: Node) -> bool:
     if ownership is None:
         return True
     engine = node.description.engine
-    return engine.feature_level >= ACCESS_LEVEL and _is_permitted(ownership, node)
+    is_permitted = _is_permitted(ownership, node) or is_only_kept(spec, node)
+    return engine.feature_level >= ACCESS_LEVEL and is_permitted
+
+
+def is_only_kept(spec: TaskSpec, node: Node) -> bool:
+    """Tell whether a template may use a manager only because it mounts one of its kept volumes."""
+    ownership = spec.ownership
+    if not node.kept_volumes or ownership is None or not ownership.has_default_nodes:
+        return False
+    sources = (mount.source for mount in spec.container.mounts if mount.type == "volume")
+    is_kept = any((ownership.collection, source) in node.kept_volumes for source in sources)
+    return is_kept and not _is_permitted(ownership, node)
 
 
 def _is_permitted(ownership: Ownership, node: Node) -> bool:

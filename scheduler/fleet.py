@@ -16,6 +16,7 @@ from proto.objects import Node, Platform, TaskSpec
 from scheduler.filters import (
     constraints_of,
     find_task_level,
+    is_only_kept,
     lasting_refusal,
     names_replicated_driver,
     needed_plugins,
@@ -53,6 +54,7 @@ class Fleet:
         """Take the nodes."""
         self.all = tuple(nodes)
         self.ids = tuple(node.id for node in self.all)
+        self._keeping = tuple(node for node in self.all if node.kept_volumes)
         self._kinds: dict[_Key, Suitable] = {}
 
     def suitable(self, spec: TaskSpec) -> Suitable:
@@ -60,7 +62,8 @@ class Fleet:
         plugins = needed_plugins(spec), names_replicated_driver(spec)
         source = spec.container.labels.get(STORE_LABEL)
         placement, ownership = spec.placement, spec.ownership
-        permitted = None if ownership is None else (ownership.nodes, ownership.has_default_nodes)
+        kept = tuple(node.id for node in self._keeping if is_only_kept(spec, node))
+        permitted = ownership and (ownership.nodes, ownership.has_default_nodes, kept)
         level = find_task_level(spec)
         key = (placement.constraints, placement.platforms, plugins, source, permitted, level)
         found = self._kinds.get(key)

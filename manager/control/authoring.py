@@ -86,6 +86,11 @@ def authored(
         InvalidError: the same for a secret, config or service account.
     """
     owned = _owned(view, spec, former, is_rollback=is_rollback)
+    is_restricted = owned.task.ownership is not None and bool(owned.task.container.mounts)
+    if is_restricted and any(node.kept_volumes for node in view.nodes):
+        from manager.control.keptvolumes import check_kept_mounts  # noqa: PLC0415 -- only then
+
+        check_kept_mounts(view, owned, former)
     routes.admit_routes(view, owned, former)
     if not defers_conflicts:
         routes.refuse_conflicts(view, owned, former)

@@ -9,10 +9,11 @@ import msgspec
 
 from manager.access.caller import rights_in
 from manager.access.places import default_node_collections
+from manager.control.opennodes import mark_node
 from manager.store import View
 from manager.store.replicated import list_local_names, list_unsent
 from manager.store.volume_places import list_data_nodes
-from proto.access.collections import SHARED, SYSTEM, collection_of_node
+from proto.access.collections import SHARED, SYSTEM
 from proto.errors import PreconditionError
 from proto.monitoring.checks import some_of
 from proto.objects import (
@@ -80,10 +81,7 @@ def warn_of_first_worker(view: View) -> list[str]:
     if SYSTEM not in default_node_collections(view):
         return []
     nodes = settle_nodes(view).values()
-    closed = {
-        node.id: msgspec.structs.replace(node, is_open=collection_of_node(node) == SHARED)
-        for node in nodes
-    }
+    closed = {node.id: mark_node(view, node, (SHARED,)) for node in nodes}
     services = {
         service.id: service
         for node in nodes
@@ -136,10 +134,7 @@ def settle_nodes(view: View) -> dict[str, Node]:
     managers = view.nodes.find("is_worker", False)
     opened = default_node_collections(view, [n for n in managers if n.spec.role < n.role])
     nodes = (msgspec.structs.replace(node, role=node.spec.role) for node in view.nodes)
-    return {
-        node.id: msgspec.structs.replace(node, is_open=collection_of_node(node) in opened)
-        for node in nodes
-    }
+    return {node.id: mark_node(view, node, opened) for node in nodes}
 
 
 def _services_on(view: View, node: Node) -> Iterator[Service]:

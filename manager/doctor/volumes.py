@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from manager.control.keptvolumes import check_kept_services
 from manager.store import View
 from manager.store.replicated import list_local_names
 from manager.store.volumes import rows
@@ -16,6 +17,7 @@ from proto.objects import LocalVolume, VolumeContent, ownership_of
 
 def check_local_volumes(view: View) -> Iterator[Check]:
     """Name the volumes that are split, apart or missing, and the data outside of named ones."""
+    yield from check_kept_services(view)
     yield from _check_splits(view)
     for service in sorted(view.services, key=lambda service: service.spec.name):
         volumes = ServiceVolumes(view, service)

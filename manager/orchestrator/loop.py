@@ -616,4 +616,5 @@ def _traits(node: Node) -> tuple[object, ...]:
         node.role,
         node.collection,
         node.is_open,
+        node.kept_volumes,
     )

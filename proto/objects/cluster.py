@@ -253,6 +253,10 @@ class Node(Stored, frozen=True):
     demoted_at: float = 0.0
     # Whether it is DOWN after it was held, so that its tasks are replaced at a limited rate.
     is_down_by_outage: bool = False
+    # Whether it is a manager that is open only because the cluster has no worker.
+    is_open_until_join: bool = False
+    # The volumes, by collection and source, whose services stay on it since the first worker joined.
+    kept_volumes: tuple[tuple[str, str], ...] = ()
 
     @property
     def away_since(self) -> float:

@@ -24,10 +24,13 @@ from proto.objects import Resources, Service, Task
 from proto.services.waits import Blocks
 from proto.states import TaskState
 from scheduler import Refusal, TaskGroup, Usage, confirm, eligible, volumes_on_nodes
+from scheduler.filters import is_only_kept
 
 # As how many rejections it counts that a node has an outdated volume, or parts linked services.
 _OUTDATED_REJECTIONS = 10_000
 _APART_REJECTIONS = 100
+# A manager keeps the data that it has, and is the last choice for further replicas.
+_KEPT_REJECTIONS = 1_000
 
 
 def read_volumes(draft: Draft, view: View) -> None:
@@ -87,6 +90,7 @@ def count_drawbacks(
             is_used = candidate.is_active or rows.list_volume_users(view, row)
             if candidate.may_have_data and not is_used:
                 found[row.node_id] = _OUTDATED_REJECTIONS
+    found.update({n.id: _KEPT_REJECTIONS for n in draft.nodes.all if is_only_kept(group.spec, n)})
     if not volumes.has_replicas and (linked := list_linked(view, service)):
         for fitting in _list_fitting(draft, view, linked, group, usage):
             found.update(dict.fromkeys(draft.nodes.by_id.keys() - fitting, _APART_REJECTIONS))

@@ -334,8 +334,9 @@ class ServiceVolumes:
     def _find_last_node(self, slot: int, task: TaskSpec) -> NodeID:
         """Keep a slot with only new volumes beside its former ones, which a rollback needs."""
         for entry in self.bound.get(slot, [])[-1:]:
-            if self._is_kept(task, entry.volume):
-                return entry.volume.node_id
+            node = self.view.nodes.get(entry.volume.node_id)
+            if node is not None and self._is_kept(task, entry.volume) and may_use_node(task, node):
+                return node.id
         return NO_NODE
 
     def _is_kept(self, task: TaskSpec, row: LocalVolume) -> bool:
