@@ -417,8 +417,8 @@ class SwarmNode:
             from manager.doctor.volumes import check_local_volumes  # noqa: PLC0415 -- only then
 
             await update_anonymous(self.volume_links)
-            view = manager.store.view()
-            checks = [*checks, *await asyncio.to_thread(lambda: list(check_local_volumes(view)))]
+            found = check_local_volumes(manager.store.view(), self._clock.wall())
+            checks = [*checks, *await asyncio.to_thread(list, found)]
         has_leftovers = any(node.description.left_copies for node in manager.store.view().nodes)
         if has_leftovers or len(manager.store.view().table(ReplicatedVolume)):
             from manager.replication.problems import check_volumes  # noqa: PLC0415 -- only then

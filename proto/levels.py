@@ -135,6 +135,8 @@ TRASH_LEVEL = 20
 """From this level on nodes keep removed volumes for a while, and report them."""
 KEPT_VOLUMES_LEVEL = 20
 """From this level on users' services stay on a manager with their data when a worker joins."""
+MISSING_LEVEL = 20
+"""From this level on tasks wait for a volume that is gone, if something has its data."""
 
 LEVELS: Mapping[int, FeatureLevel] = {
     1: FeatureLevel(additions=(), worker_level_min=1),
@@ -310,7 +312,9 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("UpdateStatus.report", "UpdateReport", "UpdateCause"),
             # Failed health checks of a route's last tasks.
             *("TaskStatus.is_failing_checks", "Task.is_spared"),
+            # Data that stays on a manager, or is missing.
             *("Node.is_open_until_join", "Node.kept_volumes"),
+            *("LocalVolume.is_awaited", "LocalVolume.vanished_at", "Task.existing_volumes"),
             # The trash of volumes.
             *("TrashedVolume", "RemovalReason", "LocalVolume.removal"),
             "ReplicatedVolume.is_trashed",
@@ -320,7 +324,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("Task.stop_reason", "StopReason", "TaskStatus.wait", "WaitKind"),
             *("TaskStatus.failure", "FailureCause", "TaskStatus.closed_ports"),
             *("TaskStatus.image_volumes", "TaskStatus.is_failing_checks", "Task.is_spared"),
-            *("Node.is_open_until_join", "Node.kept_volumes"),
+            *("Node.is_open_until_join", "Node.kept_volumes", "Task.existing_volumes"),
         ),
     ),
 }

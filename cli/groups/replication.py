@@ -32,6 +32,9 @@ TABLES: dict[str, dict[str, Entry]] = {
         "promote": declare_command(
             cli.commands.replication.moving.PROMOTE, "Use the newest copy, as the owner is down"
         ),
+        "recover": declare_command(
+            cli.commands.replication.moving.RECOVER, "End the wait for a volume that is missing"
+        ),
         "snapshot": Entry("", "volume snapshot", "Manage the snapshots of replicated volumes"),
     },
     "volume snapshot": {

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     import engine.replication.links
     import engine.replication.local
     import engine.replication.reading
+    import engine.replication.recovering
 else:
     engine = LateName("engine")
 
@@ -105,6 +106,18 @@ ROUTES = (
         *("adopt", engine.replication.adoption.adopt, "volume.create"),
         "Make the copy Name from a former cluster a volume in Collection; only for administrators. "
         "Reads From, To, Options and DryRun.",
+    ),
+    _change(
+        *("start-empty", engine.replication.recovering.start_empty, "volume.remove"),
+        "Let the tasks of the missing volume Name start with an empty one, and say what was done. "
+        "Reads Node, the one that had it.",
+        list[str],
+    ),
+    _change(
+        *("use-copy", engine.replication.recovering.use_copy, "volume.restore"),
+        "Give the tasks of the missing volume Name the copy on From, and say what was done. Reads "
+        "Node, the one that had it.",
+        list[str],
     ),
     _change(
         *("update", engine.replication.changes.update, "volume.update"),

@@ -171,11 +171,12 @@ async def inspect(request: web.Request) -> web.StreamResponse:
 async def _inspect_project(request: web.Request) -> web.StreamResponse:
     stacks = backend_of(request).control().stacks
     found = stacks.inspect_project(_name(request))
-    if found.volumes and not found.meaning:
+    remembered = {mount.volume for mount in found.mounts if mount.volume}
+    if names := remembered if found.meaning else set(found.volumes):
         from engine.reach.inventory import refresh_names
 
         # Whoever starts again has just removed them, and expects the data folders to be uploaded.
-        await refresh_names(request, found.volumes)
+        await refresh_names(request, names)
         found = stacks.inspect_project(_name(request))
     return json_response(found)
 

@@ -91,6 +91,17 @@ def _has_replaced(view: View, new: BackupSet, old: BackupSet) -> bool:
     return old.node_id not in view.nodes and is_later
 
 
+def list_predecessors(sets: Sequence[BackupSet], new: BackupSet) -> list[BackupSet]:
+    """Return the sets of volumes that are gone, and in whose place a set's volume began empty."""
+    return [
+        row
+        for row in sets
+        if not row.is_present and row.collection == new.collection and row.id != new.id
+        if row.volume_created_at < new.volume_created_at and row.restored_at < new.volume_created_at
+        if row.node_id == new.node_id or any(user.slot for user in row.users)
+    ]
+
+
 def list_existing(view: View, name: str, collection: str) -> list[LocalVolume]:
     """Return the volumes that a name means in a collection: those of services, or else all."""
     found = [

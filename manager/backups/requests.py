@@ -20,7 +20,7 @@ from manager.backups.jobs import (
     record_failure,
     require_target,
 )
-from manager.backups.namesakes import list_existing, list_lost
+from manager.backups.namesakes import list_existing, list_lost, list_predecessors
 from manager.backups.placement import choose_node
 from manager.backups.retention import find_last_good
 from manager.backups.sets import find_schedule, list_services, mark_gone
@@ -28,11 +28,22 @@ from manager.backups.tasks import remove_helper
 from manager.control.replicated import is_lost
 from manager.store import Transaction, View
 from manager.store.replicated import find_volume, is_up
+from manager.store.volume_places import list_data_nodes
+from manager.store.volumes.missing import give_up
+from manager.store.volumes.rows import get_volume
 from manager.store.volumes.slots import find_bound_nodes
 from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
-from proto.ids import new_id
+from proto.ids import NodeID, new_id
 from proto.names import check_volume_name
-from proto.objects import BackupEntry, BackupJob, BackupSet, Node, NodeState
+from proto.objects import (
+    BackupEntry,
+    BackupJob,
+    BackupSet,
+    Node,
+    NodeState,
+    ReplicatedMode,
+    Service,
+)
 from proto.objects.backups import BACKUP, QUEUED, REMOVE, RESTORE, VERIFY
 from proto.text import quoted
 from proto.volumes.backupwire import VolumeChoice
@@ -226,6 +237,8 @@ def _choose_backup(
         _refuse_namesakes(rows)
     missing = _describe_missing(choice)
     row = _choose_one(on_node or rows, choice.name, missing)
+    if earlier := list_predecessors(rows, row):
+        _refuse_namesakes([*earlier, row])
     entry = find_last_good(row.entries, choice.before)
     if entry is None:
         until = f" from before {rfc3339(int(choice.before))}" if choice.before else ""
@@ -258,12 +271,21 @@ def _choose_destination(view: View, row: BackupSet) -> Node:
         and all(user.slot for user in other.users if user.service_id in services)
     )
     used = (node.id for node in _list_user_nodes(view, row))
-    for node in filter(None, map(view.nodes.get, (row.node_id, *used, *sorted(successors)))):
+    # The other volumes of its services may have been restored already.
+    beside = {key for user in list_services(view, row) for key in _list_lone_homes(view, user)}
+    preferred = (row.node_id, *used, *sorted(successors), *sorted(beside))
+    for node in filter(None, map(view.nodes.get, preferred)):
         return node
     found = choose_node(view, [row])
     if isinstance(found, str):
         raise PreconditionError(f"{found}: name a node with --node")
     return found
+
+
+def _list_lone_homes(view: View, service: Service) -> set[NodeID]:
+    """Return the nodes with volumes of a service, unless its replicas have one each."""
+    is_single = service.spec.mode in {ReplicatedMode(replicas=0), ReplicatedMode(replicas=1)}
+    return list_data_nodes(view, service) if is_single else set()
 
 
 def request_removal(
@@ -305,6 +327,7 @@ def cancel_restore(tx: Transaction, rights: Rights, choice: VolumeChoice) -> lis
         end_job(tx, job.id, CANCELLED, is_failed=True)
     if row.is_awaited:
         mark_gone(tx, replace(row, is_awaited=False))
+        give_up(tx, get_volume(tx, row.node_id, row.name))
     return jobs
 
 

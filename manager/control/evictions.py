@@ -22,7 +22,6 @@ from proto.objects import (
     NodeAvailability,
     ReplicatedVolume,
     Service,
-    VolumeContent,
     is_global,
 )
 from proto.states import TaskState
@@ -99,13 +98,6 @@ def warn_of_first_worker(view: View) -> list[str]:
 
 def warn_of_removal(view: View, node: Node) -> list[str]:
     """Return warnings that name the services which lose data or tasks with a node."""
-    emptied = [
-        service
-        for service in view.services
-        if list_local_names(view, service.spec.task)
-        and not is_global(service.spec.mode)
-        and node.id in list_data_nodes(view, service)
-    ]
     others = [other for other in view.nodes if other.id != node.id]
     evictions = _classify(
         view,
@@ -116,17 +108,7 @@ def warn_of_removal(view: View, node: Node) -> list[str]:
         ),
         others,
     )
-    warnings = [
-        *_describe(view, evictions),
-        *_warn_of_owned(view, node),
-        *_warn_of_local(view, node),
-    ]
-    if emptied:
-        warnings.append(
-            f"node {node.name} has the local volumes of {_name(view, emptied)}: the tasks start "
-            "elsewhere with empty volumes; swarm volume backups lists what you can restore"
-        )
-    return warnings
+    return [*_describe(view, evictions), *_warn_of_owned(view, node), *_warn_of_local(view, node)]
 
 
 def settle_nodes(view: View) -> dict[str, Node]:
@@ -157,31 +139,35 @@ def _warn_of_owned(view: View, node: Node) -> Iterator[str]:
 
 
 def _warn_of_local(view: View, node: Node) -> Iterator[str]:
-    """Name the data that removed services have on a node, and older volumes of the same names."""
-    table, rights = view.table(LocalVolume), rights_in(view)
-    orphans, older = set[str](), set[str]()
-    for row in table.find("node_id", node.id):
-        users = [binding.service_name for binding in row.bindings if any(binding.slots)]
-        if row.target or not users or not rights.knows("volume", row.collection):
-            continue
-        if not any(view.services.count("name", name) for name in users):
-            orphans.add(row.name)
-        for other in table.find("name", row.name):
-            is_left = other.node_id in view.nodes and not any(b.slots for b in other.bindings)
-            if is_left and (other.collection, other.content) == (
-                row.collection,
-                VolumeContent.DATA,
-            ):
-                older.add(row.name)
+    """Say which services go on waiting for their volumes, and which have nothing to restore."""
+    rights, orphans = rights_in(view), list[str]()
+    waiting, emptied = dict[str, Service](), dict[str, Service]()
+    for service in view.services:
+        is_bound = list_local_names(view, service.spec.task) and not is_global(service.spec.mode)
+        if is_bound and node.id in list_data_nodes(view, service):
+            emptied[service.id] = service
+    for row in view.table(LocalVolume).find("node_id", node.id):
+        from manager.store.volumes import missing, rows  # noqa: PLC0415 -- only with volumes
+
+        users = rows.list_volume_users(view, row)
+        if missing.will_be_awaited(view, row):
+            waiting |= {user.id: emptied[user.id] for user in users if user.id in emptied}
+        elif not users and missing.is_bound(row) and rights.knows("volume", row.collection):
+            orphans.append(row.name)
+    if waiting:
+        yield (
+            f"tasks of {_name(view, list(waiting.values()))} wait for their volumes: swarm service "
+            "ps --no-trunc shows how to restore these, or to start empty"
+        )
+    if lost := [service for key, service in emptied.items() if key not in waiting]:
+        yield (
+            f"node {node.name} has the local volumes of {_name(view, lost)}: the tasks start "
+            "elsewhere with empty volumes; no backup or copy of them is known"
+        )
     if orphans:
         yield (
-            f"node {node.name} has the volumes {some_of(sorted(orphans))} of removed services: run "
-            "swarm volume restore before you deploy those again"
-        )
-    if older:
-        yield (
-            f"other nodes have older volumes named {some_of(sorted(older))}, which a task gets if "
-            "it can run nowhere else"
+            f"node {node.name} has the volumes {some_of(sorted(orphans))} of removed services; no "
+            "backup or copy of them is known"
         )
 
 

@@ -1,4 +1,4 @@
-"""Lets users' services stay on a manager with their local volumes when the first worker joins. Pure.
+"""Keeps users' services on a manager with their local volumes when the first worker joins. Pure.
 
 The manager's row lists those volumes, and a template that mounts one may use the node. The list is
 written once and then only shrinks, and no other service may begin to mount a volume in it. So the
@@ -8,8 +8,6 @@ manager gets no user's service that it did not have.
 from __future__ import annotations
 
 from collections.abc import Iterator
-
-from msgspec.structs import replace
 
 from manager.access.actions import SCHEDULE
 from manager.access.caller import rights_in
@@ -82,8 +80,8 @@ def check_kept_mounts(view: View, spec: ServiceSpec, former: ServiceSpec | None)
             raise denial(
                 rights_in(view).name,
                 SCHEDULE,
-                f"the manager with volume {min(names)}, which service {spec.name} mounts: since the "
-                "first worker has joined, only the services that were there may stay. First run "
+                f"the manager with volume {min(names)}, which service {spec.name} mounts: since "
+                "the first worker joined, only the services that were there may stay. First run "
                 f"swarm volume migrate {min(names)} WORKER",
             )
 
@@ -106,7 +104,7 @@ def check_kept_services(view: View) -> Iterator[Check]:
             yield Check(
                 "security",
                 "advice",
-                f"These services of users stay on the manager with their volumes: {some_of(names)}.",
+                f"These users' services stay on the manager with their volumes: {some_of(names)}.",
                 "Managers hold the cluster's keys. Move each service with swarm volume migrate "
                 "VOLUME WORKER, or allow this with swarm access update --schedule-on-managers.",
                 (node.name,),

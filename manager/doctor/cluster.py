@@ -32,7 +32,7 @@ def names_of(nodes: Iterable[Node]) -> tuple[str, ...]:
 
 
 def describe_node_removal(node: Node, name: str = "NODE") -> str:
-    """Say how to remove a lost node. Its services start without data if it is removed first."""
+    """Say how to remove a lost node, whose services wait for their data."""
     demotion = f"swarm node demote {name} and " * (node.spec.role is NodeRole.MANAGER)
     return (
         "If it is permanently lost, first restore its volumes on other nodes (swarm volume "

@@ -8,32 +8,38 @@ from manager.control.keptvolumes import check_kept_services
 from manager.store import View
 from manager.store.replicated import list_local_names
 from manager.store.volumes import rows
+from manager.store.volumes.missing import is_awaited
 from manager.store.volumes.resolve import ServiceVolumes
 from manager.store.volumes.sharing import list_nodes, list_shareable
-from manager.store.volumes.usage import describe_anonymous_data
+from manager.store.volumes.usage import describe_anonymous_data, list_losses
 from proto.monitoring.checks import Check, some_of
 from proto.objects import LocalVolume, VolumeContent, ownership_of
 
 
-def check_local_volumes(view: View) -> Iterator[Check]:
+def check_local_volumes(view: View, now: float | None = None) -> Iterator[Check]:
     """Name the volumes that are split, apart or missing, and the data outside of named ones."""
     yield from check_kept_services(view)
     yield from _check_splits(view)
+    waiting = set[str]()
     for service in sorted(view.services, key=lambda service: service.spec.name):
         volumes = ServiceVolumes(view, service)
         slots = volumes.slots if list_local_names(view, service.spec.task) else []
         if reason := next(filter(None, (volumes.locate(slot).wait for slot in slots)), ""):
+            waiting.add(service.id)
             remedy = "See where its volumes are with swarm volume ls --all-nodes."
             yield Check("volumes", "warning", f"Service {service.spec.name} is {reason}.", remedy)
+    for loss in () if now is None else list_losses(view, now):
+        if not waiting.issuperset(service.id for service in loss.services):
+            yield Check("volumes", "warning", f"{loss.summary}. {loss.affects}", loss.advice)
     missing = sorted(
         f"{row.name} on {node.name}"
-        for row in view.table(LocalVolume)
-        if row.content is VolumeContent.MISSING and rows.list_volume_users(view, row)
-        if not row.is_unconfirmed and (node := view.nodes.get(row.node_id)) is not None
+        for row in view.table(LocalVolume).find("is_missing", True)
+        if not (row.is_unconfirmed or row.vanished_at or is_awaited(view, row))
+        if rows.list_volume_users(view, row) and (node := view.nodes.get(row.node_id)) is not None
     )
     if missing:
         what = f"These volumes of services are gone from their nodes: {some_of(missing)}."
-        remedy = "Their next tasks start with empty ones, unless you run swarm volume restore."
+        remedy = "Their next tasks start with empty ones, unless you restore them first."
         yield Check("volumes", "advice", what, remedy)
     if anonymous := sorted(set(describe_anonymous_data(view))):
         what = f"This data is not backed up, and is lost with its container: {some_of(anonymous)}."

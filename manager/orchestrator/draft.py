@@ -428,6 +428,19 @@ class Draft:
         if stopped is not current:
             self._put(stopped)
 
+    def recreate(self, task: Task, reason: StopReason) -> None:
+        """Stop a task that has not started, and add one in its place that has no node yet."""
+        self.stop(task, reason)
+        successor = self.create(
+            slot_of(task),
+            desired=task.desired_state,
+            not_before=task.not_before,
+            spec_version=task.spec_version,
+            moved_from=task.moved_from,
+            is_tentative=task.is_tentative,
+        )
+        self._put(msgspec.structs.replace(successor, attempts=task.attempts))
+
     def want(self, task: Task, desired: TaskState) -> None:
         """Raise a task's desired state, without a reason. A pass stops tasks only with `stop`.
 
@@ -508,6 +521,8 @@ class Draft:
         """
         current = self._tasks[task.id]
         assert current.node_id in {"", node_id}
+        if current.existing_volumes and node_id != current.home:
+            current = msgspec.structs.replace(current, existing_volumes=())
         self._put(
             msgspec.structs.replace(current, node_id=node_id, generic=generic, has_claim=False)
         )
@@ -551,6 +566,10 @@ class Draft:
     def settle(self, task: Task, node_id: NodeID) -> None:
         """Note on which node the data of a task is."""
         self._put(msgspec.structs.replace(self._tasks[task.id], home=node_id))
+
+    def expect_volumes(self, task: Task, names: tuple[str, ...]) -> None:
+        """Note which volumes the node with a task's data must not create for it."""
+        self._put(msgspec.structs.replace(self._tasks[task.id], existing_volumes=names))
 
     def connect(self, task: Task, places: tuple[NetworkAddresses, ...]) -> None:
         """Give a task its addresses."""

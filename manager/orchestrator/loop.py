@@ -70,6 +70,7 @@ from proto.objects import (
     ReplicatedVolume,
     Service,
     Task,
+    VolumeContent,
     VolumeOperation,
     is_job,
 )
@@ -288,6 +289,7 @@ class Orchestrator:
                 self._offer_room(list_affected(self._store.head(), changed))
             case LocalVolume():
                 self._has_room = True  # A task that waits for one node may belong on another now.
+                self._mark_expecting(changed, is_deleted=event.new is None)
             case _:
                 pass
 
@@ -309,6 +311,13 @@ class Orchestrator:
             service = self._store.head().services.get(changed.service_id)
             if service is not None:
                 self._dirty.update(dict.fromkeys(self._dependents.of(service.spec.name)))
+
+    def _mark_expecting(self, volume: LocalVolume, *, is_deleted: bool) -> None:
+        """Mark the services whose tasks were placed for a volume that is gone."""
+        is_gone = is_deleted or volume.content is VolumeContent.MISSING
+        for task in self._store.head().tasks.find("node_id", volume.node_id) if is_gone else ():
+            if volume.name in task.existing_volumes:
+                self._dirty[task.service_id] = None
 
     def _mark_concerned(self, node_id: NodeID) -> None:
         """Mark the services that a change of a node concerns.

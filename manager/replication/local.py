@@ -30,6 +30,7 @@ from manager.store.interruptions.successors import (
 from manager.store.replicated import find_volume, list_users, supports_replication
 from manager.store.volume_places import homes_of, move_homes
 from manager.store.volumes.bindings import record_content
+from manager.store.volumes.missing import MOVED
 from manager.store.volumes.rows import get_volume, list_named, list_volume_users
 from manager.store.volumes.slots import list_bound_users, list_current_users
 from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
@@ -266,7 +267,7 @@ def _choose_destination(view: View, rights: Rights, cargo: _Cargo, found: Invent
 
 def name_suffix(operation: VolumeOperation) -> str:
     """Return what the names of the volumes that stay on the source end with."""
-    return f"-moved-{format_stamp(operation.created_at)}-{operation.id[:4]}"
+    return f"{MOVED}{format_stamp(operation.created_at)}-{operation.id[:4]}"
 
 
 def end_migration(tx: Transaction, operation_id: str, error: str) -> None:

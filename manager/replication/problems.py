@@ -12,6 +12,7 @@ from manager.replication.placement import is_awaited
 from manager.replication.takeover import plan_takeover
 from manager.store import View
 from manager.store.replicated import is_up, list_unsent
+from manager.store.volumes.missing import describe_replicated_remedies
 from proto.monitoring.checks import Check, some_of
 from proto.names import is_volume_name
 from proto.objects import NodeRole, ReplicatedVolume, VolumeProblem, VolumeSettings
@@ -67,6 +68,8 @@ def find_problems(
                 "Check that node's disk. If the cluster was restored, the volume may have moved: "
                 f"run swarm volume adopt {row.name} NEW-NAME, and mount that."
             )
+        if owner.error == DATA_LOST:
+            advice += f" To start empty, run swarm volume recover --empty {row.name}."
         yield VolumeProblem(
             UNAVAILABLE, f"node {name_node(view, row.owner)}: {owner.error}", advice
         )
@@ -109,7 +112,8 @@ def _describe_outage(
     if row.owner not in view.nodes:
         summary = f"its owner was removed, and {reason}"
         flag = " --ignore-obstacles" if takeover and takeover.obstacles else ""
-        advice = f"Run swarm volume {'promote' if takeover else 'restore'}{flag} {row.name}."
+        promotion = f"swarm volume promote{flag} {row.name}" if takeover else ""
+        advice = f"You can {describe_replicated_remedies(view, row, promotion)}."
         if takeover is None:
             advice += " If a removed node still has a copy, join it and see swarm volume adopt."
     return VolumeProblem(UNAVAILABLE, summary, _advise_unlock(view, row) + advice)

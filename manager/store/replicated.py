@@ -10,7 +10,7 @@ from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volume_homes import is_mount_bound
 from proto.ids import NodeID
-from proto.levels import REPLICATION_LEVEL
+from proto.levels import MISSING_LEVEL, REPLICATION_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Mount,
@@ -247,6 +247,15 @@ def _find_wait(view: View, row: ReplicatedVolume, owner: NodeID) -> Wait | None:
     problem = ""
     if row.is_revoked:
         kind = WaitKind.PROMOTION
+    elif row.owner and row.owner not in view.nodes and view.feature_level >= MISSING_LEVEL:
+        from manager.store.volumes import missing  # noqa: PLC0415 -- only then
+
+        kind, promotion = WaitKind.VOLUME_MISSING, f"swarm volume promote {row.name}"
+        has_copy = any(
+            s.node_id in view.nodes for s in row.standbys if s.is_complete or s.succeeded_at
+        )
+        remedies = missing.describe_replicated_remedies(view, row, promotion * has_copy)
+        problem = f"was owned by a node that has been removed: {remedies}"
     elif row.owner and not is_up(view, row.owner):
         kind = WaitKind.VOLUME_OWNER
     elif row.is_closed or row.owner != owner:

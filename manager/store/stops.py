@@ -22,6 +22,7 @@ _REMOVING = frozenset(
     {
         StopReason.COMPLETED,
         StopReason.SPEC_AMENDED,
+        StopReason.VOLUME_GONE,
         StopReason.SCALED_DOWN,
         StopReason.SERVICE_REMOVED,
     }

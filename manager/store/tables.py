@@ -89,6 +89,7 @@ from proto.objects import (
     TrashedVolume,
     TrustPolicy,
     UploadedBlob,
+    VolumeContent,
     VolumeOperation,
     VulnDatabase,
     WebSettings,
@@ -576,6 +577,9 @@ LOCAL_VOLUMES = TableSpec(
         Index("name", lambda row: (row.name,)),
         Index("node_id", lambda row: (row.node_id,)),
         Index("service", lambda row: tuple(sorted({b.service_name for b in row.bindings}))),
+        Index("identity", lambda row: () if row.target else (row.volume_created_at,)),
+        Index("is_missing", lambda row: (True,) if row.content is VolumeContent.MISSING else ()),
+        Index("has_vanished", lambda row: (True,) if row.vanished_at else ()),
     ),
 )
 TRASHED_VOLUMES = TableSpec(

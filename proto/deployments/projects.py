@@ -57,7 +57,7 @@ class WireStoredProject(msgspec.Struct, frozen=True, rename="pascal"):
     """What the next deployment of a stack has to respect. A new stack has no `Meaning`.
 
     `Volumes` are those with the stack's prefix. `Binds` has the paths to which tasks may have
-    written, by service and target.
+    written, by service and target. `RemovedVolumes` are those of `Mounts` that do not exist.
     """
 
     meaning: Literal["", "stack", "compose"] = ""
@@ -65,6 +65,7 @@ class WireStoredProject(msgspec.Struct, frozen=True, rename="pascal"):
     mounts: list[WireMount] = []
     volumes: list[str] = []
     binds: dict[str, dict[str, str]] = {}
+    removed_volumes: list[str] = []
 
 
 def name_repository(url: str, directory: str = "") -> str:

@@ -41,6 +41,8 @@ class StopReason(StrEnum):
     """The volumes of its image were added to the spec."""
     SCALED_DOWN = "scaled-down"
     SERVICE_REMOVED = "service-removed"
+    VOLUME_GONE = "volume-gone"
+    """It was placed for a volume that its node no longer has, and has not started."""
 
 
 class FailureCause(StrEnum):

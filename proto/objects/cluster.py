@@ -255,7 +255,7 @@ class Node(Stored, frozen=True):
     is_down_by_outage: bool = False
     # Whether it is a manager that is open only because the cluster has no worker.
     is_open_until_join: bool = False
-    # The volumes, by collection and source, whose services stay on it since the first worker joined.
+    # The volumes, by collection and source, whose services stay on it after the first join.
     kept_volumes: tuple[tuple[str, str], ...] = ()
 
     @property
@@ -622,6 +622,8 @@ class Task(Stored, frozen=True):
     stop_reason: StopReason | None = None
     # Whether failed health checks leave it running, since its route needs it.
     is_spared: bool = False
+    # The local volumes that it is placed on its node for, and which that must not create again.
+    existing_volumes: tuple[str, ...] = ()
 
 
 class JoinTokens(Stored, frozen=True):

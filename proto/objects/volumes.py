@@ -65,6 +65,9 @@ class LocalVolume(Stored, frozen=True):
         target: the path of an anonymous volume in its container; "" for a named one.
         is_unconfirmed: whether only a restored state of the cluster says that it is here.
         removal: why it is gone, while its content is `MISSING`; None if nobody has removed it.
+        is_awaited: whether it is gone and has had a copy since, so that tasks wait for it.
+        vanished_at: when its data was found gone although nobody had removed it; 0 once that is
+            back or given up. It outlasts the start of an empty successor.
     """
 
     id: str
@@ -82,6 +85,8 @@ class LocalVolume(Stored, frozen=True):
     bindings: tuple[VolumeBinding, ...] = ()
     is_unconfirmed: bool = False
     removal: RemovalReason | None = None
+    is_awaited: bool = False
+    vanished_at: float = 0.0
 
     @property
     def node_id(self) -> NodeID:

@@ -93,11 +93,7 @@ _WORDING = {
     WaitKind.VOLUME_MOVE: "waiting for volume {names} to move",
     WaitKind.VOLUME_PREPARATION: "waiting for volume {0} to be prepared{detail}",
     WaitKind.VOLUME_CONFIRMATION: "waiting for node {1} to confirm that it still has volume {0}",
-    WaitKind.VOLUME_MISSING: (
-        "waiting for volume {0}, which has left node {1} since the cluster's backup: bring back "
-        "the node that has it, run swarm volume restore (or adopt, if it was converted), or start "
-        "empty with swarm volume create --node {1} {0}"
-    ),
+    WaitKind.VOLUME_MISSING: "waiting for volume {0}, which {detail}",
     WaitKind.VOLUMES_APART: (
         "waiting for its volumes to be on one node ({0} is on {1}, and {2} on {3}): bring them "
         "together with swarm volume migrate or swarm volume restore"

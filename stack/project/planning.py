@@ -66,7 +66,8 @@ class _Planner:
         self._stack = stack
         self._directory = directory
         self._folder = folder
-        self._volumes = {*stored.volumes, *(mount.volume for mount in stored.mounts)}
+        remembered = {mount.volume for mount in stored.mounts}.difference(stored.removed_volumes)
+        self._volumes = {*stored.volumes, *remembered}
         self._sources = find_sources(manifest, directory)
         self._chooser = Chooser(stack, self._sources, folder, stored)
         self._packer = Packer()

@@ -105,6 +105,8 @@ from worker.volume.store import VolumeStore
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
+_VOLUME_LOOK_SECONDS = 1.0
+
 # How many containers are created at the same time. It is more than the number of cores, as this is
 # mostly waiting for the runtime's processes.
 PREPARATIONS_MAX = max(4, 2 * (os.cpu_count() or 1))
@@ -324,6 +326,10 @@ class Runner:
             names = named_volumes(assignment, Templates(assignment, self._node))
             with self.waits.on(task_id, "a backup or restore of its volume"):
                 await self._cancellable(task_id, self.holds.wait_until_free(names))
+        for name in assignment.task.existing_volumes:
+            if not self._volumes.exists(name):
+                with self.waits.on(task_id, f"volume {name}, which is missing on this node"):
+                    await self._cancellable(task_id, self._wait_for_volume(name))
         if replicas := self._list_replicas(assignment):
             with self.waits.on(task_id, "this node to own its replicated volume, with a lease"):
                 await self._cancellable(task_id, self._gate().wait_for_volumes(task_id, replicas))
@@ -345,6 +351,11 @@ class Runner:
             await self._networks.reach(known, SHOWN_SECONDS)
         await self._networks.reach_targets(container_id_of(task_id), SHOWN_SECONDS)
         return PrepareDone(task_id, prepared, pull_error)
+
+    async def _wait_for_volume(self, name: str) -> None:
+        """Wait instead of creating an empty one. The leader replaces the task once it knows."""
+        while not self._volumes.exists(name):  # noqa: ASYNC110 -- a disk may be mounted by hand
+            await asyncio.sleep(_VOLUME_LOOK_SECONDS)
 
     def _list_replicas(self, assignment: Assignment) -> list[str]:
         if not assignment.spec.task.container.mounts:

@@ -102,6 +102,15 @@ class RetireVolumes(Message, frozen=True):
     suffix: str
 
 
+class RenameVolume(Message, frozen=True):
+    """Gives the unused local volume with this identity another name."""
+
+    operation_id: str
+    name: str
+    created_at: float
+    new_name: str
+
+
 class Hello(Message, frozen=True, kw_only=True):
     """An owner begins a connection with a standby, for leases or for snapshots."""
 
@@ -168,7 +177,7 @@ class Content(Message, frozen=True):
     volume: Volume
 
 
-Step = CheckTask | ReceiveVolumes | SendVolumes | DiscardVolumes | RetireVolumes
+Step = CheckTask | ReceiveVolumes | SendVolumes | DiscardVolumes | RetireVolumes | RenameVolume
 FromLeader = Directions | FindCopies | Step
 FromNode = Status | Copies | Progress | Text | Failed
 FromPeer = (

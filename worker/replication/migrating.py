@@ -196,3 +196,17 @@ class Migrations:
             volume = find_volume(self._host.volumes, name)
             if volume is not None and _was_sent(volume, order.operation_id):
                 self._host.volumes.rename(volume, name + order.suffix, UNSCHEDULED)
+
+    def rename(self, order: m.RenameVolume) -> None:
+        """Put a copy into the place of a volume that is gone, or an older volume out of the way."""
+        volumes = self._host.volumes
+        volume = find_volume(volumes, order.name) or find_volume(volumes, order.new_name)
+        if volume is None or volume.created_at != order.created_at or volume.replica_id:
+            raise ConflictError(f"volume {order.name} has changed meanwhile: try again")
+        if volume.name == order.new_name:
+            return
+        if self._host.is_used(volume.name):
+            raise ConflictError(f"a container uses volume {volume.name}: remove that first")
+        labels = {} if volume.labels == UNSCHEDULED else volume.labels
+        is_set_aside = order.new_name.startswith(order.name)
+        volumes.rename(volume, order.new_name, UNSCHEDULED if is_set_aside else labels)

@@ -408,6 +408,8 @@ class Replication:
                 await self._migrations.discard(step.operation_id, step.names, math.inf)
             case m.RetireVolumes():
                 self._migrations.retire(step)
+            case m.RenameVolume():
+                self._migrations.rename(step)
             case _:
                 assert_never(step)
 

@@ -328,6 +328,10 @@ class VolumeStore:
             fill_record="",
         )
 
+    def exists(self, name: str) -> bool:
+        """Tell whether a volume has a record, even a damaged one."""
+        return is_volume_name(name) and path_exists(self._root / name / _RECORD)
+
     def list_names(self) -> list[str]:
         """Return the names of the volumes' directories, sorted."""
         names = os.listdir(self._root) if is_directory(self._root) else []  # noqa: PTH208 -- names

@@ -1,4 +1,4 @@
-"""`swarm volume migrate`, `convert`, `adopt` and `promote`, and their part of `node drain`."""
+"""`swarm volume migrate`, `convert`, `adopt`, `promote` and `recover`; a part of `node drain`."""
 
 from __future__ import annotations
 
@@ -74,6 +74,25 @@ def _promote(console: Console, flags: Flags, arguments: list[str]) -> None:
     follow_operation(console, send_change(console, "promote", body))
 
 
+def _recover(console: Console, flags: Flags, arguments: list[str]) -> None:
+    if flags.is_on("empty") == bool(flags.text("from")):
+        raise CommandError("specify either --from NODE or --empty")
+    body = {"Name": arguments[0], "From": flags.text("from"), "Node": flags.text("node")}
+    for line in send_change(console, "start-empty" if flags.is_on("empty") else "use-copy", body):
+        console.line(line)
+
+
+RECOVER = Spec(
+    _recover,
+    (
+        Flag("empty", "", "Start its tasks with an empty volume; backups and copies are kept"),
+        _FROM._replace(help="Use the copy that this node has"),
+        Flag("node", "string", "The node that had it, if several of this name are missing"),
+    ),
+    "[OPTIONS] VOLUME",
+    least=1,
+    most=1,
+)
 MIGRATE = Spec(_migrate, (_FROM,), "[OPTIONS] VOLUME NODE", least=2, most=2)
 CONVERT = Spec(_convert, (_FROM, OPTION), "[OPTIONS] VOLUME", least=1, most=1)
 ADOPT = Spec(

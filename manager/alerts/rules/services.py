@@ -298,6 +298,7 @@ def _find_pending_task(health: Health) -> Problem | None:
     name, reason = health.service.spec.name, task.status.err
     is_moving = any(map(is_wanted, earlier))  # As in a start-first drain.
     is_planned = health.is_updating or is_moving or read_wait_kind(task.status) is not WaitKind.NODE
+    is_planned = is_planned and read_wait_kind(task.status) is not WaitKind.VOLUME_MISSING
     return Problem(
         "task-pending",
         f"A task of service {name} cannot be scheduled: {reason}",

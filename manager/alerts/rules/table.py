@@ -10,7 +10,14 @@ from manager.alerts.conditions import Condition
 from manager.alerts.rules import advisories, hosts, lapses, nodes, routes, services
 from manager.alerts.situation import Situation
 from proto.levels import SERVING_LEVEL
-from proto.objects import BackupTarget, PolledTag, PrivateCA, ReplicatedVolume, StackSource
+from proto.objects import (
+    BackupTarget,
+    LocalVolume,
+    PolledTag,
+    PrivateCA,
+    ReplicatedVolume,
+    StackSource,
+)
 
 Rule = Callable[[Situation], Iterable[Condition]]
 
@@ -39,6 +46,14 @@ def _find_volume_problems(situation: Situation) -> Iterable[Condition]:
     return (*replication.find_volume_problems(situation), *replication.find_failovers(situation))
 
 
+def _find_vanished_volumes(situation: Situation) -> Iterable[Condition]:
+    if not situation.view.table(LocalVolume).count("has_vanished", True):
+        return ()
+    from manager.alerts.rules import volumes  # noqa: PLC0415 -- only then
+
+    return volumes.find_vanished_volumes(situation)
+
+
 def _find_following_problems(situation: Situation) -> Iterable[Condition]:
     if not any(len(situation.view.table(kind)) for kind in (StackSource, PolledTag)):
         return ()
@@ -59,6 +74,7 @@ RULES: tuple[Rule, ...] = (
     lapses.find_failing_channels,
     _find_backup_problems,
     _find_volume_problems,
+    _find_vanished_volumes,
     _find_following_problems,
 )
 """Applied after each change of the state."""

@@ -12,7 +12,9 @@ from manager.control.files import delete_file, list_file_users
 from manager.control.stacks.request import Deployment
 from manager.control.stacks.state import decode_state
 from manager.store import Transaction, View
+from manager.store.replicated import find_volume
 from manager.store.revisions import revisions_of
+from manager.store.volumes.missing import is_awaited
 from manager.store.volumes.rows import belongs_to, expand_for_slot, list_bindings, list_named
 from proto.deployments.projects import (
     FILES,
@@ -68,12 +70,23 @@ def describe_project(view: View, stack: str) -> WireStoredProject:
         for row in volumes
         if row.name.startswith(f"{stack}_") and rights.knows("volume", row.collection)
     }
+    remembered = [m.place for m in project.mounts if m.kind == VOLUME] if project else []
     return WireStoredProject(
         meaning="compose" if project else "stack" if services else "",
         origin=project.origin if project else "",
         mounts=[_describe_mount(view, mount) for mount in project.mounts] if project else [],
         volumes=sorted(names),
         binds={row.spec.name: found for row in services if (found := _list_binds(view, row))},
+        removed_volumes=sorted({name for name in remembered if not _exists(view, name)}),
+    )
+
+
+def _exists(view: View, name: str) -> bool:
+    """Tell whether a volume is on a node, or its tasks wait for its data."""
+    return find_volume(view, name) is not None or any(
+        (row.content is not VolumeContent.MISSING and row.node_id in view.nodes)
+        or is_awaited(view, row)
+        for row in list_named(view, name)
     )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import Callable
 from functools import partial
 
@@ -148,10 +149,17 @@ async def run_step(
     """Have a node carry out a step; raise `RuntimeFailedError` if it reports a failure."""
     name = f"node {name_node(context.manager.store.view(), node_id)}"
     async with context.services.replication_links().connect(node_id) as own:
-        channel = Channel(own, DECODER, name)
-        await channel.send(step)
-        while isinstance(message := await channel.receive(), Progress):
-            report(message)
+        await follow_step(own, name, step, report)
+
+
+async def follow_step(
+    own: socket.socket, name: str, step: m.Step, report: Callable[[Progress], None]
+) -> None:
+    """Do the same on a connection to the node that messages call `name`."""
+    channel = Channel(own, DECODER, name)
+    await channel.send(step)
+    while isinstance(message := await channel.receive(), Progress):
+        report(message)
     if isinstance(message, Failed):
         raise RuntimeFailedError(f"{name}: {printable(message.message, TEXT_CHARACTERS_MAX)}")
     if not isinstance(message, Text):

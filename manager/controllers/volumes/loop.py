@@ -7,6 +7,7 @@ from manager.controllers.volumes.inventory import NODES_AT_ONCE_MAX, can_report,
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import DONE, IDLE, RETRY, Result
 from manager.store import Store, View
+from manager.store.volumes.missing import list_unmarked, mark_awaited
 from manager.store.volumes.reports import forget_orphan
 from proto.ids import NodeID
 from proto.objects import LocalVolume, Node
@@ -25,12 +26,19 @@ async def keep_inventory(context: Context) -> None:
     async def ask_node(node_id: NodeID) -> Result:
         if (node := store.view().nodes.get(node_id)) is None:
             return DONE
-        return IDLE if await update_volumes(links, [node], None, _NODE_SECONDS_MAX) else RETRY
+        asked_at = store.view().version
+        if not await update_volumes(links, [node], None, _NODE_SECONDS_MAX):
+            return RETRY
+        await _mark_awaited(store)
+        # The report was ignored for a row that somebody else has written meanwhile.
+        rows = store.view().table(LocalVolume).find("node_id", node_id)
+        return _PAUSE_SECONDS if any(r.bindings and r.version > asked_at for r in rows) else IDLE
 
     async def reconcile() -> Result:
         view = store.view()
         summaries = {node.id: _summarize(view, node) for node in filter(can_report, view.nodes)}
         nodes.set_keys({key: found for key, found in summaries.items() if found != _NOTHING})
+        await _mark_awaited(store)
         await _forget_orphans(store)
         return _RECHECK_SECONDS
 
@@ -43,6 +51,11 @@ async def keep_inventory(context: Context) -> None:
 def _summarize(view: View, node: Node) -> tuple[str, int]:
     """The number of rows counts too: a volume may come and go between two digests."""
     return node.description.volumes_digest, view.table(LocalVolume).count("node_id", node.id)
+
+
+async def _mark_awaited(store: Store) -> None:
+    if unmarked := list_unmarked(store.view()):
+        await store.batch(unmarked, mark_awaited)
 
 
 async def _forget_orphans(store: Store) -> None:

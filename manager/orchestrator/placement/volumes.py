@@ -14,13 +14,14 @@ from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import is_wanted, slot_of
 from manager.orchestrator.waits.dependencies import HEARD_SECONDS
 from manager.store import View
-from manager.store.replicated import list_local_names, list_mounted
+from manager.store.replicated import find_volume, list_local_names, list_mounted
 from manager.store.volumes import rows
 from manager.store.volumes.legacy import forget_homes
 from manager.store.volumes.resolve import ServiceVolumes
 from manager.store.volumes.sharing import list_linked, list_nodes
 from proto.ids import NodeID
-from proto.objects import Resources, Service, Task
+from proto.levels import MISSING_LEVEL
+from proto.objects import Resources, Service, StopReason, Task, VolumeContent
 from proto.services.waits import Blocks
 from proto.states import TaskState
 from scheduler import Refusal, TaskGroup, Usage, confirm, eligible, volumes_on_nodes
@@ -38,12 +39,26 @@ def read_volumes(draft: Draft, view: View) -> None:
     service = draft.service
     assert service is not None
     volumes = draft.volumes = ServiceVolumes(view, service)
+    _replace_misplaced(draft, view)
     names = list_local_names(view, service.spec.task)
     if all(names <= volumes_on_nodes(spec.task) for spec in draft.state.specs.values()):
         return
     if wait := next(filter(None, (volumes.resolve(slot).wait for slot in volumes.slots)), None):
         draft.waits.update = draft.waits.update or replace(wait, blocks=Blocks.UPDATE)
         draft.wake(draft.now + HEARD_SECONDS)
+
+
+def _replace_misplaced(draft: Draft, view: View) -> None:
+    """Replace the tasks whose node waits for a volume that is gone. That counts as no failure."""
+    for task in draft.state.tasks:
+        is_starting = TaskState.ASSIGNED <= task.status.state < TaskState.RUNNING
+        if not (task.existing_volumes and is_starting and is_wanted(task)) or task.status.pid:
+            continue
+        volumes = (rows.get_volume(view, task.node_id, name) for name in task.existing_volumes)
+        local = (row for row in volumes if find_volume(view, row.name) is None)
+        if any(not row.version or row.content is VolumeContent.MISSING for row in local):
+            draft.open(slot_of(task))
+            draft.recreate(task, StopReason.VOLUME_GONE)
 
 
 def locate_tasks(draft: Draft, view: View) -> None:
@@ -65,6 +80,10 @@ def locate_tasks(draft: Draft, view: View) -> None:
         if location.wait:
             draft.waits.of_task[task.id] = location.wait
             draft.wake(draft.now + HEARD_SECONDS)
+        existing = location.existing if draft.context.feature_level >= MISSING_LEVEL else ()
+        if task.existing_volumes != existing:
+            draft.open(slot_of(task))
+            draft.expect_volumes(task, existing)
         if task.home != location.node_id:
             draft.open(slot_of(task))
             draft.settle(task, location.node_id)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from manager.store.transaction import TRANSACTION_CHANGES_MAX, Transaction
 from manager.store.volume_homes import homing_for
-from manager.store.volumes import rows
+from manager.store.volumes import missing, rows
 from manager.store.volumes.slots import BoundVolume, has_run, list_implied, list_task_volumes
 from proto.ids import NodeID
 from proto.levels import VOLUMES_LEVEL
@@ -159,10 +159,10 @@ def bind_slot(
         template=bound.source if rows.is_template(bound.source) else "",
         has_run=not is_planned or any(binding.has_run and binding.slots for binding in own),
     )
-    if row.content is VolumeContent.MISSING:
-        row = replace(
-            row, content=VolumeContent.UNKNOWN, volume_created_at=0.0, is_unconfirmed=False
-        )
+    # A task's report may be older than the loss of its volume.
+    if row.content is VolumeContent.MISSING and not missing.is_awaited(tx, row):
+        row = replace(row, content=VolumeContent.UNKNOWN, volume_created_at=0.0)
+        row = replace(row, is_unconfirmed=False, is_awaited=False, removal=None)
     if own != [binding]:
         others = [other for other in row.bindings if other not in own]
         removed = [other for other in others if not tx.services.count("name", other.service_name)]
@@ -242,6 +242,7 @@ def record_content(tx: Transaction, volume: LocalVolume, created_at: float, orig
     if tx.feature_level >= VOLUMES_LEVEL:
         bindings = tuple(binding for binding in volume.bindings if binding.slots)
         row = replace(volume, bindings=bindings, content=VolumeContent.DATA, used_at=tx.now)
+        row = replace(row, removal=None, is_awaited=False, vanished_at=0.0)
         put_volume(
             tx, replace(row, volume_created_at=created_at, origin=origin, is_unconfirmed=False)
         )

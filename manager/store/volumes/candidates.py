@@ -75,7 +75,7 @@ def rank_candidates(view: View, service: Service, task: TaskSpec, name: str) -> 
         collection = ownership_of(other.spec.task).collection
         volumes.setdefault(node_id, rows.get_volume(view, node_id, name, collection))
         claims.setdefault(node_id, []).append(other)
-    ignored = _list_unfinished_copies(view, name)
+    ignored = list_unfinished_copies(view, name)
     certain, uncertain = list[Candidate](), list[Candidate]()
     for node_id, row in sorted(volumes.items()):
         node = view.nodes.get(node_id)
@@ -126,7 +126,7 @@ def _list_claims(view: View, service: Service, name: str) -> Iterator[tuple[Serv
                 yield other, task.node_id
 
 
-def _list_unfinished_copies(view: View, name: str) -> set[NodeID]:
+def list_unfinished_copies(view: View, name: str) -> set[NodeID]:
     """Return the nodes whose volume a migration has yet to complete, rename or discard."""
     return {
         operation.source if operation.state == DONE else operation.destination

@@ -9,14 +9,21 @@ from msgspec.structs import replace
 
 from manager.store.tables import View
 from manager.store.transaction import Transaction
-from manager.store.volumes import rows
+from manager.store.volumes import missing, rows
 from manager.store.volumes.bindings import put_volume
 from manager.store.volumes.trash import is_trashed
 from manager.store.volumes.unconfirmed import follow_moves
 from proto.ids import NodeID
 from proto.levels import TRASH_LEVEL
 from proto.names import is_volume_name
-from proto.objects import BackupSet, LocalVolume, VolumeBinding, VolumeContent, ownership_of
+from proto.objects import (
+    BackupSet,
+    LocalVolume,
+    RemovalReason,
+    VolumeBinding,
+    VolumeContent,
+    ownership_of,
+)
 from proto.text import printable
 from proto.volumes.volumereports import RemovalReport, VolumeReport
 
@@ -39,6 +46,8 @@ def store_report(
         return
     if is_outdated and row.origin:
         return  # It may have been restored since.
+    if row.content is VolumeContent.MISSING and row.volume_created_at == report.created_at:
+        row = replace(row, vanished_at=0.0)
     if row.volume_created_at not in {0.0, report.created_at}:
         # Another volume has the name now, and only the services that are on this node get it.
         kept = tuple(b for b in row.bindings if rows.find_user(tx, row, b))
@@ -51,6 +60,7 @@ def store_report(
         content=report.content,
         target=printable(report.target, _TEXT_CHARACTERS_MAX),
         removal=None,
+        is_awaited=False,
     )
     if report.target:
         row = replace(row, bindings=_bind_anonymous(tx, node_id, report) or row.bindings)
@@ -87,10 +97,17 @@ def store_absence(
     row = tx.table(LocalVolume).get(row_id)
     if row is None or (row.version > asked_at and not row.is_unconfirmed):
         return
+    had_data, node = row.content is VolumeContent.DATA, tx.nodes.get(row.node_id)
     row = _mark_missing(row, removals if tx.feature_level >= TRASH_LEVEL else ())
-    if not row.target and (
-        rows.list_volume_users(tx, row) or (row.bindings and is_trashed(tx, row))
-    ):
+    # A node of an earlier release does not say which volumes a user has removed.
+    level = min(tx.feature_level, node.description.engine.feature_level if node else 0)
+    has_vanished = row.removal is None and level >= TRASH_LEVEL
+    if has_vanished and had_data and not row.is_unconfirmed and missing.is_gone(tx, row):
+        row = replace(row, vanished_at=tx.now)
+    is_kept = (row.bindings and is_trashed(tx, row)) or (
+        has_vanished and missing.is_needed(tx, row)
+    )
+    if not row.target and (rows.list_volume_users(tx, row) or is_kept):
         tx.update(row)
         follow_moves(tx, row.name)
     else:
@@ -102,7 +119,7 @@ def _mark_missing(row: LocalVolume, removals: Sequence[RemovalReport]) -> LocalV
     if row.content is not VolumeContent.MISSING:
         row = replace(row, content=VolumeContent.MISSING, removal=None)
     own = [removal for removal in removals if row.volume_created_at in {0.0, removal.created_at}]
-    if not own:
+    if not own or row.removal is RemovalReason.NAME:
         return row
     # A volume may be removed before its first report.
     last = max(own, key=lambda removal: removal.removed_at)
@@ -118,5 +135,5 @@ def forget_orphan(tx: Transaction, row_id: str) -> None:
         s.is_awaited for s in tx.table(BackupSet).find("volume", (row.node_id, row.name))
     )
     is_needed = any(any(b.slots) and rows.find_user(tx, row, b) for b in row.bindings)
-    if row.target or not (is_awaited or is_needed):
+    if row.target or not (is_awaited or is_needed or missing.is_needed(tx, row)):
         tx.delete(LocalVolume, row.id)

@@ -8,22 +8,24 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from enum import Enum
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import count, islice
 from typing import NamedTuple
 
 from manager.store.replicated import is_up, list_local_names, list_migrations
 from manager.store.tables import View
 from manager.store.volume_homes import follow_constraints, homing_for, is_excluded, is_released
-from manager.store.volumes import rows
+from manager.store.volumes import missing, rows
 from manager.store.volumes.candidates import Candidate, is_starting_or_running, rank_candidates
 from manager.store.volumes.slots import BoundVolume, list_bound_nodes, list_task_volumes, read_bound
 from proto.ids import NodeID
 from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import (
     BackupJob,
+    BackupSet,
     Homing,
     LocalVolume,
+    RemovalReason,
     ReplicatedMode,
     Service,
     ServiceSpec,
@@ -60,11 +62,12 @@ class Location(NamedTuple):
 
 
 class Resolution(NamedTuple):
-    """A `Location` with its wait as a typed value."""
+    """A `Location` with its wait as a typed value, and the volumes that its node has reported."""
 
     node_id: NodeID = NO_NODE
     wait: Wait | None = None
     chosen: tuple[BoundVolume, ...] = ()
+    existing: tuple[str, ...] = ()
 
 
 class MountRule(Enum):
@@ -135,11 +138,11 @@ class ServiceVolumes:
             return []
         tasks = self.view.tasks.find("service_id", self.service.id)
         present = {task.slot for task in tasks if task.desired_state is not TaskState.REMOVE}
-        missing = (mode.replicas if isinstance(mode, ReplicatedMode) else 1) - len(present)
+        lacking = (mode.replicas if isinstance(mode, ReplicatedMode) else 1) - len(present)
         if not present and isinstance(mode, ReplicatedMode):
-            present.update(self._list_last_slots()[:missing])
-            missing -= len(present)
-        added = islice((slot for slot in count(1) if slot not in present), max(missing, 0))
+            present.update(self._list_last_slots()[:lacking])
+            lacking -= len(present)
+        added = islice((slot for slot in count(1) if slot not in present), max(lacking, 0))
         return sorted({*present, *added})
 
     def _list_last_slots(self) -> list[int]:
@@ -159,7 +162,7 @@ class ServiceVolumes:
 
     def locate(self, slot: int, spec: ServiceSpec | None = None) -> Location:
         """Return the result of `resolve`, with the message of its wait."""
-        node_id, wait, chosen = self.resolve(slot, spec)
+        node_id, wait, chosen, _ = self.resolve(slot, spec)
         return Location(node_id, "" if wait is None else wait.reason, chosen)
 
     def resolve(self, slot: int, spec: ServiceSpec | None = None) -> Resolution:
@@ -172,6 +175,9 @@ class ServiceVolumes:
                 return Resolution(wait=wait)
             if (row := mount.bound) and row.is_unconfirmed and is_up(self.view, row.node_id):
                 return Resolution(row.node_id, self._await_confirmation(spec.task, row))
+            if (row := self._find_awaited(slot, spec.task, mount)) is not None:
+                home = row.node_id if row.node_id in self.view.nodes else NO_NODE
+                return Resolution(home, self._await_data(spec.task, row))
         mounts.sort(key=lambda mount: (mount.bound is None, not mount.is_strict))
         nodes, first = list[NodeID](), ""
         for mount in mounts:
@@ -188,13 +194,15 @@ class ServiceVolumes:
         if not nodes:
             return Resolution(self._find_last_node(slot, spec.task))
         node_id = max(nodes, key=lambda node_id: self._is_eligible(spec.task, node_id))
-        chosen = (
+        chosen = tuple(
             BoundVolume(slot, mount.source, row)
             for mount in mounts
             for row in mount.choices
             if row.node_id == node_id
         )
-        return Resolution(node_id, chosen=tuple(chosen))
+        used = [m.bound for m in mounts if m.bound] + [entry.volume for entry in chosen]
+        existing = {row.name for row in used if row.node_id == node_id and _is_reported(row)}
+        return Resolution(node_id, chosen=chosen, existing=tuple(sorted(existing)))
 
     def find_binding(self, slot: int, source: str, name: str) -> LocalVolume | None:
         """Return the volume that a mount is bound to, also one that was given up."""
@@ -259,6 +267,8 @@ class ServiceVolumes:
         if mount.bound is None:
             return found
         since = mount.bound.volume_created_at or mount.bound.created_at
+        if mount.bound.removal is RemovalReason.NAME:
+            since = max(since, mount.bound.updated_at)
         return [
             c for c in found if c.is_active or c.is_bound or (c.is_current and c.used_at > since)
         ]
@@ -364,10 +374,43 @@ class ServiceVolumes:
         jobs = self.view.table(BackupJob)
         return {(job.name, job.collection) for job in jobs if job.kind == RESTORE and job.is_open}
 
+    def _find_awaited(self, slot: int, task: TaskSpec, mount: ResolvedMount) -> LocalVolume | None:
+        """Return the volume that a mount means, if that is gone and no task may do without it."""
+        view = self.view
+        if mount.rule is MountRule.BOUND or self.service.id in view.table(BackupJob):
+            return None
+        if (own := self.find_binding(slot, mount.source, mount.name)) is not None:
+            is_left = own.node_id in view.nodes and not self._is_kept(task, own)
+            return own if not is_left and missing.is_awaited(view, own) else None
+        # A new or renamed service would hide the loss with a volume of its own.
+        gone = [row for row in rows.list_named(view, mount.name) if missing.is_awaited(view, row)]
+        ranked = self._list_usable(task, mount.name) if gone else []
+        if any((c.is_active or c.is_bound) and c.volume not in gone for c in ranked):
+            return None
+        for row in (row for row in gone if rows.belongs_to(row, ownership_of(task))):
+            if row.node_id in view.nodes and not self._is_excluded(task, row):
+                return row
+            is_own = any(rows.is_binding_of(self.service, row, b) for b in row.bindings)
+            if row.node_id not in view.nodes and not is_own:
+                return row
+        return None
+
+    def _await_data(self, task: TaskSpec, row: LocalVolume) -> Wait:
+        sets = self.view.table(BackupSet).find("volume", (row.node_id, row.name))
+        if any(found.is_awaited for found in sets):
+            return make_wait(WaitKind.BACKUP_RESTORE, Blocks.PLACE, await_volume(row.name))
+        detail = missing.describe_absence(
+            self.view, row, partial(name_usable_node, self.view, task)
+        )
+        volume, node = self._list_objects(task, row.name, row.node_id)
+        objects = (volume, node) if row.node_id in self.view.nodes else (volume,)
+        return make_wait(WaitKind.VOLUME_MISSING, Blocks.PLACE, *objects, detail=detail)
+
     def _await_confirmation(self, task: TaskSpec, row: LocalVolume) -> Wait:
-        is_missing = row.content is VolumeContent.MISSING
-        kind = WaitKind.VOLUME_MISSING if is_missing else WaitKind.VOLUME_CONFIRMATION
-        return make_wait(kind, Blocks.PLACE, *self._list_objects(task, row.name, row.node_id))
+        if row.content is VolumeContent.MISSING:
+            return self._await_data(task, row)
+        objects = self._list_objects(task, row.name, row.node_id)
+        return make_wait(WaitKind.VOLUME_CONFIRMATION, Blocks.PLACE, *objects)
 
     def _await_one_node(self, task: TaskSpec, places: Iterable[tuple[str, NodeID]]) -> Wait:
         objects = (found for place in places for found in self._list_objects(task, *place))
@@ -382,6 +425,10 @@ def name_usable_node(view: View, task: TaskSpec, node_id: NodeID) -> str:
     """Return a node's name, or its ID if the author of a template may not use it."""
     node = view.nodes.get(node_id)
     return node.name if node is not None and may_use_node(task, node) else node_id
+
+
+def _is_reported(row: LocalVolume) -> bool:
+    return bool(row.volume_created_at) and row.content in {VolumeContent.DATA, VolumeContent.EMPTY}
 
 
 def _index_by_mount(entries: Iterable[BoundVolume]) -> _ByMount:

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from typing import NamedTuple
 
 import msgspec
 
 from gotext.timestamps import rfc3339
 from manager.store.replicated import list_users
 from manager.store.tables import View
-from manager.store.volumes import rows
+from manager.store.volumes import missing, rows
+from proto.monitoring.checks import some_of
 from proto.objects import LocalVolume, ReplicatedVolume, Service, VolumeContent, ownership_of
+from proto.storedtimes import has_elapsed
 from proto.volumes.volumereports import derive_volume_id
 
 LEFT_BEHIND = "left behind"
+LOSS_SECONDS = 86_400.0
+"""For how long a volume that has vanished is reported although no task waits for it."""
 
 
 class VolumeUse(msgspec.Struct, frozen=True, rename="pascal"):
@@ -67,6 +72,40 @@ def _list_users(view: View, row: LocalVolume | ReplicatedVolume) -> list[Service
 def format_last_use(row: LocalVolume) -> str:
     """Return when a volume was last used, restored or filled; "" if that is not known."""
     return rfc3339(int(row.used_at)) if 0 < row.volume_created_at <= row.used_at + 1 else ""
+
+
+class Loss(NamedTuple):
+    """A volume of services that has vanished from its node, with the texts of its alert."""
+
+    volume: LocalVolume
+    services: list[Service]
+    summary: str
+    affects: str
+    advice: str
+
+
+def list_losses(view: View, now: float) -> Iterator[Loss]:
+    """Yield the volumes that have vanished, and are awaited or were lately replaced."""
+    for row in sorted(view.table(LocalVolume).find("has_vanished", True), key=lambda row: row.id):
+        services, node = rows.list_volume_users(view, row), view.nodes.get(row.node_id)
+        is_awaited = missing.is_awaited(view, row)
+        is_recent = not has_elapsed(row.vanished_at, LOSS_SECONDS, now)
+        if node is None or not services or not (is_awaited or is_recent):
+            continue
+        names = some_of([service.spec.name for service in services])
+        summary = f"Volume {row.name} has vanished from node {node.name}"
+        if is_awaited:
+            detail = missing.describe_absence(view, row, lambda key: _name_node(view, key))
+            yield Loss(row, services, summary, f"New tasks of {names} wait.", f"It {detail}.")
+        else:
+            affects = f"No copy was known, so new tasks of {names} do not get its data."
+            advice = "Check that node's disk and its mounts, and set a backup target."
+            yield Loss(row, services, summary, affects, advice)
+
+
+def _name_node(view: View, node_id: str) -> str:
+    node = view.nodes.get(node_id)
+    return node_id if node is None else node.name
 
 
 def describe_anonymous_data(view: View) -> Iterator[str]:

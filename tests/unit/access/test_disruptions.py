@@ -83,8 +83,9 @@ async def test_the_first_worker_is_announced_and_counts_from_its_first_session(w
     )
     await world.mark_nodes()
     assert world.view.nodes.get("m1").is_open
+    await run(world, "m1", name="web")
     (warning,) = world.control.nodes.warn_of_join()
-    assert warning.startswith("when the first worker joins, tasks of service db stop")
+    assert warning.startswith("when the first worker joins, tasks of service web move")
     await world.store.update(lambda tx: tx.create(node_of("w4")))
     await world.mark_nodes()
     assert not world.view.nodes.get("m1").is_open
@@ -126,15 +127,11 @@ async def test_forcing_a_new_cluster_stops_no_task(managers):
     assert await set_node(managers, "m9", status=NodeStatus(state=NodeState.DOWN))
 
 
-async def test_a_manager_becomes_the_first_worker_only_by_force_or_when_drained(managers):
-    """The database would have to leave its node."""
-    with pytest.raises(PreconditionError, match="would stop service db"):
-        await change_node(managers, "m9", role=NodeRole.WORKER)
-    await change_node(managers, "m9", availability=NodeAvailability.DRAIN)
+async def test_a_manager_that_becomes_the_first_worker_stops_no_database(managers):
+    """The database keeps its node, as at a join."""
     assert await change_node(managers, "m9", role=NodeRole.WORKER) == []
-    assert await set_node(managers, "m9", role=NodeRole.WORKER, demoted_at=1.0)
-    with pytest.raises(PreconditionError, match="would stop service db"):
-        await change_node(managers, "m9", availability=NodeAvailability.ACTIVE)
+    assert not await set_node(managers, "m9", role=NodeRole.WORKER)
+    assert managers.view.nodes.get("m1").kept_volumes == ((SHOP, "data"),)
 
 
 async def test_an_author_without_the_service_s_node_is_refused(world):

@@ -139,7 +139,7 @@ class VolumeWorld(World):
 
     def check(self):
         """Return the findings of the doctor."""
-        return "\n".join(f"{c.grade}: {c.what}" for c in check_local_volumes(self.view))
+        return "\n".join(f"{c.grade}: {c.what}" for c in check_local_volumes(self.view, self.now))
 
 
 @pytest.fixture

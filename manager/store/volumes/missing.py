@@ -1,0 +1,219 @@
+"""Decides whether the tasks of a volume that is gone wait for it, and says what has its data. Pure.
+
+They wait if something could bring the data back, and nobody has asked for a fresh start. Once the
+leader has stored that, the wait does not end because the last copy expires.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from gotext.timestamps import rfc3339
+from manager.store.backups import get_target
+from manager.store.replicated import find_volume
+from manager.store.tables import View
+from manager.store.transaction import Transaction
+from manager.store.volumes import rows
+from manager.store.volumes.candidates import list_unfinished_copies
+from manager.store.volumes.trash import is_trashed, list_trashed
+from proto.ids import NodeID
+from proto.levels import MISSING_LEVEL
+from proto.objects import (
+    BackupEntry,
+    BackupSet,
+    LocalVolume,
+    RemovalReason,
+    ReplicatedVolume,
+    VolumeContent,
+)
+
+MOVED = "-moved-"
+"""What follows a volume's name in that of the copy which a migration keeps."""
+_COMMANDS_MAX = 3
+
+
+class Remedy(NamedTuple):
+    """A way to bring a volume's data back: where that is, in words, and the command."""
+
+    source: str
+    command: str
+
+
+def is_bound(row: LocalVolume) -> bool:
+    """Tell whether a volume has a name, and is that of a replica or a job, also a removed one."""
+    return not row.target and any(any(binding.slots) for binding in row.bindings)
+
+
+def is_gone(view: View, row: LocalVolume) -> bool:
+    """Tell whether a bound volume has vanished, was removed, or has gone with its node."""
+    is_absent = row.content is VolumeContent.MISSING or row.node_id not in view.nodes
+    return is_absent and _has_existed(view, row)
+
+
+def _has_existed(view: View, row: LocalVolume) -> bool:
+    return is_bound(row) and bool(row.volume_created_at) and not find_volume(view, row.name)
+
+
+def is_given_up(view: View, row: LocalVolume) -> bool:
+    """Tell whether a user has asked for a fresh start, or has removed the services too."""
+    if row.removal is None or row.content is not VolumeContent.MISSING:
+        return False
+    has_service = any(binding.service_id in view.services for binding in row.bindings)
+    return row.removal is RemovalReason.NAME or not has_service
+
+
+def is_awaited(view: View, row: LocalVolume) -> bool:
+    """Tell whether no task may start without a volume that is gone."""
+    return is_gone(view, row) and will_be_awaited(view, row)
+
+
+def will_be_awaited(view: View, row: LocalVolume) -> bool:
+    """Tell whether that holds as soon as a volume is gone."""
+    if view.feature_level < MISSING_LEVEL or not _has_existed(view, row) or is_given_up(view, row):
+        return False
+    return row.is_awaited or has_copy(view, row)
+
+
+def has_copy(view: View, row: LocalVolume) -> bool:
+    """Tell whether the trash, a backup or another volume has data of a volume."""
+    return is_trashed(view, row) or bool(_find_own_backup(view, row) or list_copies(view, row))
+
+
+def is_needed(view: View, row: LocalVolume) -> bool:
+    """Tell whether the row of a volume that is gone has to stay for a service that may come."""
+    return is_awaited(view, row) and has_copy(view, row)
+
+
+def list_copies(view: View, row: LocalVolume) -> list[LocalVolume]:
+    """Return each node's volume without a service that could stand in for one, the newest first."""
+    twins = view.table(LocalVolume).find("identity", row.volume_created_at)
+    moved = [other for other in twins if other.name.startswith(row.name + MOVED)]
+    unfinished = list_unfinished_copies(view, row.name)
+    named = [other for other in rows.list_named(view, row.name) if other.id != row.id]
+    taken = {other.node_id for other in named if other.content is not VolumeContent.MISSING}
+    free = sorted((other for other in moved if other.node_id not in taken), key=lambda r: r.name)
+    found = {
+        other.node_id: other
+        for other in (*free, *named)
+        if other.content is VolumeContent.DATA and other.collection == row.collection
+        if other.node_id in view.nodes and other.node_id not in unfinished
+        if not any(binding.slots for binding in other.bindings)
+    }
+    return sorted(found.values(), key=lambda other: (-other.used_at, other.id))
+
+
+def _find_backup(
+    view: View, node_id: NodeID, row: LocalVolume | ReplicatedVolume
+) -> BackupEntry | None:
+    """Return the last whole backup of this very volume; an inconsistent one only if all are."""
+    entries = [
+        entry
+        for found in view.table(BackupSet).find("volume", (node_id, row.name))
+        if (found.volume_created_at, found.collection) == (row.volume_created_at, row.collection)
+        for entry in found.entries
+        if not entry.damage
+    ]
+    last = max(entries, key=lambda entry: (not entry.flaw, entry.taken_at), default=None)
+    return last if get_target(view) is not None else None
+
+
+def _find_own_backup(view: View, row: LocalVolume) -> BackupEntry | None:
+    entry = _find_backup(view, row.node_id, row)
+    is_blank = entry is not None and row.content is VolumeContent.EMPTY and not entry.size_bytes
+    return None if is_blank else entry
+
+
+def _suggest_backup(name: str, entry: BackupEntry) -> Remedy:
+    source = f"its backup of {rfc3339(int(entry.taken_at))}"
+    return Remedy(source, f"swarm volume restore --id {entry.id[:12]} {name}")
+
+
+def _list_remedies(
+    view: View, row: LocalVolume, name_node: Callable[[NodeID], str]
+) -> Iterator[Remedy]:
+    for found in list_trashed(view, row.name):
+        if (found.node_id, found.volume_created_at) == (row.node_id, row.volume_created_at):
+            yield Remedy("the trash", f"swarm volume trash restore {found.entry_id}")
+            break
+    if (entry := _find_own_backup(view, row)) is not None:
+        yield _suggest_backup(row.name, entry)
+    for other in list_copies(view, row):
+        node = name_node(other.node_id)
+        used = f", last used {rfc3339(int(other.used_at))}," if other.used_at else ""
+        command = f"swarm volume recover --from {node} {_name_volume(view, row, name_node)}"
+        yield Remedy(f"volume {other.name} on {node}{used}", command)
+
+
+def _name_volume(view: View, row: LocalVolume, name_node: Callable[[NodeID], str]) -> str:
+    """Return the arguments of `swarm volume recover` that mean a row."""
+    is_alone = all(other.id == row.id for other in list_recoverable(view, row.name))
+    return row.name if is_alone else f"--node {name_node(row.node_id)} {row.name}"
+
+
+def list_recoverable(view: View, name: str) -> list[LocalVolume]:
+    """Return the volumes with a name that are gone, and that nobody has given up."""
+    named = rows.list_named(view, name)
+    return [row for row in named if is_gone(view, row) and not is_given_up(view, row)]
+
+
+def _join_remedies(remedies: list[Remedy], fresh_start: str) -> str:
+    ways = [f"from {way.source} with `{way.command}`" for way in remedies[:_COMMANDS_MAX]]
+    restore = (
+        f"restore it {', or '.join(ways)}, or" if ways else "no copy is known: bring it back, or"
+    )
+    return f"{restore} start empty with `{fresh_start}`"
+
+
+def describe_absence(view: View, row: LocalVolume, name_node: Callable[[NodeID], str]) -> str:
+    """Say where a volume was, and name the commands that end the wait for it."""
+    if row.node_id not in view.nodes:
+        what = "was on a node that has been removed"
+    elif row.is_unconfirmed:
+        what = f"has left node {name_node(row.node_id)} since the cluster's backup"
+    else:
+        verb = "is missing on" if row.removal is None else "was pruned from"
+        what = f"{verb} node {name_node(row.node_id)}"
+    remedies = list(_list_remedies(view, row, name_node))
+    fresh_start = f"swarm volume recover --empty {_name_volume(view, row, name_node)}"
+    hint = "; if it was converted, see swarm volume adopt" * row.is_unconfirmed
+    return f"{what}: {_join_remedies(remedies, fresh_start)}{hint}"
+
+
+def describe_replicated_remedies(view: View, row: ReplicatedVolume, promotion: str) -> str:
+    """Name the commands for a volume whose owner's copy is gone; `promotion` may be ""."""
+    remedies = [Remedy("a standby's copy", promotion)] if promotion else []
+    is_lost = not promotion and row.owner not in view.nodes
+    if is_lost and (entry := _find_backup(view, row.owner, row)) is not None:
+        remedies.append(_suggest_backup(row.name, entry))
+    for node in sorted(view.nodes, key=lambda node: node.name) if is_lost else ():
+        if row.name in node.description.left_copies:
+            remedies.append(Remedy("a former member's copy", f"swarm volume adopt {row.name}"))
+            break
+    return _join_remedies(remedies, f"swarm volume recover --empty {row.name}")
+
+
+def list_unmarked(view: View) -> list[str]:
+    """Return the IDs of the rows that are awaited, and do not say so yet."""
+    table = view.table(LocalVolume)
+    removed = (key for key in table.keys("node_id") if key not in view.nodes)
+    found = (
+        *table.find("is_missing", True),
+        *(r for k in removed for r in table.find("node_id", k)),
+    )
+    return sorted({row.id for row in found if not row.is_awaited and is_awaited(view, row)})
+
+
+def mark_awaited(tx: Transaction, row_id: str) -> None:
+    """Store that a volume is awaited, so that its tasks go on waiting if its copies expire."""
+    if (row := tx.table(LocalVolume).get(row_id)) is not None and is_awaited(tx, row):
+        tx.update(replace(row, is_awaited=True))
+
+
+def give_up(tx: Transaction, row: LocalVolume) -> None:
+    """Let the tasks of a volume that is gone start empty, as if a user had removed it."""
+    if tx.feature_level >= MISSING_LEVEL and is_gone(tx, row):
+        row = replace(row, content=VolumeContent.MISSING, removal=RemovalReason.NAME)
+        tx.update(replace(row, is_awaited=False, is_unconfirmed=False, vanished_at=0.0))
