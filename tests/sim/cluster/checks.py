@@ -36,6 +36,11 @@ class DataWatch:
         """Expect nothing more of the volumes on a node that the user removes."""
         self._lost.add(host_name)
 
+    @property
+    def has_lost_nodes(self):
+        """Whether the user has removed a node, for whose volumes tasks may wait."""
+        return bool(self._lost)
+
     def _write(self, host, config):
         self._cluster.note("container starts", on=host.name, name=config.name)
         if directory := _find_volume(config):

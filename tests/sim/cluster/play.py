@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import json
+import re
 import shlex
 import traceback
 from functools import partial
@@ -252,6 +253,11 @@ class Player:
                 options = "-d --no-resolve-image --force --image web:1"
                 self.perform(f"{manager}$ service update {options} {name}")
                 yield f"a service cannot be repaired: {name}: {state}"
+            elif cluster.data.has_lost_nodes and not cluster.is_of_feature(name):
+                errors = cluster.require(manager, f"service ps --no-trunc {name}")
+                for command in sorted(set(re.findall(r"`swarm ([^`]+ --empty [^`]+)`", errors))):
+                    self.perform(f"{manager}$ {command}")
+                    yield f"a service waits for the volume of a removed node: {name}"
 
     def _check_quiet(self, cluster, manager):
         store = cluster.hosts[manager].store

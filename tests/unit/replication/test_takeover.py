@@ -144,7 +144,8 @@ def test_only_a_person_promotes_a_former_owner(story):
     story.run(lambda tx: tx.delete(Node, "w2"))
     story.settle(30)
     assert not is_lost(story.view, story.find("db"))
-    assert story.find("db").problems[0].advice == "Run swarm volume promote db."
+    advice = story.find("db").problems[0].advice
+    assert "`swarm volume promote db`, or start empty with `swarm volume recover --empty" in advice
     assert "outdated by 2 hours" in promote(story, dry_run=True).message
     promote(story)
     assert story.find("db").owner == "w1"

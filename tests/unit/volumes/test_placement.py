@@ -232,14 +232,12 @@ async def test_service_starts_again_with_the_slot_that_a_scale_down_has_kept(wor
     assert world.locate("db") == ["m1", "w1"]
 
 
-async def test_node_rm_names_orphans_and_older_volumes(world):
-    """A later deployment could not know of the first."""
-    await world.fill("m1", "rows")
+async def test_node_rm_names_the_volumes_of_removed_services(world):
+    """Nothing has their data, so a later deployment starts empty."""
     await world.deploy(service("db", "rows", on="w1"))
     await world.remove_stack()
-    orphans, older = await world.control.nodes.remove("w1", force=True)
+    (orphans,) = await world.control.nodes.remove("w1", force=True)
     assert "the volumes rows of removed services" in orphans
-    assert "older volumes named rows" in older
 
 
 async def test_rollback_returns_to_the_former_volume(world):
