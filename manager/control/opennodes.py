@@ -34,7 +34,7 @@ def mark_node(view: View, node: Node, opened: Container[str]) -> Node:
     closes_at_join = is_default and collection == SYSTEM
     kept: tuple[tuple[str, str], ...] = ()
     if closes_at_join and not marked.is_open and (node.is_open_until_join or node.kept_volumes):
-        from manager.control.keptvolumes import list_kept_volumes  # noqa: PLC0415 -- only then
+        from manager.store.volumes.kept import list_kept_volumes  # noqa: PLC0415 -- only then
 
         kept = list_kept_volumes(view, node)
     return msgspec.structs.replace(

@@ -4,21 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from manager.control.keptvolumes import check_kept_services
 from manager.store import View
 from manager.store.replicated import list_local_names
 from manager.store.volumes import rows
+from manager.store.volumes.kept import list_sources_on
 from manager.store.volumes.missing import is_awaited
 from manager.store.volumes.resolve import ServiceVolumes
 from manager.store.volumes.sharing import list_nodes, list_shareable
 from manager.store.volumes.usage import describe_anonymous_data, list_losses
 from proto.monitoring.checks import Check, some_of
 from proto.objects import LocalVolume, VolumeContent, ownership_of
+from scheduler.filters import is_only_kept
 
 
 def check_local_volumes(view: View, now: float | None = None) -> Iterator[Check]:
     """Name the volumes that are split, apart or missing, and the data outside of named ones."""
-    yield from check_kept_services(view)
+    yield from _check_kept_services(view)
     yield from _check_splits(view)
     waiting = set[str]()
     for service in sorted(view.services, key=lambda service: service.spec.name):
@@ -66,4 +67,23 @@ def _check_splits(view: View) -> Iterator[Check]:
                 f"Volume {name} is split, and each node has its own files: {some_of(places)}.",
                 "If the tasks should share them, copy the files to one node, and constrain the "
                 "services to it; the other volumes are kept.",
+            )
+
+
+def _check_kept_services(view: View) -> Iterator[Check]:
+    """Name the users' services that are on a manager only because their data is."""
+    for node in sorted((n for n in view.nodes if n.kept_volumes), key=lambda node: node.name):
+        names = sorted(
+            service.spec.name
+            for service in view.services
+            if is_only_kept(service.spec.task, node) and list_sources_on(view, service, node)
+        )
+        if names:
+            yield Check(
+                "security",
+                "advice",
+                f"These users' services stay on the manager with their volumes: {some_of(names)}.",
+                "Managers hold the cluster's keys. Move each service with swarm volume migrate "
+                "VOLUME WORKER, or allow this with swarm access update --schedule-on-managers.",
+                (node.name,),
             )

@@ -12,7 +12,7 @@ from manager.replication.placement import is_awaited
 from manager.replication.takeover import plan_takeover
 from manager.store import View
 from manager.store.replicated import is_up, list_unsent
-from manager.store.volumes.missing import describe_replicated_remedies
+from manager.store.volumes.remedies import describe_replicated_remedies
 from proto.monitoring.checks import Check, some_of
 from proto.names import is_volume_name
 from proto.objects import NodeRole, ReplicatedVolume, VolumeProblem, VolumeSettings

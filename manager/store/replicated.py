@@ -248,14 +248,14 @@ def _find_wait(view: View, row: ReplicatedVolume, owner: NodeID) -> Wait | None:
     if row.is_revoked:
         kind = WaitKind.PROMOTION
     elif row.owner and row.owner not in view.nodes and view.feature_level >= MISSING_LEVEL:
-        from manager.store.volumes import missing  # noqa: PLC0415 -- only then
+        from manager.store.volumes import remedies  # noqa: PLC0415 -- only then
 
         kind, promotion = WaitKind.VOLUME_MISSING, f"swarm volume promote {row.name}"
         has_copy = any(
             s.node_id in view.nodes for s in row.standbys if s.is_complete or s.succeeded_at
         )
-        remedies = missing.describe_replicated_remedies(view, row, promotion * has_copy)
-        problem = f"was owned by a node that has been removed: {remedies}"
+        commands = remedies.describe_replicated_remedies(view, row, promotion * has_copy)
+        problem = f"was owned by a node that has been removed: {commands}"
     elif row.owner and not is_up(view, row.owner):
         kind = WaitKind.VOLUME_OWNER
     elif row.is_closed or row.owner != owner:

@@ -7,39 +7,28 @@ leader has stored that, the wait does not end because the last copy expires.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from gotext.timestamps import rfc3339
-from manager.store.backups import get_target
 from manager.store.replicated import find_volume
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volumes import rows
 from manager.store.volumes.candidates import list_unfinished_copies
+from manager.store.volumes.remedies import Remedy, find_backup, join_remedies, suggest_backup
 from manager.store.volumes.trash import is_trashed, list_trashed
 from proto.ids import NodeID
 from proto.levels import MISSING_LEVEL
 from proto.objects import (
     BackupEntry,
-    BackupSet,
     LocalVolume,
     RemovalReason,
-    ReplicatedVolume,
     VolumeContent,
 )
 
 MOVED = "-moved-"
 """What follows a volume's name in that of the copy which a migration keeps."""
-_COMMANDS_MAX = 3
-
-
-class Remedy(NamedTuple):
-    """A way to bring a volume's data back: where that is, in words, and the command."""
-
-    source: str
-    command: str
 
 
 def is_bound(row: LocalVolume) -> bool:
@@ -105,30 +94,10 @@ def list_copies(view: View, row: LocalVolume) -> list[LocalVolume]:
     return sorted(found.values(), key=lambda other: (-other.used_at, other.id))
 
 
-def _find_backup(
-    view: View, node_id: NodeID, row: LocalVolume | ReplicatedVolume
-) -> BackupEntry | None:
-    """Return the last whole backup of this very volume; an inconsistent one only if all are."""
-    entries = [
-        entry
-        for found in view.table(BackupSet).find("volume", (node_id, row.name))
-        if (found.volume_created_at, found.collection) == (row.volume_created_at, row.collection)
-        for entry in found.entries
-        if not entry.damage
-    ]
-    last = max(entries, key=lambda entry: (not entry.flaw, entry.taken_at), default=None)
-    return last if get_target(view) is not None else None
-
-
 def _find_own_backup(view: View, row: LocalVolume) -> BackupEntry | None:
-    entry = _find_backup(view, row.node_id, row)
+    entry = find_backup(view, row.node_id, row)
     is_blank = entry is not None and row.content is VolumeContent.EMPTY and not entry.size_bytes
     return None if is_blank else entry
-
-
-def _suggest_backup(name: str, entry: BackupEntry) -> Remedy:
-    source = f"its backup of {rfc3339(int(entry.taken_at))}"
-    return Remedy(source, f"swarm volume restore --id {entry.id[:12]} {name}")
 
 
 def _list_remedies(
@@ -139,7 +108,7 @@ def _list_remedies(
             yield Remedy("the trash", f"swarm volume trash restore {found.entry_id}")
             break
     if (entry := _find_own_backup(view, row)) is not None:
-        yield _suggest_backup(row.name, entry)
+        yield suggest_backup(row.name, entry)
     for other in list_copies(view, row):
         node = name_node(other.node_id)
         used = f", last used {rfc3339(int(other.used_at))}," if other.used_at else ""
@@ -159,14 +128,6 @@ def list_recoverable(view: View, name: str) -> list[LocalVolume]:
     return [row for row in named if is_gone(view, row) and not is_given_up(view, row)]
 
 
-def _join_remedies(remedies: list[Remedy], fresh_start: str) -> str:
-    ways = [f"from {way.source} with `{way.command}`" for way in remedies[:_COMMANDS_MAX]]
-    restore = (
-        f"restore it {', or '.join(ways)}, or" if ways else "no copy is known: bring it back, or"
-    )
-    return f"{restore} start empty with `{fresh_start}`"
-
-
 def describe_absence(view: View, row: LocalVolume, name_node: Callable[[NodeID], str]) -> str:
     """Say where a volume was, and name the commands that end the wait for it."""
     if row.node_id not in view.nodes:
@@ -179,20 +140,7 @@ def describe_absence(view: View, row: LocalVolume, name_node: Callable[[NodeID],
     remedies = list(_list_remedies(view, row, name_node))
     fresh_start = f"swarm volume recover --empty {_name_volume(view, row, name_node)}"
     hint = "; if it was converted, see swarm volume adopt" * row.is_unconfirmed
-    return f"{what}: {_join_remedies(remedies, fresh_start)}{hint}"
-
-
-def describe_replicated_remedies(view: View, row: ReplicatedVolume, promotion: str) -> str:
-    """Name the commands for a volume whose owner's copy is gone; `promotion` may be ""."""
-    remedies = [Remedy("a standby's copy", promotion)] if promotion else []
-    is_lost = not promotion and row.owner not in view.nodes
-    if is_lost and (entry := _find_backup(view, row.owner, row)) is not None:
-        remedies.append(_suggest_backup(row.name, entry))
-    for node in sorted(view.nodes, key=lambda node: node.name) if is_lost else ():
-        if row.name in node.description.left_copies:
-            remedies.append(Remedy("a former member's copy", f"swarm volume adopt {row.name}"))
-            break
-    return _join_remedies(remedies, f"swarm volume recover --empty {row.name}")
+    return f"{what}: {join_remedies(remedies, fresh_start)}{hint}"
 
 
 def list_unmarked(view: View) -> list[str]:
