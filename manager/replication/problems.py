@@ -12,7 +12,7 @@ from manager.replication.placement import is_awaited
 from manager.replication.takeover import plan_takeover
 from manager.store import View
 from manager.store.replicated import is_up, list_unsent
-from manager.store.volumes.remedies import describe_replicated_remedies
+from manager.store.volumes.remedies import describe_replicated_remedies, find_backup, suggest_backup
 from proto.monitoring.checks import Check, some_of
 from proto.names import is_volume_name
 from proto.objects import NodeRole, ReplicatedVolume, VolumeProblem, VolumeSettings
@@ -69,7 +69,13 @@ def find_problems(
                 f"run swarm volume adopt {row.name} NEW-NAME, and mount that."
             )
         if owner.error == DATA_LOST:
-            advice += f" To start empty, run swarm volume recover --empty {row.name}."
+            advice += f" To start empty, run `swarm volume recover --empty {row.name}`."
+            if not can_promote and (entry := find_backup(view, row.owner, row)):
+                backup = suggest_backup(row.name, entry)
+                advice += (
+                    f" To restore {backup.source}, stop its services, run that command, and then "
+                    f"`{backup.command}`."
+                )
         yield VolumeProblem(
             UNAVAILABLE, f"node {name_node(view, row.owner)}: {owner.error}", advice
         )

@@ -9,6 +9,7 @@ from manager.reconciler.schedule import DONE, IDLE, RETRY, Result
 from manager.store import Store, View
 from manager.store.volumes.missing import list_unmarked, mark_awaited
 from manager.store.volumes.reports import forget_orphan
+from manager.store.volumes.rows import list_volume_users
 from proto.ids import NodeID
 from proto.objects import LocalVolume, Node
 from proto.system.waiting import until_first
@@ -30,9 +31,7 @@ async def keep_inventory(context: Context) -> None:
         if not await update_volumes(links, [node], None, _NODE_SECONDS_MAX):
             return RETRY
         await _mark_awaited(store)
-        # The report was ignored for a row that somebody else has written meanwhile.
-        rows = store.view().table(LocalVolume).find("node_id", node_id)
-        return _PAUSE_SECONDS if any(r.bindings and r.version > asked_at for r in rows) else IDLE
+        return _PAUSE_SECONDS if _has_newer_rows(store.view(), node_id, asked_at) else IDLE
 
     async def reconcile() -> Result:
         view = store.view()
@@ -51,6 +50,12 @@ async def keep_inventory(context: Context) -> None:
 def _summarize(view: View, node: Node) -> tuple[str, int]:
     """The number of rows counts too: a volume may come and go between two digests."""
     return node.description.volumes_digest, view.table(LocalVolume).count("node_id", node.id)
+
+
+def _has_newer_rows(view: View, node_id: NodeID, asked_at: int) -> bool:
+    """Tell whether a report may have been ignored for a volume that a task would then wait for."""
+    rows = view.table(LocalVolume).find("node_id", node_id)
+    return any(row.version > asked_at and list_volume_users(view, row) for row in rows)
 
 
 async def _mark_awaited(store: Store) -> None:
