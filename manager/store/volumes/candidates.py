@@ -11,9 +11,11 @@ from manager.store.replicated import is_up, list_users
 from manager.store.tables import View
 from manager.store.volume_homes import is_mount_bound
 from manager.store.volumes import rows
+from proto.access.collections import SYSTEM, collection_of_node
 from proto.ids import NodeID, ServiceID
 from proto.objects import (
     LocalVolume,
+    Node,
     Ownership,
     ReplicatedVolume,
     Service,
@@ -79,7 +81,9 @@ def rank_candidates(view: View, service: Service, task: TaskSpec, name: str) -> 
     certain, uncertain = list[Candidate](), list[Candidate]()
     for node_id, row in sorted(volumes.items()):
         node = view.nodes.get(node_id)
-        if node is None or not may_use_node(task, node) or node_id in ignored:
+        if node is None or node_id in ignored:
+            continue
+        if not may_use_node(task, node) and not _is_left_on_manager(task, row, node):
             continue
         if not rows.belongs_to(row, ownership_of(task)) or row.content is VolumeContent.REMOTE:
             continue
@@ -94,6 +98,17 @@ def rank_candidates(view: View, service: Service, task: TaskSpec, name: str) -> 
     # Those of a global service, and directories of hosts, are meant to be on many nodes.
     found = certain + (uncertain if len(uncertain) == 1 else [])
     return sorted(found, key=lambda candidate: candidate[:-1], reverse=True)
+
+
+def _is_left_on_manager(task: TaskSpec, row: LocalVolume, node: Node) -> bool:
+    """Tell whether a user's service has left data on a manager before the first worker joined.
+
+    Its successor waits until that is moved, instead of starting empty on the worker.
+    """
+    ownership = ownership_of(task)
+    is_closed = ownership.has_default_nodes and collection_of_node(node) == SYSTEM
+    is_own = any(any(b.slots) and b.collection == ownership.collection for b in row.bindings)
+    return is_closed and is_own and row.content is VolumeContent.DATA
 
 
 def _rank(view: View, service: Service, row: LocalVolume, claims: list[Service]) -> Candidate:

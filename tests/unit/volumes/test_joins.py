@@ -75,6 +75,15 @@ async def test_no_other_service_gets_onto_the_manager(alone):
     assert "missing permission node.schedule" in alone.locate("planted")[0]
 
 
+async def test_successor_of_a_removed_service_waits_for_the_data_to_move(alone):
+    """It neither gets the manager, nor starts empty on the worker."""
+    await alone.fill("m1", "rows", collection=SHOP)
+    await alone.remove_stack()
+    await join(alone)
+    await create(alone, "store", "rows")
+    assert "rows is on node m1: missing permission node.schedule" in alone.locate("store")[0]
+
+
 async def test_manager_is_closed_once_the_data_has_moved(alone):
     """The list never grows again."""
     await join(alone)
