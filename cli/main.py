@@ -69,6 +69,7 @@ if TYPE_CHECKING:
     import cli.commands.stacks.revisions
     import cli.commands.stacks.stack
     import cli.commands.volume
+    import cli.commands.volumetrash
 else:
     cli = LateName("cli")
 
@@ -437,6 +438,13 @@ _BASIC_TABLES: dict[str, dict[str, Entry]] = {
         "remove": declare_command(
             cli.commands.volume.REMOVE, "Remove one or more volumes", hidden=True
         ),
+        "trash": Entry("", "volume trash", "Restore or purge removed volumes"),
+    },
+    "volume trash": {
+        "ls": declare_command(cli.commands.volumetrash.LIST, "List removed volumes"),
+        "list": declare_command(cli.commands.volumetrash.LIST, "List removed volumes", hidden=True),
+        "purge": declare_command(cli.commands.volumetrash.PURGE, "Delete removed volumes for good"),
+        "restore": declare_command(cli.commands.volumetrash.RESTORE, "Take a removal back"),
     },
     "stack": {
         "config": declare_command(

@@ -96,6 +96,7 @@ if TYPE_CHECKING:
     import engine.signin.table
     import engine.space.table
     import engine.storage.table
+    import engine.trash.table
     import engine.trust.table
     import engine.ui.table
 
@@ -155,6 +156,7 @@ _GROUPS = (
     RouteGroup(engine.alerts.table.ROUTES, "alerts"),
     RouteGroup(engine.backups.table.ROUTES, "backups"),
     RouteGroup(engine.replication.table.ROUTES, "replication"),
+    RouteGroup(engine.trash.table.ROUTES, "volumes"),
     RouteGroup(engine.storage.table.ROUTES, "imagestore", "registry"),
     RouteGroup(engine.space.table.ROUTES, "disk", "imagestore"),
     RouteGroup(engine.ui.table.ROUTES, "stacks", "usage", "watch"),

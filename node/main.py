@@ -196,6 +196,7 @@ async def _serve_node(
     config = node.config
     firewall = HostFirewall(config.instance)
     journal, figures = Journal(node, get_world().clock), ApiFigures()
+    node.follow_trash(journal.add_trash_event)
     make_node_app = partial(
         make_app, node, journal=journal, figures=figures, trail=trail, admission=Admission(figures)
     )

@@ -12,7 +12,7 @@ import contextlib
 import os
 import random
 import socket
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
@@ -100,12 +100,16 @@ from worker.volume.plugins import plugin_names
 from worker.volume.store import VolumeStore
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from aiohttp import web
 
     from engine.taskapi.server import TaskApi
     from manager.control import Control
     from manager.doctor.networks import NetworkDoctor
     from proto.routing.proxywire import WireRequest
+    from worker.inventory.messages import TrashList, TrashOrder
+    from worker.trash.keeper import Announce
 
 if TYPE_CHECKING:
     from manager.controllers.host import BackupLinks, ReplicationLinks, VolumeLinks
@@ -608,6 +612,30 @@ class SwarmNode:
     def volumes_in_use(self) -> Mapping[str, tuple[ContainerID, ...]]:
         """Map each volume in use to the containers that use it."""
         return self._parts.resources.volumes_in_use()
+
+    async def list_bound_volumes(self, *, is_fresh: bool = False) -> Collection[str] | None:
+        """Return this node's volumes that services use; None if no manager has told it."""
+        life = self._parts.life
+        if (view := self._parts.view()) is not None and life.identity is not None:
+            from manager.store.volumes.usage import list_bound_names  # noqa: PLC0415 -- only then
+
+            return frozenset(list_bound_names(view, life.identity.node_id))
+        if life.identity is None and not path_exists(self.config.identity_file):
+            return ()
+        node_id = None if life.identity is None else life.identity.node_id
+        return await self._parts.volume_watch.list_bound(node_id, is_fresh=is_fresh)
+
+    async def order_trash(self, order: TrashOrder) -> TrashList:
+        """Carry out an order about this node's trash."""
+        return await self._parts.volume_watch.inventory.carry_out(order)
+
+    async def make_room(self, directory: Path, needed_bytes: int, collection: str) -> None:
+        """Have the trash give way to a collection's request, if that then fits."""
+        await self._parts.volume_watch.make_room(directory, needed_bytes, collection)
+
+    def follow_trash(self, announce: Announce) -> None:
+        """Call a function with each event of the trash."""
+        self._parts.volume_watch.announce = announce
 
     def _container_counts(self) -> tuple[int, int, int]:
         """Return the numbers of running, paused and other containers."""

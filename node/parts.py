@@ -294,6 +294,7 @@ class Parts:
                 resources.standalone,
                 (config.state_dir, config.run_dir),
                 self._clock,
+                self.volume_watch.make_room,
             )
             self._backup_links = BackupNodeLinks(
                 volumes, lambda: self.managing.manager, self.certificate.source
@@ -312,6 +313,7 @@ class Parts:
                 self.resources,
                 self._clock,
                 describe_now=self.link.switch.describe_now,
+                make_room=self.volume_watch.make_room,
             )
         return self._replication
 

@@ -317,7 +317,8 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("LocalVolume.is_awaited", "LocalVolume.vanished_at", "Task.existing_volumes"),
             # The trash of volumes.
             *("TrashedVolume", "RemovalReason", "LocalVolume.removal"),
-            "ReplicatedVolume.is_trashed",
+            *("ReplicatedVolume.is_trashed", "ReplicatedVolume.last_owner"),
+            "ReplicatedVolume.rollback_lost_at",
         ),
         worker_level_min=1,
         unneeded_by_workers=(

@@ -527,16 +527,18 @@ class Agent:
         return {image_id: tuple(ids) for image_id, ids in uses.items()}
 
     def volumes_in_use(self) -> Mapping[str, tuple[ContainerID, ...]]:
-        """Return, for each volume in use, its containers, including those being created or kept."""
+        """Return the containers of each volume in use. Those in a task history hold none."""
         uses: dict[str, list[ContainerID]] = {}
+        ended = {NOBODY}
         for machine in self._table.machines.values():
-            if machine.prepared is None and machine.status.state.is_terminal:
+            if machine.status.state.is_terminal and not machine.has_process:
+                ended.add(container_id_of(machine.task_id))
                 continue
             templates = Templates(machine.assignment, self._facts)
             for name in sorted(named_volumes(machine.assignment, templates)):
                 uses.setdefault(name, []).append(container_id_of(machine.task_id))
         for volume in self.volumes.all():
-            if volume.owner != NOBODY:
+            if volume.owner not in ended:
                 uses.setdefault(volume.name, []).append(volume.owner)
         return {name: tuple(ids) for name, ids in uses.items()}
 
@@ -612,7 +614,7 @@ class Agent:
             if volume.owner == NOBODY or volume.owner in existing:
                 continue
             try:
-                await jobthread.begin(partial(self.volumes.remove, volume.name))
+                await jobthread.begin(partial(self.volumes.discard, volume.name))
             except SwarmError as error:
                 log.warning("volume_not_removed", volume=volume.name, error=error.message)
             else:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import msgspec
@@ -29,10 +30,20 @@ LOW_RESERVES_MIN = 2
 """On a small disk, the warning begins at this many times the reserve."""
 PRESSURE_RESERVES = 0.5
 """The node cleans up when less than this many times the reserve is free beyond the warning."""
+TRASH_RESERVES = 0.25
+"""The same for the trash of volumes, which thus gives way after images and the build cache."""
 
 
 NOTE_VARIABLE = "SWARM_DISK_NOTE"
 """Names the file in which the daemon keeps a `DiskNote`, also for its child processes."""
+
+
+MakeRoom = Callable[[Path, int, str], Awaitable[None]]
+"""Has the trash give way to so many bytes in a directory, which a collection has asked for."""
+
+
+async def make_no_room(_directory: Path, _needed_bytes: int, _collection: str) -> None:
+    """Stand for the `MakeRoom` of a node without a trash."""
 
 
 class DiskNote(msgspec.Struct, frozen=True):
@@ -106,6 +117,20 @@ def compute_cleanup_bytes(total_bytes: int) -> int:
 def reserve_inodes(total: int) -> int:
     """Return how many of so many inodes are reserved."""
     return min(_RESERVE_INODES_MAX, total * RESERVE_PERCENT // 100)
+
+
+def count_low_inodes(total: int) -> int:
+    """Return the free inodes below which a disk with so many is nearly full."""
+    return max(int(total * LOW_SHARE), LOW_RESERVES_MIN * reserve_inodes(total))
+
+
+def measure_shortage(directory: Path) -> int:
+    """Return how many bytes the trash has to free on a disk; at least 1 if inodes are short."""
+    found = os.statvfs(directory)
+    total = found.f_blocks * found.f_frsize
+    wanted = low_bytes(total) + int(TRASH_RESERVES * reserve_bytes(total))
+    inodes = count_low_inodes(found.f_files) + TRASH_RESERVES * reserve_inodes(found.f_files)
+    return max(wanted - found.f_bavail * found.f_frsize, int(found.f_ffree < inodes))
 
 
 def spare_bytes(directory: Path) -> int:

@@ -71,11 +71,14 @@ def _update(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 
 def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
-    force = "true" if flags.is_on("force") else None
+    from cli.commands.volumetrash import print_removal  # noqa: PLC0415 -- only here
+
+    query = {name: "true" for name in ("force", "purge") if flags.is_on(name)} | {"report": "1"}
 
     def remove(name: str) -> None:
-        console.engine.call("DELETE", f"/volumes/{quoted(name)}", {"force": force})
+        removal = console.engine.call("DELETE", f"/volumes/{quoted(name)}", query)
         console.line(name)
+        print_removal(console, name, removal)
 
     common.each(arguments, remove)
 
@@ -91,7 +94,8 @@ def _prune(console: Console, flags: Flags, _arguments: list[str]) -> None:
     wanted = grouped(flags.many("filter"))
     if everything:
         wanted |= {"all": ["true"]}
-    answer = console.engine.call("POST", "/volumes/prune", {"filters": filters(wanted)})
+    query = {"filters": filters(wanted), "purge": "true" if flags.is_on("purge") else None}
+    answer = console.engine.call("POST", "/volumes/prune", query | {"report": "1"})
     deleted = answer.get("VolumesDeleted") or []
     if deleted:
         console.line("Deleted Volumes:")
@@ -99,6 +103,10 @@ def _prune(console: Console, flags: Flags, _arguments: list[str]) -> None:
             console.line(name)
         console.line()
     console.line(f"Total reclaimed space: {human_size(answer.get('SpaceReclaimed', 0))}")
+    if "Trash" in answer:
+        from cli.commands.volumetrash import print_prune  # noqa: PLC0415 -- only here
+
+        print_prune(console, answer["Trash"])
 
 
 LIST = with_node(
@@ -136,10 +144,11 @@ UPDATE = with_node(
         Spec(_update, (_NEW_OPTION,), "[OPTIONS] VOLUME [VOLUME...]", least=1, most=None)
     )
 )
+_PURGE = Flag("purge", "", "Delete the data at once, instead of keeping it in the trash")
 REMOVE = with_node(
     Spec(
         _remove,
-        (Flag("force", "", "Do not error if the volume does not exist", "f"),),
+        (Flag("force", "", "Do not error if the volume does not exist", "f"), _PURGE),
         "[OPTIONS] VOLUME [VOLUME...]",
         least=1,
         most=None,
@@ -152,6 +161,7 @@ PRUNE = with_node(
             Flag("all", "", "Remove all unused volumes, not just anonymous ones", "a"),
             common.FILTER._replace(short=""),
             Flag("force", "", "Do not prompt for confirmation", "f"),
+            _PURGE,
         ),
         "[OPTIONS]",
     )

@@ -45,6 +45,11 @@ def merged(spec: Mapping[str, Any], flags: Flags) -> ClusterSpec:
         from proto.services.choices import OUTAGE_WAIT  # noqa: PLC0415 -- rare
 
         new["Labels"] = {**(new.get("Labels") or {}), OUTAGE_WAIT.label: flags.text("outage-wait")}
+    if "volume-trash" in flags:
+        from proto.services.choices import VOLUME_TRASH  # noqa: PLC0415 -- rare
+
+        period = {VOLUME_TRASH.label: flags.text("volume-trash")}
+        new["Labels"] = {**(new.get("Labels") or {}), **period}
     if "preemption" in flags:
         from proto.services.choices import PREEMPTION  # noqa: PLC0415 -- rare
 

@@ -8,7 +8,15 @@ interface to the other managers is in `peers.py`.
 from __future__ import annotations
 
 import socket
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Mapping,
+    Sequence,
+)
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import TYPE_CHECKING, Literal, Protocol
 
@@ -59,6 +67,8 @@ from worker.task.summary import ContainerSummary
 from worker.volume.store import VolumeStore
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from engine.interfaces.scanner import Scanner
     from manager.control import Control
     from manager.controllers.host import BackupLinks, ReplicationLinks, VolumeLinks
@@ -67,6 +77,7 @@ if TYPE_CHECKING:
     from proto.images.bucket import BucketReport
     from proto.routing.proxywire import WireRequest
     from worker.history.recorder import Recorder
+    from worker.inventory.messages import TrashList, TrashOrder
     from worker.volume.holds import VolumeGate
 
 NETWORK_DRIVERS = ("bridge", "host", "null", "overlay")
@@ -503,6 +514,15 @@ class VolumeBackend(CoreBackend, Protocol):
 
     def volumes_in_use(self) -> Mapping[str, Sequence[ContainerID]]:
         """Return, for each volume in use, the containers that use it or are about to."""
+
+    async def list_bound_volumes(self, *, is_fresh: bool = False) -> Collection[str] | None:
+        """Return this node's volumes that services use; None if no manager has told it."""
+
+    async def order_trash(self, order: TrashOrder) -> TrashList:
+        """Carry out an order about this node's trash."""
+
+    async def make_room(self, directory: Path, needed_bytes: int, collection: str) -> None:
+        """Have the trash give way to a collection's request, if that then fits."""
 
 
 class ImageBackend(CoreBackend, Protocol):

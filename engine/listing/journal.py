@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 from collections import deque
 from collections.abc import AsyncGenerator, Iterable, Mapping
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 
@@ -26,6 +27,9 @@ from proto.ids import ContainerID
 from proto.objects import NODE_NETWORKS, OVERLAY, Config, Network, Node, Object, Secret, Service
 from worker.standalone.networks import BRIDGE_ID
 from worker.task.summary import ContainerSummary, NetworkMembership
+
+if TYPE_CHECKING:
+    from proto.volumes.trash import TrashEntry
 
 KEPT_MAX = 256
 """How many past events are kept, for `since`. Source: moby daemon/events (eventsLimit)."""
@@ -139,6 +143,13 @@ class Journal:
             volume_event(action, name, driver, now=self._clock.wall())
             | collection_member(collection)
         )
+
+    def add_trash_event(self, action: str, entry: TrashEntry, cause: str) -> None:
+        """Add an event for a volume that has left the trash; `cause` says why it was purged."""
+        driver = "replicated" if entry.is_replicated else "local"
+        event = volume_event(action, entry.name, driver, now=self._clock.wall())
+        event["Actor"]["Attributes"] |= {"trash": entry.id} | ({"cause": cause} if cause else {})
+        self.add(event | collection_member(entry.collection))
 
     def memberships_changed(
         self,

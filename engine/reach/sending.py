@@ -108,6 +108,10 @@ def _mandate(request: web.Request, node: Node, rights: Rights | None = None) -> 
         raise PreconditionError(
             f"node {node.name} needs feature level {level} for this: upgrade swarmd on it"
         )
+    if declared(request).action == "volume.prune":
+        from engine.reach.volumeuse import refuse_blind_prune  # noqa: PLC0415 -- only for this
+
+        refuse_blind_prune(request, node)
     rights = rights_of(request) if rights is None else rights
     return mandate_for(rights, may_schedule=rights.may_schedule(node))
 

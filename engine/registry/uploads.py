@@ -19,7 +19,7 @@ from engine.registry.errors import coded, error_response
 from engine.registry.pulling import DIGEST_HEADER
 from engine.registry.ranges import chunk_range
 from engine.registry.sessions import Upload, Uploads
-from engine.requests import BACKEND, CLOCK, FRESHNESS, STREAMS
+from engine.requests import BACKEND, CLOCK, FRESHNESS, STREAMS, volume_backend_of
 from engine.shared import SHARED
 from engine.uploads import upload_of
 from manager.control.registry.contents import check_quota, quota_error
@@ -30,7 +30,7 @@ from proto.images.registry import Destination, RecordBlob
 from proto.objects import ImageBlob
 from proto.sessions.managers import ManagerPeer
 from proto.system.waiting import closing
-from worker.diskspace import check_reserve
+from worker.diskspace import check_reserve, spare_bytes
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -196,9 +196,12 @@ async def _receive(request: web.Request, upload: Upload) -> None:
         if repository is not None and 0 < repository.quota_bytes < size:
             raise quota_error(repository, f"this blob alone has at least {size} bytes")
 
+    directory, length = upload.path.parent, request.content_length or 0
     try:
-        check(upload.size + (request.content_length or 0))
-        check_reserve(upload.path.parent, request.content_length or 0)
+        check(upload.size + length)
+        if repository is not None and spare_bytes(directory) < length:
+            await volume_backend_of(request).make_room(directory, length, repository.collection)
+        check_reserve(directory, length)
         with request.app[STREAMS].held():
             await upload.append(_pieces(request), check)
     except SwarmError as error:

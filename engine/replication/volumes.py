@@ -17,19 +17,22 @@ from engine.listing.journal import JOURNAL
 from engine.reach.inventory import refresh_names
 from engine.replication.changes import draw_id, get_store
 from engine.replication.reading import get_observations
-from engine.requests import CALLER, FRESHNESS, daemon_of, json_response, volume_backend_of
+from engine.requests import CALLER, FRESHNESS, daemon_of, flag, json_response, volume_backend_of
 from manager.access.backupcommands import require_backup_commands
 from manager.control import replicated
 from manager.replication import requests
 from manager.replication.describe import describe_volume
+from manager.replication.trash import can_restore
 from manager.store import Transaction, View
 from manager.store.replicated import find_volume, list_users
+from manager.store.volumes.trash import get_trash_seconds
 from proto.errors import ConflictError, NotFoundError
 from proto.ids import ContainerID
-from proto.objects import ReplicatedVolume
+from proto.objects import DiskState, ReplicatedVolume
 from proto.objects.replication import REPLICATED_DRIVER
 from proto.replication.options import format_settings, parse_settings
 from proto.services.choices import backup_labels_in
+from proto.volumes.trashwire import WireRemoval
 from worker.volume.record import Volume
 
 Users = Mapping[str, Sequence[ContainerID]]
@@ -60,9 +63,8 @@ def add_replicated(
     return volumes, {**in_use, **{name: ids for name, ids in users.items() if ids}}, set(rows)
 
 
-async def _serve_on_leader(
-    request: web.Request, handler: Handler, kind: Kind
-) -> web.StreamResponse:
+async def serve_on_leader(request: web.Request, handler: Handler, kind: Kind) -> web.StreamResponse:
+    """Let the leader answer a request whose route is served by any manager."""
     forwarder = request.app.get(FORWARDER)
     if forwarder is None or (CALLER in request and FORWARDED_BY in request.headers):
         return await handler(request)
@@ -90,7 +92,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     async def describe(request: web.Request) -> web.StreamResponse:
         return _respond(request, request.match_info["name"])
 
-    return await _serve_on_leader(request, describe, Kind.READ)
+    return await serve_on_leader(request, describe, Kind.READ)
 
 
 async def create(
@@ -132,7 +134,7 @@ async def create(
         request.app[JOURNAL].volume_changed("create", name, REPLICATED_DRIVER, wanted.collection)
         return _respond(request, name, 201)
 
-    return await _serve_on_leader(request, store, Kind.REPEATABLE)
+    return await serve_on_leader(request, store, Kind.REPEATABLE)
 
 
 async def move(request: web.Request, collection: str) -> web.StreamResponse:
@@ -146,16 +148,28 @@ async def move(request: web.Request, collection: str) -> web.StreamResponse:
         request.app[JOURNAL].volume_changed("update", name, REPLICATED_DRIVER, collection)
         return _respond(request, name)
 
-    return await _serve_on_leader(request, store, Kind.REPEATABLE)
+    return await serve_on_leader(request, store, Kind.REPEATABLE)
 
 
 async def remove(request: web.Request) -> web.StreamResponse:
-    """Remove a volume that no service mounts; its nodes then delete their copies."""
+    """Remove a volume that no service mounts; its nodes then remove their copies."""
     name, rights = request.match_info["name"], rights_of(request)
 
     async def store(request: web.Request) -> web.StreamResponse:
-        row = await get_store(request).update(lambda tx: requests.remove_volume(tx, rights, name))
+        is_purged = flag(request, "purge")
+        row = await get_store(request).update(
+            lambda tx: requests.remove_volume(tx, rights, name, is_purged=is_purged)
+        )
         request.app[JOURNAL].volume_changed("destroy", name, REPLICATED_DRIVER, row.collection)
-        return web.Response(status=204)
+        if not flag(request, "report"):
+            return web.Response(status=204)
+        view = get_store(request).view()
+        ids = (row.id,) if can_restore(view, row) else ()
+        owner = view.nodes.get(row.last_owner)
+        disk = None if owner is None else owner.description.disk
+        is_short = disk is not None and disk.state is not DiskState.FILLING
+        return json_response(
+            WireRemoval(ids=ids, kept_seconds=get_trash_seconds(view), is_disk_short=is_short)
+        )
 
-    return await _serve_on_leader(request, store, Kind.ONCE)
+    return await serve_on_leader(request, store, Kind.ONCE)

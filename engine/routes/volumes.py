@@ -1,15 +1,10 @@
-"""The routes /volumes: the volumes of this node.
-
-Before a volume is removed, the node's agent is asked whether a container uses it.
-"""
+"""The routes /volumes: the volumes of this node."""
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -17,7 +12,7 @@ from aiohttp import web
 
 from disk import jobthread
 from engine.convert.common import Json
-from engine.convert.volume import is_anonymous, volume_to_json
+from engine.convert.volume import volume_to_json
 from engine.fairness.admission import run_in_thread
 from engine.gate.call import CALL
 from engine.gate.policy import Resource
@@ -34,24 +29,21 @@ from engine.gate.visibility import visibility_of
 from engine.listing.filters import (
     VOLUME_FILTERS,
     VOLUME_PRUNE_FILTERS,
-    Filters,
     flag_of,
     parse_filters,
     select_volumes,
 )
 from engine.listing.journal import JOURNAL
-from engine.listing.reports import Removed, with_report
+from engine.listing.reports import with_report
 from engine.local.lookup import container_resource, knows, new_collection
 from engine.requests import (
     CLOCK,
     api_version_of,
     asked_of,
-    container_backend_of,
     daemon_of,
     flag,
     json_response,
     once_per_request,
-    replication_backend_of,
     volume_backend_of,
 )
 from manager.access.backupcommands import require_backup_commands
@@ -59,7 +51,6 @@ from manager.access.places import asked_collection
 from manager.store import View
 from proto.access.collections import COLLECTION_LABEL, COLLECTION_PARAMETER, ROOT
 from proto.errors import (
-    InUseError,
     InvalidError,
     NotFoundError,
     NotImplementedYetError,
@@ -72,19 +63,15 @@ from proto.validation.fields import Field, check_fields
 from proto.validation.mounts import check_backup_labels, check_volume_driver, check_volume_options
 from proto.volumes.volumereports import NODE_PATH
 from proto.world import draw_name
-from worker.files import tree
 from worker.task.container import ANONYMOUS_LABEL
 from worker.volume.access import may_mount, name_taken
 from worker.volume.plugins import plugin_names
 from worker.volume.record import LOCAL_DRIVER, Volume
-from worker.volume.store import DATA, VolumeStore
 
 # ruff: noqa: PLC0415 -- A cluster without users or replicated volumes loads none of their code.
 
 # From this version on, a prune only removes anonymous volumes, unless the client asks for all.
 _PRUNES_ANONYMOUS = (1, 42)
-# The event loop is held while so many are renamed.
-_PRUNED_AT_ONCE = 50
 _FIELDS = (
     Field("Driver", "Driver", check_volume_driver),
     Field("DriverOpts", "DriverOpts"),
@@ -141,6 +128,8 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     backend = volume_backend_of(request)
     filters = parse_filters(request.query.get("filters", ""), VOLUME_FILTERS)
     in_use = backend.volumes_in_use()
+    if "dangling" in filters:  # Scripts remove what this lists.
+        in_use = {**dict.fromkeys(await backend.list_bound_volumes() or (), ()), **in_use}
 
     # A plugin may not answer, or have thousands of volumes: nobody else waits for this thread.
     found, warnings = await run_in_thread(request, backend.volumes.listed, jobthread.begin)
@@ -306,7 +295,7 @@ def _warn_of_lost_access(request: web.Request, volume: Volume) -> list[str]:
 
 async def remove(request: web.Request) -> web.StreamResponse:
     """Remove a volume that no container uses."""
-    backend, name = volume_backend_of(request), request.match_info["name"]
+    name = request.match_info["name"]
     if _find_replicated(request, name) is not None:
         from engine.replication import volumes as replicated
 
@@ -320,84 +309,29 @@ async def remove(request: web.Request) -> web.StreamResponse:
     except RuntimeFailedError:
         # The volume's record is damaged. The error tells the user to remove it, so that works.
         volume = Volume(name=name)
-    rights_of(request).require("volume.remove", volume.collection)
-    _refuse_used(request, name)
-    if volume.replica_id:
-        await replication_backend_of(request).replicas.remove_orphan(volume.replica_id)
-    remove_by_plugin = partial(
-        backend.volumes.remove_by_plugin, name, is_forced=flag(request, "force")
-    )
-    await jobthread.begin(remove_by_plugin)
-    _refuse_used(request, name)
-    # There is no `await` between the check and this removal, so no container can begin to use the
-    # volume in between.
-    aside = backend.volumes.set_aside(name)
-    request.app[JOURNAL].volume_changed("destroy", name, volume.driver, volume.collection)
-    await asyncio.to_thread(backend.volumes.delete, aside)
-    return web.Response(status=204)
+    from engine.trash.removal import remove_volume
+
+    return await remove_volume(request, volume)
 
 
-def _refuse_used(request: web.Request, name: str) -> None:
-    users = volume_backend_of(request).volumes_in_use().get(name, ())
-    if not users:
-        return
-    if request[CALL].is_restricted:
-        known = {
-            c.id
-            for c in container_backend_of(request).containers()
-            if knows(request, container_resource(c))
-        }
-        users = [user for user in users if user in known]
-    raise InUseError(f"remove {name}: volume is in use - [{', '.join(users)}]")
+def prunes_named(request: web.Request) -> bool:
+    """Tell whether a prune asks for named volumes too."""
+    filters = parse_filters(request.query.get("filters", ""), VOLUME_PRUNE_FILTERS)
+    return flag_of(filters, "all", default=api_version_of(request) < _PRUNES_ANONYMOUS)
 
 
 async def prune(request: web.Request) -> web.StreamResponse:
-    """Remove the volumes that no container uses: only anonymous ones, or all of them.
+    """Remove the volumes that no container or service uses: only anonymous ones, or all of them.
 
     As in Docker, volumes of plugins and those with options stay: their content is not the node's.
     """
     filters = parse_filters(request.query.get("filters", ""), VOLUME_PRUNE_FILTERS)
-    takes_all = flag_of(filters, "all", default=api_version_of(request) < _PRUNES_ANONYMOUS)
+    takes_all = prunes_named(request)
+    from engine.trash.removal import prune_volumes
+
     return await with_report(
-        request, lambda tell: _prune(request, filters, tell, takes_all=takes_all)
+        request, lambda tell: prune_volumes(request, filters, tell, takes_all=takes_all)
     )
-
-
-async def _prune(request: web.Request, filters: Filters, tell: Removed, *, takes_all: bool) -> Json:
-    backend = volume_backend_of(request)
-    others = {name: values for name, values in filters.items() if name != "all"}
-    rights = rights_of(request)
-    collections = {
-        volume.name: volume.collection
-        for volume in select_volumes(backend.volumes.all(), others, {})
-        if (takes_all or is_anonymous(volume))
-        and volume.is_local
-        and not volume.options
-        and rights.allows("volume.prune", volume.collection)
-    }
-    chosen = list(collections)
-    removed: list[str] = []
-    freed_bytes = 0
-    for start in range(0, len(chosen), _PRUNED_AT_ONCE):
-        # A container may have started while other volumes were being deleted.
-        in_use = backend.volumes_in_use()
-        names = [one for one in chosen[start : start + _PRUNED_AT_ONCE] if one not in in_use]
-        aside = [backend.volumes.set_aside(name) for name in names]
-        freed_bytes += await asyncio.to_thread(_delete, backend.volumes, aside)
-        removed += names
-        for name in names:
-            request.app[JOURNAL].volume_changed("destroy", name, LOCAL_DRIVER, collections[name])
-            tell(name)
-    return {"VolumesDeleted": removed or None, "SpaceReclaimed": freed_bytes}
-
-
-def _delete(volumes: VolumeStore, removed: Iterable[Path]) -> int:
-    """Delete the content of removed volumes, and return its size."""
-    freed_bytes = 0
-    for aside in removed:
-        freed_bytes += tree.size_bytes(str(aside / DATA))
-        volumes.delete(aside)
-    return freed_bytes
 
 
 async def _serve_leader(request: web.Request) -> web.StreamResponse:
@@ -421,7 +355,9 @@ ROUTES = on_any_node(
         created("volume", lambda _request, wanted: wanted.Name if wanted else ""),
         body=Body(_wanted_in),
     ),
-    Route("POST", "/volumes/prune", prune, "volume.prune", whole("volume")),
+    Route(
+        "POST", "/volumes/prune", prune, "volume.prune", whole("volume"), audited_query=("purge",)
+    ),
     Route(
         "GET", "/volumes/{name}", inspect, "volume.inspect", _VOLUME, consistency=Consistency.LOCAL
     ),
@@ -438,7 +374,14 @@ ROUTES = on_any_node(
             response=dict[str, Any],
         ),
     ),
-    Route("DELETE", "/volumes/{name}", remove, "volume.remove", _VOLUME, audited_query=("force",)),
+    Route(
+        "DELETE",
+        "/volumes/{name}",
+        remove,
+        "volume.remove",
+        _VOLUME,
+        audited_query=("force", "purge"),
+    ),
 )
 ROUTES += (
     Route(

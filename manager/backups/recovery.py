@@ -23,6 +23,7 @@ from manager.control.replicated import forget_copies, is_lost
 from manager.store import Transaction, View
 from manager.store.backups import get_target
 from manager.store.levels import check_storable
+from manager.store.purgeright import grant_purge
 from manager.store.replicated import store_volume
 from manager.store.volume_homes import is_excluded
 from manager.store.volumes.slots import list_current_users
@@ -30,7 +31,7 @@ from manager.store.volumes.upgrade import convert_homes
 from proto.access.collections import SYSTEM, is_within_any
 from proto.errors import InvalidError, NotFoundError, PreconditionError, with_message
 from proto.ids import NodeID
-from proto.levels import FEATURE_LEVEL, VOLUMES_LEVEL
+from proto.levels import FEATURE_LEVEL, TRASH_LEVEL, VOLUMES_LEVEL
 from proto.objects import (
     BackupEntry,
     BackupSet,
@@ -151,6 +152,8 @@ def _raise_level(tx: Transaction, state: View, rows: Sequence[BackupSet | Backup
         tx.allow_parts()
         if state.feature_level < VOLUMES_LEVEL:
             convert_homes(tx, state)
+        if state.feature_level < TRASH_LEVEL:
+            grant_purge(tx)
 
 
 def note_image_damage(view: View, error: str, now: float) -> View:

@@ -12,7 +12,7 @@ from manager.reconciler.schedule import DONE, Result
 from manager.store import Store, Transaction
 from manager.store.levels import holding_back
 from proto.ids import NodeID
-from proto.levels import FEATURE_LEVEL, VOLUMES_LEVEL
+from proto.levels import FEATURE_LEVEL, TRASH_LEVEL, VOLUMES_LEVEL
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -33,6 +33,10 @@ async def raise_level(store: Store, has_session: Callable[[NodeID], bool]) -> No
             from manager.store.volumes.upgrade import convert_homes  # noqa: PLC0415 -- only once
 
             convert_homes(tx, before)
+        if level == TRASH_LEVEL:
+            from manager.store.purgeright import grant_purge  # noqa: PLC0415 -- only once
+
+            grant_purge(tx)
         return True
 
     async def reconcile() -> Result:

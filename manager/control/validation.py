@@ -47,6 +47,7 @@ from proto.services.choices import (
     OVERLAP,
     PREEMPTION,
     STRATEGY,
+    VOLUME_TRASH,
     check_choices,
     is_stopped,
 )
@@ -338,6 +339,7 @@ def check_cluster_spec(spec: ClusterSpec) -> None:
     JOINED_MOVES.check(spec.labels)
     STRATEGY.check(spec.labels, "cluster")
     OUTAGE_WAIT.check(spec.labels, "cluster")
+    VOLUME_TRASH.check(spec.labels, "cluster")
     PREEMPTION.check(spec.labels, "cluster")
     if spec.task_history_retention_limit < 0:
         raise InvalidError(

@@ -20,6 +20,7 @@ from proto.objects import (
     Service,
     StackSource,
     StorageSettings,
+    TrashedVolume,
     VolumeOperation,
     VulnDatabase,
 )
@@ -94,7 +95,7 @@ def _load_volumes() -> Loop:
 
 def _has_volumes(view: View) -> bool:
     is_reported = any(node.description.volumes_digest for node in view.nodes)
-    return is_reported or len(view.table(LocalVolume)) > 0
+    return is_reported or len(view.table(LocalVolume)) + len(view.table(TrashedVolume)) > 0
 
 
 def _load_spreading() -> Loop:

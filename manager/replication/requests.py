@@ -34,9 +34,11 @@ from manager.store.replicated import (
     store_volume,
     supports_replication,
 )
+from manager.store.sources import find_preview_in
+from manager.store.volumes.trash import get_trash_seconds
 from proto.errors import ConflictError, InUseError, InvalidError, NotFoundError, PreconditionError
 from proto.ids import NodeID
-from proto.levels import REPLICATION_LEVEL
+from proto.levels import REPLICATION_LEVEL, TRASH_LEVEL
 from proto.names import is_volume_name
 from proto.objects import (
     Node,
@@ -127,15 +129,22 @@ def change_collection(tx: Transaction, rights: Rights, name: str, collection: st
         check_volumes(tx, collection)
 
 
-def remove_volume(tx: Transaction, rights: Rights, name: str) -> ReplicatedVolume:
-    """Have all copies of a volume deleted, which no service mounts, and return it."""
+def remove_volume(
+    tx: Transaction, rights: Rights, name: str, *, is_purged: bool = False
+) -> ReplicatedVolume:
+    """Have all copies of a volume removed, which no service mounts, and return it."""
     row = require_volume(tx, rights, name, "volume.remove")
+    if is_purged:
+        rights.require("volume.purge", row.collection, f"volume {name}")
     if any(row in list_mounted(tx, user.spec.task) for user in list_users(tx, name)):
         raise InUseError(f"remove {name}: volume is in use - a service mounts it")
     if any(other.origin and other.origin.volume_id == row.id for other in _list_present(tx)):
         raise InUseError(f"remove {name}: volume is in use - it is being cloned")
     if (operation := tx.table(VolumeOperation).get(row.operation_id)) is not None:
         operations.end_operation(tx, operation, f"volume {name} was removed", is_failed=True)
+    is_kept = tx.feature_level >= TRASH_LEVEL and get_trash_seconds(tx) > 0 and not is_purged
+    if is_kept and find_preview_in(tx, row.collection) is None:
+        row = replace(row, is_trashed=True, last_owner=row.owner)
     operations.mark_removed(tx, row)
     return row
 

@@ -1,8 +1,8 @@
 """Judges the free space of a disk, for the cluster, `doctor`, `swarm info` and the metrics. Pure.
 
 As a disk fills, these things happen in this order: the node removes what it can fetch or build
-again (`is_under_pressure`), the disk is reported as LOW, large logs lose their older half
-(`worker/runtime/logroom.py`), and at the reserve it is FULL.
+again (`is_under_pressure`), the trash of volumes gives way, the disk is reported as LOW, large logs
+lose their older half (`worker/runtime/logroom.py`), and at the reserve it is FULL.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from gotext.units import binary_size
 from proto.monitoring.diskusage import DiskItem
 from proto.objects import DiskState, DiskStatus
 from worker import diskspace
-from worker.diskspace import reserve_bytes, reserve_inodes
+from worker.diskspace import count_low_inodes, reserve_bytes, reserve_inodes
 
 LOW_SHARE, LOW_BYTES_MAX = diskspace.LOW_SHARE, diskspace.LOW_BYTES_MAX
 LOW_RESERVES_MIN, PRESSURE_RESERVES = diskspace.LOW_RESERVES_MIN, diskspace.PRESSURE_RESERVES
@@ -61,11 +61,7 @@ def missing_bytes(disk: DiskSample) -> int:
 
 def lacks_inodes(disk: DiskSample) -> bool:
     """Tell whether a disk has nearly run out of inodes."""
-    return disk.free_inodes < _low_inodes(disk.total_inodes)
-
-
-def _low_inodes(total: int) -> int:
-    return max(int(total * LOW_SHARE), LOW_RESERVES_MIN * reserve_inodes(total))
+    return disk.free_inodes < count_low_inodes(disk.total_inodes)
 
 
 def extend_trend(trend: Trend, free_bytes: int, now: float) -> Trend:
@@ -97,7 +93,7 @@ def judge_disk(
     seconds = int(max(0, disk.free_bytes - reserve) / growth) if growth else None
     for state, bytes_min, inodes_min in (
         (DiskState.FULL, reserve, inodes),
-        (DiskState.LOW, low_bytes(disk.total_bytes), _low_inodes(disk.total_inodes)),
+        (DiskState.LOW, low_bytes(disk.total_bytes), count_low_inodes(disk.total_inodes)),
     ):
         margin = RECOVERY_RESERVES if former in {state, DiskState.FULL} else 0
         lacks_bytes = disk.free_bytes < bytes_min + margin * reserve

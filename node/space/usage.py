@@ -22,11 +22,12 @@ from worker.files import tree
 from worker.runtime.directory import ContainerDirectory
 from worker.runtime.logs import paths
 from worker.volume.holds import REPLICAS_DIRECTORY
-from worker.volume.store import VolumeStore
+from worker.volume.store import VolumeStore, is_in_trash
 
 _BLOCK_BYTES = 512
 _NAME_CHARACTERS_MAX = 120
 
+_TRASH = "trash of volumes"
 Part = tuple[str, str, Path]
 """A kind, the name of an item, and a file or directory that belongs to it."""
 
@@ -78,12 +79,13 @@ def _list_parts(config: DaemonConfig) -> Iterator[Part]:
         yield from _list_container(path)
     volumes = config.worker_dir / "volumes"
     for path in _list_directory(volumes):
-        yield diskusage.VOLUMES, f"volume {path.name}", path
+        yield diskusage.VOLUMES, _TRASH if is_in_trash(path.name) else f"volume {path.name}", path
     replicas = config.state_dir / REPLICAS_DIRECTORY
     records = VolumeStore(config.worker_dir).all() if path_exists(replicas) else ()
     names = {volume.replica_id: volume.name for volume in records}
     for path in _list_directory(replicas):
-        yield diskusage.VOLUMES, f"replicated volume {names.get(path.name, path.name)}", path
+        name = f"replicated volume {names.get(path.name, path.name)}"
+        yield diskusage.VOLUMES, _TRASH if is_in_trash(path.name) else name, path
     known = {*whole, replicas, config.containers_dir, config.worker_dir, volumes}
     for path in (*_list_directory(config.state_dir), *_list_directory(config.worker_dir)):
         if path not in known:

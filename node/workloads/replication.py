@@ -15,6 +15,7 @@ from pki.identity import NODES, Credentials, read_identity
 from proto.clock import Clock
 from proto.errors import DeniedError, UnavailableError
 from proto.ids import NodeID
+from worker.diskspace import MakeRoom, make_no_room
 from worker.replication.host import ReplicationHost
 from worker.replication.service import Replication
 from worker.volume.store import VolumeStore
@@ -67,6 +68,7 @@ def start_replication(
     clock: Clock,
     *,
     describe_now: Callable[[], Awaitable[None]] | None = None,
+    make_room: MakeRoom = make_no_room,
 ) -> Replication:
     """Take up the node's copies; `describe_now` sends its description to the managers."""
 
@@ -82,6 +84,7 @@ def start_replication(
         volumes=VolumeStore(config.worker_dir),
         directories=(config.state_dir, config.run_dir),
         clock=clock,
+        make_room=make_room,
     )
     return Replication(host, config.instance.replication_table, describe_now)
 

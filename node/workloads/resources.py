@@ -27,6 +27,7 @@ from worker.runtime.directory import ContainerDirectory, stored_configs
 from worker.standalone.containers import Follower, StandaloneContainers
 from worker.task.container import prepared_from
 from worker.task.summary import ContainerSummary, actions_between
+from worker.volume.holds import REPLICAS_DIRECTORY
 from worker.volume.store import VolumeStore
 
 TASK_SECONDS_MAX = 5.0
@@ -113,6 +114,11 @@ class NodeResources:
     def volumes(self) -> VolumeStore:
         """The node's volumes, which exist without a swarm, too."""
         return VolumeStore(self._config.worker_dir)
+
+    @property
+    def replicas_dir(self) -> Path:
+        """The directory with the node's copies of replicated volumes."""
+        return self._config.state_dir / REPLICAS_DIRECTORY
 
     def volumes_in_use(self) -> Mapping[str, tuple[ContainerID, ...]]:
         """Map each volume in use to the containers that use it."""

@@ -1,10 +1,15 @@
-"""Puts a digest of this node's volumes into its description, so the leader knows when to ask."""
+"""Puts a digest of this node's volumes into its description, so the leader knows when to ask.
+
+It also starts the keeper of the trash, and knows which volumes services are bound to.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+import os
+from collections.abc import Awaitable, Callable, Collection
 from functools import cached_property
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import structlog
@@ -13,10 +18,17 @@ from manager.controllers.supervisor import Supervisor
 from node.workloads.resources import NodeResources
 from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError, reason_of
+from proto.system.paths import is_directory
+from proto.world import draw_name
+from worker.diskspace import spare_bytes
 from worker.task.summary import ContainerSummary
+from worker.volume.store import is_in_trash
 
 if TYPE_CHECKING:
+    from proto.volumes.trash import TrashEntry
+    from proto.volumes.volumereports import VolumeOrders
     from worker.inventory.service import VolumeInventory
+    from worker.trash.keeper import Announce, TrashKeeper
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -24,6 +36,8 @@ LOOK_SECONDS = 2.0
 """How soon a new or removed volume is noticed, and so how often a node reports at most."""
 PROBE_SECONDS = 10.0
 """How soon a volume's first data is noticed."""
+ORDERS_SECONDS_MAX = 4.0
+"""How long a prune on a worker waits for the leader, before it goes by the last orders."""
 # With many volumes, both pauses grow to these multiples of the time that the last look took.
 _LOOK_REST_FACTOR, _PROBE_REST_FACTOR = 20, 200
 
@@ -34,6 +48,7 @@ class VolumeWatch:
     Attributes:
         digest: for the node's description; "" without volumes.
         stored: the digest that the cluster has.
+        announce: gets the events of the trash.
     """
 
     def __init__(
@@ -41,6 +56,12 @@ class VolumeWatch:
     ) -> None:
         """Watch nothing yet; `describe_now` sends the node's description to the managers."""
         self.digest = self.stored = ""
+        self.announce: Announce = lambda _action, _entry, _cause: None
+        self._hash = self._nonce = ""
+        self._orders: VolumeOrders | None = None
+        self._asking, self._is_answered = asyncio.Lock(), asyncio.Event()
+        self._keeper: TrashKeeper | None = None
+        self._is_trash_changed = asyncio.Event()
         self._resources = resources
         self._describe_now = describe_now
         self._clock = clock
@@ -49,6 +70,7 @@ class VolumeWatch:
     def start(self) -> None:
         """Begin to watch."""
         self._supervisor.start("volumes", self._watch)
+        self._supervisor.start("trash", self._keep_trash)
 
     async def close(self) -> None:
         """Stop."""
@@ -59,7 +81,72 @@ class VolumeWatch:
         """What answers the leader."""
         from worker.inventory.service import VolumeInventory  # noqa: PLC0415 -- see above
 
-        return VolumeInventory(self._resources.volumes, self._list_containers)
+        return VolumeInventory(
+            self._resources.volumes, self._list_containers, self._find_trash, self._take_orders
+        )
+
+    def _find_trash(self) -> TrashKeeper | None:
+        """Return the keeper, which is loaded when the trash has its first entry."""
+        volumes, replicas = self._resources.volumes, self._resources.replicas_dir
+        roots = (root for root in (volumes.root, replicas) if is_directory(root))
+        names = (name for root in roots for name in os.listdir(root))  # noqa: PTH208 -- names
+        if self._keeper is None and any(map(is_in_trash, names)):
+            from worker.trash.keeper import TrashKeeper  # noqa: PLC0415 -- see above
+
+            def announce(action: str, entry: TrashEntry, cause: str) -> None:
+                self.announce(action, entry, cause)  # It may be set after this.
+
+            self._keeper = TrashKeeper(volumes, replicas, self._clock, announce)
+        return self._keeper
+
+    async def _keep_trash(self) -> None:
+        while True:
+            if (keeper := self._keeper) is not None:
+                await keeper.keep()
+            await self._is_trash_changed.wait()
+            self._is_trash_changed.clear()
+            self._find_trash()
+
+    async def make_room(self, directory: Path, needed_bytes: int, collection: str) -> None:
+        """Implement `worker.diskspace.MakeRoom`."""
+        if needed_bytes > spare_bytes(directory) and (keeper := self._find_trash()):
+            await keeper.make_room(directory, needed_bytes, collection)
+
+    def _take_orders(self, orders: VolumeOrders, digest: str) -> None:
+        self._orders = orders
+        if self._nonce and digest.endswith(self._nonce):
+            self._is_answered.set()
+
+    async def list_bound(self, node_id: str | None, *, is_fresh: bool) -> Collection[str] | None:
+        """Return the volumes of services by the leader's last word; None if it has said nothing.
+
+        `node_id` is None while the node is locked.
+        """
+        from worker.volume.orders import read_orders  # noqa: PLC0415 -- only with volumes
+
+        if is_fresh and node_id:
+            await self._ask_leader()
+        orders = self._orders or read_orders(self._resources.volumes)
+        return (
+            frozenset(orders.bound)
+            if orders.node_id and node_id in {None, orders.node_id}
+            else None
+        )
+
+    async def _ask_leader(self) -> None:
+        """The leader answers each new digest with its orders."""
+        try:
+            async with asyncio.timeout(ORDERS_SECONDS_MAX), self._asking:
+                self._is_answered.clear()
+                self._nonce = f".{draw_name(4)}"
+                self.digest = self._hash + self._nonce
+                try:
+                    await self._describe_now()
+                    await self._is_answered.wait()
+                finally:
+                    self._nonce = ""
+        except (SwarmError, TimeoutError) as error:
+            log.info("volume_orders_not_renewed", reason=reason_of(error))
 
     def _list_containers(self) -> list[ContainerSummary]:
         agent = self._resources.agent
@@ -72,11 +159,14 @@ class VolumeWatch:
         while True:
             await asyncio.sleep(max(LOOK_SECONDS, took * _LOOK_REST_FACTOR))
             changed_at, began = self._resources.volumes.read_change_time(), self._clock.monotonic()
+            if changed_at != seen:
+                self._is_trash_changed.set()
             is_due = changed_at != seen or (changed_at and began >= probe_at)
             if not is_due or self._resources.agent is None:
                 continue
             try:
-                self.digest = await self.inventory.compute_digest()
+                self._hash = await self.inventory.compute_digest()
+                self.digest = self._hash + self._nonce
                 took = self._clock.monotonic() - began
                 # Repeated, since a cluster stores it only from its feature level on.
                 if self.digest != self.stored:

@@ -110,6 +110,8 @@ class ReplicatedVolume(Stored, frozen=True):
         pending_restore: the snapshot of a restore that lost its owner; the next one repeats it.
         move_error: why it has failed to leave its owner; its tasks run there despite a drain.
         is_trashed: whether the nodes of a removed volume put their copies into the trash.
+        last_owner: the node whose copy of such a volume has all its writes.
+        rollback_lost_at: when its newest snapshot of an update had to give way; 0 after the next.
     """
 
     id: str
@@ -144,6 +146,8 @@ class ReplicatedVolume(Stored, frozen=True):
     pending_restore: str = ""
     move_error: str = ""
     is_trashed: bool = False
+    last_owner: NodeID = NO_NODE
+    rollback_lost_at: float = 0.0
 
     @property
     def members(self) -> tuple[NodeID, ...]:

@@ -262,6 +262,13 @@ OUTAGE_WAIT = Period(
     "time for which no task is replaced when half of the nodes go silent together; 0 turns it off",
 )
 """This is a label of the cluster."""
+VOLUME_TRASH = Period(
+    "swarm.volume.trash",
+    48 * 3600.0,
+    90 * 86_400.0,
+    "time for which nodes keep removed volumes; 0 turns the trash off",
+)
+"""This is a label of the cluster."""
 MAX_ERROR_RISE = Percentage(
     "swarm.update.max-error-rise",
     5.0,

@@ -8,6 +8,7 @@ import msgspec
 
 from proto.ids import ID_LENGTH, TaskID, base36
 from proto.objects import RemovalReason, VolumeContent
+from proto.services.choices import VOLUME_TRASH
 
 NODE_PATH = "/volumes/v1/node"
 NODE_VOLUMES_MAX = 10_000
@@ -43,6 +44,20 @@ class RemovalReport(msgspec.Struct, frozen=True, array_like=True, gc=False):
     reason: RemovalReason = RemovalReason.NAME
     is_kept: bool = True
     is_replicated: bool = False
+
+
+class VolumeOrders(msgspec.Struct, frozen=True, kw_only=True):
+    """What a node has to know of its cluster in order to remove volumes.
+
+    Attributes:
+        bound: its volumes that services use, stopped ones too.
+        previews: the collections of previews, whose volumes skip the trash.
+    """
+
+    node_id: str = ""
+    bound: tuple[str, ...] = ()
+    trash_seconds: float = VOLUME_TRASH.default_seconds
+    previews: tuple[str, ...] = ()
 
 
 def derive_volume_id(name: str, created_at: float) -> str:

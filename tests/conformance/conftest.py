@@ -310,6 +310,10 @@ class Backend:
         """None."""
         return VolumeStore(Path("/nowhere"))
 
+    async def list_bound_volumes(self, **_options: bool) -> tuple[str, ...]:
+        """Have no services."""
+        return ()
+
     def volumes_in_use(self) -> Mapping[str, tuple[ContainerID, ...]]:
         """None."""
         return {}

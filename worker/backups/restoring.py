@@ -69,6 +69,7 @@ async def restore_backup(session: Session, order: RestoreBackup) -> Volume:
     restic = session.open_restic(order.password)
     if volume is not None and volume.replica_id and host.agent.gate().owns(volume.replica_id):
         await _check_backup_fits(_describe_replica(host, volume), restic, order)
+    await host.make_room(host.state_dir, order.size_bytes, order.collection)
     await fill_staging(session, restic, order, Destination(host.state_dir))
     staging = volumes.inspect(name_staging_volume(order.job_id))
     await run_on_disk(partial(sync_volume, Path(staging.path)))

@@ -32,6 +32,7 @@ from worker.backups.taking import take_backup, take_backups
 from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
 from worker.copying.support import find_replica_obstacle
 from worker.copying.volumes import find_obstacle, find_volume
+from worker.diskspace import MakeRoom, make_no_room
 from worker.standalone.containers import StandaloneContainers
 from worker.task.container import ANONYMOUS_LABEL
 from worker.volume.record import Volume
@@ -51,12 +52,14 @@ class VolumeBackups:
         standalone: StandaloneContainers | None,
         directories: tuple[Path, Path],
         clock: Clock,
+        make_room: MakeRoom = make_no_room,
     ) -> None:
         """Use the agent that the node has at each order, and its state and run directories."""
         self._find_agent = find_agent
         self._standalone = standalone
         self._directories = directories
         self._clock = clock
+        self._make_room = make_room
         self._drills = Drills()
         self._awaited: dict[str, asyncio.Future[Attachment]] = {}
         # The order of a former leader may still be ending. The empty name is that of all backups.
@@ -78,7 +81,7 @@ class VolumeBackups:
         agent = self._find_agent()
         if agent is None or self._standalone is None or not agent.knows_all_containers:
             raise UnavailableError("the node's daemon is starting")
-        return Host(agent, self._standalone, *self._directories, self._clock)
+        return Host(agent, self._standalone, *self._directories, self._clock, self._make_room)
 
     async def _attach(self, token: str, own: socket.socket) -> None:
         arrival = self._awaited.get(token)

@@ -26,6 +26,7 @@ from worker.backups.activity import (
 from worker.backups.messages import Answer, FromLeader, NeedRepository, Ping, Request, StopTasks
 from worker.backups.restic import DIRECTORY, Restic
 from worker.backups.spool import Spool
+from worker.diskspace import MakeRoom, make_no_room
 from worker.standalone.containers import StandaloneContainers
 from worker.task.machine import TaskMachine
 from worker.task.summary import ContainerSummary
@@ -42,6 +43,7 @@ class Host(NamedTuple):
     state_dir: Path
     run_dir: Path
     clock: Clock
+    make_room: MakeRoom = make_no_room
 
     def find_tasks(self, name: str, *others: str) -> list[TaskMachine]:
         """Return the tasks with any of some volumes that have not ended."""

@@ -246,7 +246,7 @@ class Runner:
             if self._volumes.has_mounts(container_id):
                 await jobthread.begin(partial(self._volumes.release, container_id))
             if self._volumes.owned_by(container_id):
-                # The deletion of files may take long.
+                # A plugin, or the deletion of files, may take long.
                 await jobthread.begin(partial(self._volumes.remove_owned, container_id))
 
     def release_volumes(self, container_id: ContainerID) -> None:
@@ -488,7 +488,8 @@ class Runner:
         seeds = list_archive_targets(assignment, is_seed=True)
 
         def mounts() -> tuple[ContainerMount, ...]:
-            return tuple(self._mounted(mount, container_id, ownership, seeds) for mount in planned)
+            named = (mount.add_origin(f"service {assignment.spec.name}") for mount in planned)
+            return tuple(self._mounted(mount, container_id, ownership, seeds) for mount in named)
 
         if any(one.volume is not None and self._volumes.is_slow(one.volume) for one in planned):
             # A plugin or a file server may not answer: nobody else waits for this thread.

@@ -3,17 +3,58 @@
 from __future__ import annotations
 
 from proto.channel.messages import Message
-from proto.volumes.volumereports import VolumeReport
+from proto.volumes.trash import TrashEntry
+from proto.volumes.volumereports import RemovalReport, VolumeOrders, VolumeReport
 
 
 class ReportVolumes(Message, frozen=True):
-    """Asks for `VolumeList`: of the volumes with `names` and the anonymous ones, or of all."""
+    """Asks for `VolumeList`: of the volumes with `names` and the anonymous ones, or of all.
+
+    The leader's loop adds `orders`, and the node's `digest` as it was when they were computed.
+    """
 
     names: tuple[str, ...] | None = None
+    orders: VolumeOrders | None = None
+    digest: str = ""
 
 
 class VolumeList(Message, frozen=True):
-    """A part of the answer; an empty one ends it. `is_whole` is False if volumes were left out."""
+    """A part of the answer; an empty one ends it. `is_whole` is False if volumes were left out.
+
+    The last part has the `removals` of those volumes.
+    """
 
     volumes: tuple[VolumeReport, ...] = ()
     is_whole: bool = True
+    removals: tuple[RemovalReport, ...] = ()
+
+
+class ListTrash(Message, frozen=True):
+    """Asks for `TrashList`: of the entries with some IDs or names, or of all."""
+
+    references: tuple[str, ...] | None = None
+
+
+class RestoreTrashed(Message, frozen=True):
+    """Has a local volume restored under a name, into a collection."""
+
+    id: str
+    name: str
+    collection: str
+
+
+class PurgeTrashed(Message, frozen=True):
+    """Has entries deleted."""
+
+    ids: tuple[str, ...]
+
+
+class TrashList(Message, frozen=True):
+    """The answer to an order about the trash; `error` has the `status` of its `SwarmError`."""
+
+    entries: tuple[TrashEntry, ...] = ()
+    error: str = ""
+    status: int = 0
+
+
+TrashOrder = ListTrash | RestoreTrashed | PurgeTrashed

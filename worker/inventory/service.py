@@ -6,6 +6,7 @@ import hashlib
 import socket
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
+from typing import TYPE_CHECKING, assert_never
 
 import msgspec
 import structlog
@@ -13,28 +14,55 @@ import structlog
 from disk import jobthread
 from proto.channel.messages import Failed
 from proto.channel.sockets import Channel
-from proto.errors import UnavailableError, reason_of
+from proto.errors import RuntimeFailedError, SwarmError, UnavailableError, reason_of
 from proto.ids import TaskID
-from proto.volumes.volumereports import NODE_VOLUMES_MAX, VolumeReport
-from worker.inventory.messages import ReportVolumes, VolumeList
+from proto.volumes.trash import create_gone_error
+from proto.volumes.volumereports import NODE_VOLUMES_MAX, RemovalReport, VolumeOrders, VolumeReport
+from worker.inventory.messages import (
+    ListTrash,
+    PurgeTrashed,
+    ReportVolumes,
+    RestoreTrashed,
+    TrashList,
+    TrashOrder,
+    VolumeList,
+)
 from worker.inventory.probing import MountedAt, probe_volume
 from worker.task.summary import ContainerSummary
+from worker.volume.orders import store_orders
 from worker.volume.store import VolumeStore
+
+if TYPE_CHECKING:
+    from worker.trash.keeper import TrashKeeper
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _PART_VOLUMES = 200
 _GENERATED_NAME_CHARACTERS = 64
-_DECODER = msgspec.json.Decoder(ReportVolumes)
+_Question = ReportVolumes | TrashOrder
+_DECODER: msgspec.json.Decoder[_Question] = msgspec.json.Decoder(_Question)
 
 
 class VolumeInventory:
     """The volumes of this node. Nothing is kept between two questions."""
 
     def __init__(
-        self, volumes: VolumeStore, list_containers: Callable[[], Iterable[ContainerSummary]]
+        self,
+        volumes: VolumeStore,
+        list_containers: Callable[[], Iterable[ContainerSummary]],
+        find_trash: Callable[[], TrashKeeper | None] = lambda: None,
+        take_orders: Callable[[VolumeOrders, str], None] = lambda _orders, _digest: None,
     ) -> None:
-        """`list_containers` raises `UnavailableError` while some are not known yet."""
+        """Keep the node's parts.
+
+        Args:
+            volumes: its volumes.
+            list_containers: raises `UnavailableError` while some are not known yet.
+            find_trash: returns None while the node has had nothing in its trash.
+            take_orders: gets the leader's orders, with the digest that they answer.
+        """
+        self._find_trash = find_trash
+        self._take_orders = take_orders
         self._volumes = volumes
         self._list_containers = list_containers
 
@@ -43,10 +71,15 @@ class VolumeInventory:
 
         Writes to a volume that has data do not change it.
         """
-        return await jobthread.begin(partial(self._hash_volumes, self._list_mounts()))
+        mounts, keeper = self._list_mounts(), self._find_trash()
+        return await jobthread.begin(partial(self._hash_volumes, mounts, keeper))
 
-    def _hash_volumes(self, mounts: Mapping[str, MountedAt]) -> str:
-        digest, is_empty = hashlib.sha256(), True
+    def _hash_volumes(self, mounts: Mapping[str, MountedAt], keeper: TrashKeeper | None) -> str:
+        # A node with only anonymous volumes in its trash still needs the leader's orders.
+        entries = [] if keeper is None else keeper.trash.list_entries()
+        digest, is_empty = hashlib.sha256(), not entries
+        for entry in (entry for entry in entries if not entry.is_anonymous):
+            digest.update(f"{entry.id} {entry.is_kept}".encode())
         for name in self._list_names()[:NODE_VOLUMES_MAX]:
             for report in self._probe([name], mounts, is_thorough=False):
                 lasting = msgspec.structs.replace(report, changed_at=0.0)
@@ -59,15 +92,57 @@ class VolumeInventory:
         channel = Channel(own, _DECODER, "the leader")
         try:
             question = await channel.receive()
+            if not isinstance(question, ReportVolumes):
+                await channel.send(await self.carry_out(question))
+                return
             try:
+                if question.orders is not None:
+                    await jobthread.begin(partial(store_orders, self._volumes, question.orders))
+                    self._take_orders(question.orders, question.digest)
                 await self._answer(channel, question.names)
             except (UnavailableError, OSError) as error:
                 await channel.send(Failed(reason_of(error)))
         except UnavailableError as error:
             log.info("volumes_not_reported", error=error.message)
 
-    async def _answer(self, channel: Channel[ReportVolumes], asked: Sequence[str] | None) -> None:
+    async def carry_out(self, order: TrashOrder) -> TrashList:
+        """Carry out an order about the trash, which a manager has authorized."""
+        keeper = self._find_trash()
+        try:
+            match order:
+                case ListTrash():
+                    found = () if keeper is None else await keeper.list_kept(order.references)
+                    return TrashList(tuple(found))
+                case RestoreTrashed():
+                    if keeper is None:
+                        raise create_gone_error(order.id)
+                    await keeper.restore(order.id, order.name, order.collection)
+                case PurgeTrashed():
+                    if keeper is not None:
+                        await keeper.purge(frozenset(order.ids))
+                case _:
+                    assert_never(order)
+        except (SwarmError, OSError) as error:
+            status = (error if isinstance(error, SwarmError) else RuntimeFailedError).http_status
+            return TrashList(error=reason_of(error), status=status)
+        return TrashList()
+
+    async def _list_removals(self, asked: Sequence[str] | None) -> dict[str, RemovalReport]:
+        keeper, names = self._find_trash(), set(asked or ())
+        entries = () if keeper is None else await jobthread.begin(keeper.trash.list_entries)
+        return {
+            entry.id: RemovalReport(
+                *(entry.id, entry.name, entry.created_at, entry.collection),
+                *(entry.removed_at, entry.reason, entry.is_kept, entry.is_replicated),
+            )
+            for entry in entries
+            if not entry.is_anonymous and (asked is None or entry.name in names)
+        }
+
+    async def _answer(self, channel: Channel[_Question], asked: Sequence[str] | None) -> None:
         mounts = self._list_mounts()
+        # They are listed twice, or a volume that is removed or restored meanwhile would be nowhere.
+        removals = await self._list_removals(asked)
         if asked is None:
             names = await jobthread.begin(self._list_names)
         else:
@@ -76,7 +151,9 @@ class VolumeInventory:
         for start in range(0, min(len(names), NODE_VOLUMES_MAX), _PART_VOLUMES):
             if part := await jobthread.begin(partial(probe, names[start : start + _PART_VOLUMES])):
                 await channel.send(VolumeList(part))
-        await channel.send(VolumeList(is_whole=len(names) <= NODE_VOLUMES_MAX))
+        removals |= await self._list_removals(asked)
+        is_whole = len(names) <= NODE_VOLUMES_MAX
+        await channel.send(VolumeList(is_whole=is_whole, removals=tuple(removals.values())))
 
     def _list_names(self) -> list[str]:
         """Return the names that people have chosen first, in case there are too many."""

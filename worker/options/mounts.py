@@ -48,6 +48,7 @@ class VolumeRequest(msgspec.Struct, frozen=True, kw_only=True):
     labels: Mapping[str, str] = {}
     subpath: str = ""
     is_copied_up: bool = True
+    origin: str = ""
 
 
 class PlannedMount(msgspec.Struct, frozen=True, kw_only=True):
@@ -55,6 +56,13 @@ class PlannedMount(msgspec.Struct, frozen=True, kw_only=True):
 
     mount: Mount
     volume: VolumeRequest | None = None
+
+    def add_origin(self, user: str) -> PlannedMount:
+        """Return the mount with the words by which people find its anonymous volume later."""
+        if self.volume is None or not self.volume.is_anonymous:
+            return self
+        volume = msgspec.structs.replace(self.volume, origin=f"{user} at {self.mount.target}")
+        return msgspec.structs.replace(self, volume=volume)
 
     @property
     def shown(self) -> Mount:

@@ -8,6 +8,7 @@ from pathlib import Path
 from proto.clock import Clock, counting_suspension
 from proto.ids import ContainerID, NodeID, TaskID, container_id_of
 from worker.agent import Agent
+from worker.diskspace import MakeRoom, make_no_room
 from worker.replication.fences import Fences
 from worker.replication.image import Moment
 from worker.replication.peers import Security
@@ -39,6 +40,7 @@ class ReplicationHost:
         volumes: VolumeStore,
         directories: tuple[Path, Path],
         clock: Clock,
+        make_room: MakeRoom = make_no_room,
     ) -> None:
         """Use the agent that the node has at each moment, and its state and run directories."""
         self.find_agent = find_agent
@@ -47,6 +49,7 @@ class ReplicationHost:
         self.security = security
         self.state_dir, self.run_dir = directories
         self.volumes = volumes
+        self.make_room = make_room
         self.clock = counting_suspension(clock)
         self.fences = Fences(self.run_dir, self.clock, self._is_running)
         self.addresses: dict[NodeID, str] = {}

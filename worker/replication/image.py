@@ -215,6 +215,10 @@ class Image:
             draft.unlink(missing_ok=True)
         sync_directory(self.directory)
 
+    def exists(self) -> bool:
+        """Tell whether the image was created."""
+        return path_exists(self._file)
+
     def measure_size(self) -> int:
         """Return the size of the image."""
         return self.space.measure_size()
@@ -300,6 +304,12 @@ class Image:
         else:
             (self.root / name).rename(self.root / LIVE)
         btrfs.sync(self.root)
+
+    def unmount(self) -> None:
+        """Write all changes into the image, and unmount it."""
+        if os.path.ismount(self.root):
+            btrfs.sync(self.root)
+        syscalls.unmount_all(str(self.root))
 
     def destroy(self) -> None:
         """Delete the copy. The record goes last, so that the next daemon finishes this."""

@@ -27,6 +27,7 @@ from proto.world import draw_name
 from worker.copying.volumes import find_volume
 from worker.replication.cutparts import read_parts
 from worker.replication.image import CopyRecord, Image
+from worker.trash.copies import find_trashed_copy
 from worker.volume.record import Volume
 from worker.volume.store import VolumeStore
 
@@ -48,7 +49,7 @@ class Leftovers:
     def read_records(self) -> dict[str, CopyRecord]:
         """Return the readable records of all copies."""
         found = {}
-        for directory in sorted(self._directory.glob("*/")):
+        for directory in sorted(self._directory.glob("[!.]*/")):
             try:
                 if is_directory(directory) and (record := Image(directory).read_record()):
                     found[directory.name] = record
@@ -137,10 +138,11 @@ class Leftovers:
             self._drop_names(row.id)
 
     def adopt(self, copy_id: str, row: ReplicatedVolume) -> None:
-        """Make a copy that of a new volume, with its snapshots; a repetition completes that."""
+        """Make a copy, also one in the trash, that of a new volume; a repetition completes that."""
         image = Image(self._directory / row.id)
         if not path_exists(image.directory):
-            self._rename(copy_id, row.id)
+            trashed = find_trashed_copy(self._directory, copy_id)
+            self._rename(copy_id if trashed is None else trashed.name, row.id)
         former = image.read_record()
         if former is not None and former.row.id != row.id:
             self._drop_names(copy_id, row.id)

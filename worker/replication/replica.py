@@ -9,14 +9,15 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 import structlog
+from msgspec.structs import replace
 
 from proto.errors import ConflictError, RuntimeFailedError, SwarmError, reason_of
-from proto.objects import ReplicatedVolume
-from proto.objects.replication import REMOVED, REPLICATED_DRIVER
+from proto.objects import ReplicatedVolume, VolumeSnapshot
+from proto.objects.replication import REMOVED, REPLICATED_DRIVER, TAKEN, WANTED
 from proto.replication import roles
 from proto.replication.options import format_settings
 from proto.replication.reports import DATA_LOST, NAME_TAKEN, NO_SPACE, CopyReport
-from proto.replication.snapshots import UNSENT, UPDATE, get_kind
+from proto.replication.snapshots import UNSENT, UPDATE, get_kind, name_snapshot
 from proto.system.waiting import cancel_tasks
 from worker.copying.volumes import UNSCHEDULED, find_volume
 from worker.replication import btrfs
@@ -28,6 +29,7 @@ from worker.replication.owning import Owner
 from worker.replication.receiving import Standby
 from worker.replication.trees import copy_tree
 from worker.replication.upkeep import Upkeep
+from worker.trash.copies import trash_copy
 from worker.volume.record import Volume
 from worker.volume.store import DATA
 
@@ -99,6 +101,8 @@ class Replica:
         former, own = self.copy.row, self._host.node_id()
         if not roles.is_newer(row, former) or own in set(former.former) & set(row.former):
             return  # A copy that is being deleted has no place for a record.
+        if row.is_trashed:  # A restore needs the names of the snapshots.
+            row = replace(row, snapshots=self._list_held(former))
         if self.owner is not None and roles.needs_lease(row, own) > roles.needs_lease(former, own):
             await self.owner.begin_fencing()
         is_other = (row.owner, row.is_revoked, own in row.members) != (
@@ -120,6 +124,16 @@ class Replica:
             if is_other:
                 self._working = asyncio.create_task(self._work())
         self._is_due.set()
+
+    def _list_held(self, row: ReplicatedVolume) -> tuple[VolumeSnapshot, ...]:
+        """Return the snapshots that users see in this copy, also those that a row lacks yet."""
+        listed = [found for found in row.snapshots if found.state != WANTED]
+        if self.copy.is_open:
+            ids, names = set(self.copy.shown), frozenset(found.name for found in listed)
+            new = sorted(ids - {found.id for found in listed})
+            listed = [found for found in listed if found.id in ids]
+            listed += [VolumeSnapshot(key, name_snapshot(key, names), TAKEN) for key in new]
+        return tuple(found for found in listed if found.state == TAKEN)
 
     @property
     def admits_tasks(self) -> bool:
@@ -195,9 +209,15 @@ class Replica:
             await self.owner.relieve(*self._sizes)
         # This comes last, so that a disk without room for it keeps nothing else from working.
         if self._grown_to != size_bytes:
+            await self._make_room(size_bytes)
             await run_blocking(self.copy.image.grow, size_bytes)
             self._grown_to = size_bytes
             self._is_due.set()
+
+    async def _make_room(self, size_bytes: int) -> None:
+        image = self.copy.image
+        if (added := size_bytes - (image.measure_size() if image.exists() else 0)) > 0:
+            await self._host.make_room(image.directory, added, self.copy.row.collection)
 
     async def _follow_row(self, row: ReplicatedVolume) -> bool:
         """Do what a row asks for; return False while that waits for the end of tasks."""
@@ -209,6 +229,7 @@ class Replica:
             self._write_volume(row)
         if not copy.is_open:
             size, received = row.settings.size_bytes, copy.record.received
+            await self._make_room(size)
             copy.snapshots = await run_blocking(copy.image.open, size, received)
             copy.parts = await run_blocking(read_parts, copy.image)
             copy.is_open = True
@@ -337,7 +358,7 @@ class Replica:
                 await run_blocking(copy.image.delete, READING)
 
     async def delete(self) -> bool:
-        """Delete the copy; return False while a task has its name."""
+        """Delete the copy or put it into the trash; return False while a task has its name."""
         name = self.copy.row.name
         volume = find_volume(self._host.volumes, name)
         if volume is not None and volume.replica_id == self.copy.row.id:
@@ -345,7 +366,9 @@ class Replica:
                 return False
             await run_blocking(self._host.volumes.delete, self._host.volumes.set_aside(name))
         await self._upkeep.close()
-        await run_blocking(self.copy.image.destroy)
+        image, volumes = self.copy.image, self._host.volumes
+        if not (self.copy.row.is_trashed and await run_blocking(trash_copy, image, name, volumes)):
+            await run_blocking(image.destroy)
         self.is_deleted = True
         log.info("copy_deleted", volume=name)
         return True

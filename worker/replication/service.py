@@ -47,6 +47,7 @@ from worker.replication.records import add_spare, replace_record
 from worker.replication.replica import LOOK_SECONDS, Replica
 from worker.replication.trees import copy_tree
 from worker.runtime.api import NEW_NAMESPACE
+from worker.trash.copies import trash_copy
 from worker.volume.holds import REPLICAS_DIRECTORY
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -500,15 +501,19 @@ class Replication:
         async with self._directing:
             await self._set_leftover_aside(name)
 
-    async def remove_orphan(self, volume_id: str) -> None:
-        """Delete a copy of a volume that the node's cluster does not have."""
+    async def remove_orphan(self, volume_id: str, trashed_as: str = "") -> bool:
+        """Remove a copy that the node's cluster does not have; tell whether the trash has it."""
         replica, own = self._replicas.get(volume_id), self._host.node_id()
         is_member = replica is not None and roles.is_listed(replica.copy.row, own)
         if is_member and (self._listed is None or volume_id in self._listed):
             raise ConflictError("the volume belongs to the cluster: remove it on a manager")
         await self._close_replica(volume_id)
-        await jobthread.begin(Image(self._directory / volume_id).destroy)
+        image, volumes = Image(self._directory / volume_id), self._host.volumes
+        is_kept = bool(trashed_as) and await run_blocking(trash_copy, image, trashed_as, volumes)
+        if not is_kept:
+            await jobthread.begin(image.destroy)
         await self._update_port()
+        return is_kept
 
     # --- the daemon's end ---
 

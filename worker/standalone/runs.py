@@ -511,7 +511,7 @@ class ContainerRuns:
             await jobthread.begin(partial(self._volumes.release, one.id))
 
     async def _mounted(self, planned: PlannedMount, record: Record) -> ContainerMount:
-        path, request = None, planned.volume
+        path, request = None, planned.add_origin(f"container {record.name}").volume
         if request is not None:
             if request.is_anonymous:
                 labels = {**request.labels, ANONYMOUS_LABEL: ""}
@@ -714,7 +714,7 @@ class ContainerRuns:
             stored = self._volumes.inspect(name)
             if stored.collection != record.collection or ANONYMOUS_LABEL not in stored.labels:
                 return
-        self._volumes.remove(name)
+        self._volumes.discard(name, is_purged=record.spec.host.auto_remove)
 
 
 def _device_files() -> dict[str, bytes]:

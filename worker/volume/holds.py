@@ -47,8 +47,8 @@ class VolumeGate(Protocol):
     async def release_name(self, name: str) -> None:
         """Rename a copy from a former cluster that has a name, if there is one."""
 
-    async def remove_orphan(self, volume_id: str) -> None:
-        """Delete a copy of a volume that the node's cluster does not have."""
+    async def remove_orphan(self, volume_id: str, trashed_as: str = "") -> bool:
+        """Remove a copy that the node's cluster does not have; tell whether the trash has it."""
 
 
 def lack_gate() -> VolumeGate:

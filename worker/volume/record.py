@@ -20,6 +20,7 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
 
     The `mountpoint` of a plugin's volume is where its last user has found it.
     `replica_id` is the ID of a replicated volume, whose content `worker.replication` keeps.
+    `origin` names the container and the path of an anonymous one, for the list of the trash.
     """
 
     name: str
@@ -31,6 +32,7 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
     owner: ContainerID = NOBODY
     collection: str = ROOT
     replica_id: str = ""
+    origin: str = ""
 
     @property
     def reaches_host(self) -> bool:

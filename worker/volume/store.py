@@ -8,7 +8,7 @@ As in Docker, the options `type=none,o=bind,device=/path` make a volume another 
 of the host. Other file systems, and the volumes of plugins, are mounted while containers use them
 (`volumemounts`). A directory without `volume.json` is left over from an interrupted
 creation. The next creation completes it, or `sweep` removes it. A volume is renamed to `.gone-…`
-before its content is deleted.
+before its content is deleted, and to `.trash-…` or `.purged-…` by `worker.trash`.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from proto.errors import (
 )
 from proto.ids import ContainerID
 from proto.names import NAMESPACE_LABEL, check_volume_name, is_volume_name
-from proto.objects import Ownership
+from proto.objects import Ownership, RemovalReason
 from proto.services.choices import backup_labels_in
 from proto.system.paths import is_directory, path_exists
 from proto.world import draw_name
@@ -52,11 +52,12 @@ from worker.volume.record import LOCAL_DRIVER, NOBODY, Volume
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-_RECORD = "volume.json"
+RECORD = "volume.json"
 _DIRECTORY = "volumes"
 DATA = "_data"
 # No volume's name begins with a dot.
 _DELETING = ".gone-"
+TRASHED, PURGED = ".trash-", ".purged-"
 # Held from reading a record until it is written: two collections may want one new name at once,
 # through different stores of one directory.
 _RECORDS_LOCK = threading.Lock()
@@ -75,6 +76,11 @@ class VolumeStore:
         # thousands, and a changed record is another file.
         self._seen: dict[str, tuple[tuple[int, int], Volume]] = {}
 
+    @property
+    def root(self) -> Path:
+        """The directory with all volumes, which may not exist yet."""
+        return self._root
+
     def create(
         self,
         name: str,
@@ -86,6 +92,7 @@ class VolumeStore:
         owner: ContainerID = NOBODY,
         collection: str = ROOT,
         check: Callable[[Volume], None] = lambda _: None,
+        origin: str = "",
     ) -> Volume:
         """Return a volume; create it if it does not exist. With a plugin as driver, this blocks.
 
@@ -119,6 +126,7 @@ class VolumeStore:
             created_at=now,
             owner=owner,
             collection=collection,
+            origin=origin,
         )
         with _RECORDS_LOCK:
             if (existing := self._existing(name, driver, options, check)) is not None:
@@ -209,7 +217,9 @@ class VolumeStore:
         with _RECORDS_LOCK:
             if path_exists(target):
                 raise name_taken(volume.name)
-            replace_file(directory / _RECORD, record, mode=0o644)
+            stored = directory / RECORD
+            if not path_exists(stored) or stored.read_bytes() != record:  # The disk may be full.
+                replace_file(stored, record, mode=0o644)
             directory.rename(target)
             sync_directory(self._root)
 
@@ -267,6 +277,7 @@ class VolumeStore:
             owner=owner if request.is_anonymous else NOBODY,
             collection=ownership.collection,
             check=partial(check_mount, request, ownership),
+            origin=request.origin,
         )
         if is_within(volume.collection, ownership.collection):
             volume = self.set_backup_labels(volume, request.labels)
@@ -352,7 +363,7 @@ class VolumeStore:
         found: dict[str, tuple[tuple[int, int], Volume]] = {}
         for name in self.list_names():
             try:
-                status = os.stat(f"{self._root}/{name}/{_RECORD}")  # noqa: PTH116 -- thousands
+                status = os.stat(f"{self._root}/{name}/{RECORD}")  # noqa: PTH116 -- thousands
             except OSError:
                 continue
             look, seen = (status.st_ino, status.st_mtime_ns), self._seen.get(name)
@@ -452,6 +463,14 @@ class VolumeStore:
         self.remove_by_plugin(name)
         self.delete(self.set_aside(name))
 
+    def discard(self, name: str, *, is_purged: bool = False) -> None:
+        """Remove the anonymous volume of a container as `remove` does, but into the trash."""
+        from worker.trash.store import Trash  # noqa: PLC0415 -- only with volumes
+
+        self.remove_by_plugin(name)
+        trash = Trash(self)
+        trash.finish(trash.put(name, RemovalReason.CONTAINER, is_purged=is_purged))
+
     def remove_by_plugin(self, name: str, *, is_forced: bool = False) -> None:
         """Have the plugin of a volume remove its content, before `set_aside`. This may block.
 
@@ -473,7 +492,7 @@ class VolumeStore:
                 raise
             log.warning("volume_left_to_plugin", volume=name, error=error.message)
 
-    def set_aside(self, name: str) -> Path:
+    def set_aside(self, name: str, new_name: str = "") -> Path:
         """Rename a volume's directory, and return its new path for `delete`.
 
         This is quick. From then on, a request for the same name creates a new volume, so that
@@ -491,7 +510,7 @@ class VolumeStore:
             # A volume with a damaged record cannot be used, but users can remove it.
             log.warning("damaged_volume_removed", volume=name, error=error.message)
         self._damaged.discard(name)
-        aside = self._root / f"{_DELETING}{draw_name(8)}"
+        aside = self._root / (new_name or f"{_DELETING}{draw_name(8)}")
         try:
             (self._root / name).rename(aside)
         except OSError as error:
@@ -535,16 +554,15 @@ class VolumeStore:
     def remove_owned(self, owner: ContainerID) -> None:
         """Remove the anonymous volumes of a container."""
         for volume in self.owned_by(owner):
-            self.remove(volume.name)
+            self.discard(volume.name)
 
     def has_rests(self) -> bool:
         """Tell whether `sweep` has something to remove."""
-        return any(
-            not path_exists(rest / _RECORD) or _is_rest(rest) for rest in self._directories()
-        )
+        return any(not path_exists(rest / RECORD) or _is_rest(rest) for rest in self._directories())
 
     def _directories(self) -> list[Path]:
-        return list(self._root.iterdir()) if is_directory(self._root) else []
+        found = self._root.iterdir() if is_directory(self._root) else ()
+        return [path for path in found if not is_in_trash(path.name)]
 
     def sweep(self) -> None:
         """Remove directories that interrupted creations and removals have left. This blocks.
@@ -558,18 +576,18 @@ class VolumeStore:
                 except RuntimeFailedError as error:
                     log.warning("volume_rest_not_removed", error=error.message)
                 continue
-            if path_exists(directory / _RECORD):
+            if path_exists(directory / RECORD):
                 continue
             # A volume with content has lost its record in another way, so it is not deleted.
             with contextlib.suppress(OSError):
-                for unfinished in directory.glob(f"{_RECORD}.*"):
+                for unfinished in directory.glob(f"{RECORD}.*"):
                     unfinished.unlink()
                 if path_exists(directory / DATA):
                     (directory / DATA).rmdir()
                 directory.rmdir()
 
     def _read(self, name: str) -> Volume | None:
-        record = self._root / name / _RECORD
+        record = self._root / name / RECORD
         try:
             volume = msgspec.json.decode(record.read_bytes(), type=Volume)
             if volume.name == name or not volume.is_local:
@@ -596,10 +614,10 @@ class VolumeStore:
             (directory / DATA).mkdir(mode=0o755, exist_ok=True)
             # Two containers may need a new volume at once.
             replace_file(
-                directory / _RECORD,
+                directory / RECORD,
                 msgspec.json.encode(volume),
                 mode=0o644,
-                temporary=directory / f"{_RECORD}.{draw_name(8)}",
+                temporary=directory / f"{RECORD}.{draw_name(8)}",
             )
             sync_directory(self._root)
         except OSError as error:
@@ -627,6 +645,11 @@ def _no_volume(name: str) -> NotFoundError:
 def _of_plugin(driver: str, name: str, mountpoint: str = "") -> Volume:
     """Describe a volume that a plugin has, and this node has not used yet."""
     return Volume(name=name, mountpoint=mountpoint, driver=driver)
+
+
+def is_in_trash(name: str) -> bool:
+    """Tell whether a directory of volumes or of their copies belongs to `worker.trash`."""
+    return name.startswith((TRASHED, PURGED))
 
 
 def _is_rest(directory: Path) -> bool:

@@ -286,6 +286,11 @@ _SETTINGS = (
         "",
         boolean,
     ),
+    Flag(
+        "volume-trash",
+        "duration",
+        "Time for which removed volumes can be restored; 0s turns the trash off (default 48h)",
+    ),
     Flag("max-snapshots", "uint", "Number of additional Raft snapshots to retain", "", unsigned),
     Flag(
         "snapshot-interval",

@@ -10,7 +10,8 @@ from proto.access.collections import ROOT
 from proto.ids import NodeID
 from proto.levels import TRASH_LEVEL
 from proto.names import is_volume_name
-from proto.objects import LocalVolume, TrashedVolume
+from proto.objects import LocalVolume, Node, TrashedVolume
+from proto.services.choices import VOLUME_TRASH
 from proto.text import printable
 from proto.volumes.volumereports import RemovalReport
 
@@ -38,6 +39,16 @@ def is_trashed(view: View, row: LocalVolume) -> bool:
         (found.node_id, found.volume_created_at) == (row.node_id, row.volume_created_at)
         for found in list_trashed(view, row.name)
     )
+
+
+def get_trash_seconds(view: View) -> float:
+    """Return for how long the cluster's nodes keep removed volumes."""
+    return VOLUME_TRASH.of({} if view.cluster is None else view.cluster.spec.labels)
+
+
+def has_trash(node: Node) -> bool:
+    """Tell whether a node's version keeps removed volumes."""
+    return node.description.engine.feature_level >= TRASH_LEVEL
 
 
 def store_trashed(tx: Transaction, node_id: NodeID, report: RemovalReport) -> None:

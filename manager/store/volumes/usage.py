@@ -51,6 +51,13 @@ def describe_use(
     return msgspec.structs.replace(use, services=tuple(sorted(names)))
 
 
+def list_bound_names(view: View, node_id: str) -> tuple[str, ...]:
+    """Return the names of a node's named volumes that are `in use`, sorted."""
+    stored = view.table(LocalVolume).find("node_id", node_id)
+    bound = (row for row in stored if row.bindings and not row.target)
+    return tuple(sorted(row.name for row in bound if _list_users(view, row)))
+
+
 def is_left_copy(view: View, row: ReplicatedVolume, node_id: str) -> bool:
     """Tell whether what a node has under a volume's name is a copy from a former cluster."""
     node = view.nodes.get(node_id)

@@ -367,6 +367,10 @@ class FakeBackend:
         finally:
             self.logs_closed.set()
 
+    async def list_bound_volumes(self, **_options: bool) -> tuple[str, ...]:
+        """Have no services."""
+        return ()
+
     def volumes_in_use(self) -> Mapping[str, tuple[ContainerID, ...]]:
         """Tell what the test says."""
         return self.volume_users

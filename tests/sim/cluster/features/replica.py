@@ -424,6 +424,7 @@ class Replica(VolumeUser):
         self.cluster.require(manager, "stack rm replica")
         names = self.cluster.require(manager, "volume ls -q -f driver=replicated").split()
         self.cluster.require(manager, f"volume rm {' '.join(names)}")
+        self.cluster.require(manager, "volume trash purge --all --force")
 
     def check_leftovers(self, _manager):
         for host in self.cluster.hosts.values():

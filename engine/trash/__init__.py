@@ -1,0 +1,1 @@
+"""The API for removing volumes, and for their trash."""

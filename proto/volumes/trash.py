@@ -1,0 +1,54 @@
+"""What a node says about a removed volume. Fields are only added, with defaults. Pure."""
+
+from __future__ import annotations
+
+import msgspec
+
+from proto.access.collections import ROOT
+from proto.errors import ConflictError, NotFoundError
+from proto.ids import NodeID
+from proto.objects import RemovalReason, VolumeSnapshot
+from proto.replication.reports import LeftCopy
+from proto.text import quoted
+
+UNKNOWN_SIZE = -1
+
+
+class TrashEntry(msgspec.Struct, frozen=True, kw_only=True):
+    """A removed volume on one node. The copies of a replicated one share their `id`.
+
+    Attributes:
+        is_kept: False if its data is deleted, and only the removal is remembered.
+        origin: the container and the path of an anonymous volume, in words.
+        copy, snapshots: the data of a replicated volume; `last_owner` has all its writes.
+    """
+
+    id: str
+    name: str
+    reason: RemovalReason
+    removed_at: float
+    is_kept: bool = True
+    created_at: float = 0.0
+    collection: str = ROOT
+    is_anonymous: bool = False
+    origin: str = ""
+    size_bytes: int = UNKNOWN_SIZE
+    expires_at: float = 0.0
+    is_replicated: bool = False
+    copy: LeftCopy | None = None
+    snapshots: tuple[VolumeSnapshot, ...] = ()
+    last_owner: NodeID = NodeID("")
+
+
+def create_taken_error(name: str, entry_id: str) -> ConflictError:
+    """Return the error for a restore that would replace a volume."""
+    return ConflictError(
+        f"the volume name {name} is taken, and a restore replaces nothing: remove that volume "
+        f"first, or run swarm volume trash restore --name NEW-NAME {entry_id}"
+    )
+
+
+def create_gone_error(reference: str) -> NotFoundError:
+    """Return the error for a volume that the trash does not have, or not for the caller."""
+    message = f"the trash has no volume {quoted(reference)}: see swarm volume trash ls"
+    return NotFoundError("volume", reference, message)

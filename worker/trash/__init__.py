@@ -1,0 +1,1 @@
+"""Keeps removed volumes for a while."""
