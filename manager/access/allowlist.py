@@ -155,7 +155,7 @@ LABELS: Mapping[str, Rule] = {
     **{
         label: Only(f"the label {label}, which is not for workloads")
         for label in (
-            *("swarm.builder", "swarm.build.cache.v1", "swarm.drain.order"),
+            *("swarm.builder", "swarm.build.cache.v1", "swarm.drain.order", "swarm.volume.trash"),
             *("swarm.outage.wait", "swarm.preemption", "swarm.rebalance.joined", "swarm.worker."),
         )
     },

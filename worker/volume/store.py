@@ -341,7 +341,7 @@ class VolumeStore:
 
     def exists(self, name: str) -> bool:
         """Tell whether a volume has a record, even a damaged one."""
-        return is_volume_name(name) and path_exists(self._root / name / _RECORD)
+        return is_volume_name(name) and path_exists(self._root / name / RECORD)
 
     def list_names(self) -> list[str]:
         """Return the names of the volumes' directories, sorted."""
