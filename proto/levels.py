@@ -128,6 +128,8 @@ NO_REUSE_LEVEL = 20
 """From this level on managers and proxies know the route option `no-reuse`."""
 CAUSES_LEVEL = 20
 """From this level on rows have typed causes beside their messages."""
+BIND_BACKUPS_LEVEL = 20
+"""From this level on bind mounts are backed up, and the tasks of a trial restore are isolated."""
 STAND_IN_LEVEL = 20
 """From this level on a renamed service is prepared before the old one stops, and tasks report
 failed health checks."""
@@ -305,6 +307,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
     20: FeatureLevel(
         additions=(
             *("BackupKeys.former", "FormerTarget"),
+            *("BackupKeys.is_isolated", "BackupSet.containers"),
             # Typed causes.
             *("Task.stop_reason", "StopReason", "TaskStatus.wait", "WaitKind"),
             *("TaskStatus.failure", "FailureCause", "TaskStatus.closed_ports"),

@@ -542,11 +542,11 @@ class Agent:
                 uses.setdefault(volume.name, []).append(volume.owner)
         return {name: tuple(ids) for name, ids in uses.items()}
 
-    def list_volume_mounts(self) -> Iterator[tuple[TaskMachine, Mount]]:
-        """Yield each mount of a named volume with its task, also of tasks that have ended."""
+    def list_volume_mounts(self, kind: str = "volume") -> Iterator[tuple[TaskMachine, Mount]]:
+        """Yield each mount of a named volume, or another kind, with its task, also if it ended."""
         for machine in self._table.machines.values():
             templates = Templates(machine.assignment, self._facts)
-            for mount in expand_volume_mounts(machine.assignment, templates):
+            for mount in expand_volume_mounts(machine.assignment, templates, kind):
                 yield machine, mount
 
     def assignments(self) -> Mapping[ContainerID, Assignment]:

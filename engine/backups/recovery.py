@@ -33,7 +33,7 @@ from manager.controllers.backups.setup import complete_target
 from manager.controllers.backups.statereader import load_first_state, load_images
 from manager.controllers.backups.unrecorded import find_unrecorded
 from manager.controllers.images.backup import receive_blobs
-from manager.store.backups import get_keys
+from manager.store.backups import get_keys, is_isolated
 from proto.errors import ConflictError, InvalidError, SwarmError, with_message
 from proto.objects import BackupEntry, BackupSet, BackupTarget
 from proto.volumes.backupwire import RecoveryKeys, RecoveryPlan, RecoverySpec, TargetAccess
@@ -71,8 +71,13 @@ async def recover(request: web.Request) -> web.StreamResponse:
         raise InvalidError("the key must be hexadecimal") from None
     if spec.trial and spec.keep_nodes:
         raise InvalidError("a trial leaves all nodes to the original cluster: omit --keep-node")
+    if spec.allow_outbound and not spec.trial:
+        raise InvalidError("--allow-outbound is only for a restore with --trial")
     if _is_resumed(request, key):
-        return json_response(RecoveryPlan(is_resumed=True))
+        is_trial = is_isolated(backend.control().view())
+        if is_trial and spec.allow_outbound:
+            raise ConflictError("this trial is isolated: to start again, run swarm leave --force")
+        return json_response(RecoveryPlan(is_resumed=True, is_isolated=is_trial))
     if backend.node_id and not spec.dry_run:
         raise ConflictError("this node is part of a swarm: restore on a machine that is in none")
     given = {
@@ -126,6 +131,7 @@ async def _prepare_restore(
         *(backup.view, records + substitutes, target, spec.keep_nodes, hostname, now),
         entry=entry,
         has_images=not spec.no_images,
+        is_isolated=spec.trial and not spec.allow_outbound,
     )
     restored = RestoreRequest(
         *(view, backup.credentials, frozenset(spec.ignore)),

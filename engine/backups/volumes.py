@@ -22,13 +22,15 @@ from engine.requests import (
     body_decoder,
     json_response,
 )
+from manager.access.actions import HOST_ACCESS
 from manager.access.rights import Rights
 from manager.backups import requests
+from manager.backups.coverage import list_omitted
 from manager.backups.jobs import require_target
 from manager.backups.waits import explain_waits
 from manager.controllers.backups.inventory import update_all_sets, update_sets
 from manager.store import Transaction
-from manager.store.backups import awaits_takeover, get_target
+from manager.store.backups import awaits_takeover, get_target, is_isolated
 from proto.errors import ConflictError, NotFoundError, PreconditionError
 from proto.ids import new_id
 from proto.objects import BackupJob, Node
@@ -38,10 +40,22 @@ from worker.copying.messages import VolumeFacts
 
 
 async def get_status(request: web.Request) -> web.StreamResponse:
-    """Tell whether the cluster makes backups."""
-    view = view_of(request)
+    """Tell whether the cluster makes backups, and which data they lack for want of a label."""
+    view, rights = view_of(request), rights_of(request)
+    has_target = get_target(view) is not None
+    omitted = (
+        found.text
+        for found in (list_omitted(view) if has_target else ())
+        if rights.allows("backup.list", found.collection)
+        if not found.is_bind or rights.allows(HOST_ACCESS, found.collection)
+    )
     return json_response(
-        WireBackupStatus(has_target=get_target(view) is not None, is_restored=awaits_takeover(view))
+        WireBackupStatus(
+            has_target=has_target,
+            is_restored=awaits_takeover(view),
+            is_isolated=is_isolated(view),
+            omitted=tuple(sorted(set(omitted))),
+        )
     )
 
 
@@ -59,7 +73,7 @@ async def list_jobs(request: web.Request) -> web.StreamResponse:
     """List the jobs, newest first."""
     view, rights = view_of(request), rights_of(request)
     jobs = sorted(view.table(BackupJob), key=lambda job: (job.created_at, job.id), reverse=True)
-    visible = {job.id: job for job in jobs if rights.knows("backup", job.collection)}
+    visible = {job.id: job for job in jobs if requests.may_know_job(view, rights, job)}
     for job_id, reason in explain_waits(view, lambda job: job.id in visible).items():
         visible[job_id] = replace(visible[job_id], message=reason)
     return json_response([convert_job(job) for job in visible.values()])
@@ -120,6 +134,8 @@ async def _refuse_existing(request: web.Request, choice: VolumeChoice, named: No
         return
     for facts in (await update_sets(links.store(), links, node)).volumes:
         if facts.name == choice.to and rights.allows("backup.restore", facts.collection):
+            if row.is_bind:
+                raise ConflictError(f"volume {choice.to} exists on {node.name}: choose a new name")
             restart = " and restart its tasks" if facts.users else ""
             raise ConflictError(
                 f"volume {choice.to} exists on {node.name}, so this would replace its content"

@@ -141,6 +141,8 @@ LABELS: Mapping[str, Rule] = {
         "swarm.backup swarm.backup.keep swarm.backup.max-pause swarm.backup.method "
         "swarm.backup.schedule swarm.backup.dump swarm.backup.restore swarm.backup.check"
     ),
+    "swarm.backup.include": Only("backups of bind mounts", _words("")),
+    "swarm.backup.exclude": Only("leaving bind mounts out of backups", _words("")),
     "swarm.privileged": Only("privileged mode", _words("", "false")),
     "swarm.devices": Only("devices", _words("")),
     "swarm.gpus": Only("GPUs", _words("", "0")),

@@ -3,15 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import NamedTuple
 
+from manager.backups.binds import expand_source, list_service_binds
 from manager.backups.sets import find_schedule, list_services, read_policy
 from manager.store import View
 from manager.store.volumes.usage import describe_anonymous_data
-from proto.objects import BackupJob, BackupSet, Mount, Node, Service
+from proto.monitoring.checks import some_of
+from proto.objects import BackupJob, BackupSet, Mount, Node, Service, Task, ownership_of
 from proto.objects.backups import CLUSTER_SET_ID
 from proto.objects.replication import is_replicated_driver
+from proto.services.choices import BACKUP_EXCLUDE_LABEL, BACKUP_INCLUDE_LABEL
 from proto.states import TaskState
 from proto.volumes.backuplabels import ENABLED
+
+
+class Omitted(NamedTuple):
+    """Data that no backup has, with the collection of its owner."""
+
+    text: str
+    collection: str
+    is_bind: bool
 
 
 def list_included(view: View) -> list[str]:
@@ -25,7 +37,7 @@ def list_included(view: View) -> list[str]:
 
 
 def list_excluded(view: View) -> list[str]:
-    """Describe the data of services that is not backed up."""
+    """Describe the data that is not backed up."""
     found = {
         f"{row.title}: {row.obstacle or f'it has the label {ENABLED.label}=false'}"
         for row in view.table(BackupSet)
@@ -39,7 +51,35 @@ def list_excluded(view: View) -> list[str]:
         for mount in service.spec.task.container.mounts:
             if mount.source not in named and (what := _describe_unsupported(mount)):
                 found.add(f"service {service.spec.name}: {what}")
-    return sorted(found.union(describe_anonymous_data(view)))
+    found.update(omitted.text for omitted in list_omitted(view))
+    labelled = {(r.node_id, r.name) for r in view.table(BackupSet) if ENABLED.label in r.labels}
+    return sorted(found.union(describe_anonymous_data(view, labelled)))
+
+
+def list_omitted(view: View) -> Iterator[Omitted]:
+    """Yield the bind mounts and standalone volumes that are neither backed up nor opted out."""
+    for service in _list_applications(view):
+        collection = ownership_of(service.spec.task).collection
+        for mount in (mount for mount in list_service_binds(service) if not mount.labels):
+            what = f"service {service.spec.name}: the bind mount of {mount.source}"
+            advice = f"{BACKUP_INCLUDE_LABEL}={mount.target}, or {BACKUP_EXCLUDE_LABEL}"
+            yield Omitted(f"{what} (label the service {advice})", collection, is_bind=True)
+    for row in view.table(BackupSet):
+        is_standalone = row.is_bind or (row.containers and not list_services(view, row))
+        is_wanted = row.is_present and read_policy(row).is_enabled is not False
+        if is_standalone and is_wanted and not row.is_awaited and not find_schedule(view, row):
+            yield Omitted(_describe_omitted(row), row.collection, is_bind=row.is_bind)
+
+
+def _describe_omitted(row: BackupSet) -> str:
+    owner = f"container {some_of(row.containers)}: " if row.containers else ""
+    if row.obstacle:
+        return f"{owner}{row.title}: {row.obstacle}"
+    if row.is_bind:
+        advice = f"label the container {BACKUP_INCLUDE_LABEL}=PATH, or {BACKUP_EXCLUDE_LABEL}"
+    else:
+        advice = f"label the volume {ENABLED.label}=true, or false"
+    return f"{owner}{row.title} ({advice})"
 
 
 def _list_applications(view: View) -> Iterator[Service]:
@@ -49,8 +89,6 @@ def _list_applications(view: View) -> Iterator[Service]:
 
 def _describe_unsupported(mount: Mount) -> str:
     driver = mount.volume_driver
-    if mount.type == "bind":
-        return f"the bind mount of {mount.source}"
     if mount.type != "volume":
         return ""
     if not mount.source:
@@ -65,18 +103,26 @@ def _describe_unsupported(mount: Mount) -> str:
 def find_unlisted(view: View) -> Iterator[tuple[Service, Node]]:
     """Yield the running services whose volumes a node has not reported, as it is old or cut off."""
     known = {(row.node_id, user.service_id) for row in view.table(BackupSet) for user in row.users}
+    paths = {(row.node_id, row.name) for row in view.table(BackupSet) if row.is_present}
     for service in _list_applications(view):
-        mounts = service.spec.task.container.mounts
-        if any(_is_wanted(mount) for mount in mounts):
-            tasks = view.tasks.find("service_id", service.id)
-            node_ids = {
-                t.node_id
-                for t in tasks
-                if t.status.state is TaskState.RUNNING and t.desired_state < TaskState.SHUTDOWN
-            }
-            for node in filter(None, map(view.nodes.get, sorted(node_ids))):
-                if (node.id, service.id) not in known:
-                    yield service, node
+        has_volumes = any(map(_is_wanted, service.spec.task.container.mounts))
+        binds = [mount.source for mount in list_service_binds(service) if mount.labels]
+        lacking = {
+            node.id: node
+            for task, node in (_list_running(view, service) if has_volumes or binds else ())
+            if (has_volumes and (node.id, service.id) not in known)
+            or any((node.id, expand_source(s, service, task, node)) not in paths for s in binds)
+        }
+        yield from ((service, lacking[node_id]) for node_id in sorted(lacking))
+
+
+def _list_running(view: View, service: Service) -> Iterator[tuple[Task, Node]]:
+    for task in view.tasks.find("service_id", service.id):
+        is_running = (
+            task.status.state is TaskState.RUNNING and task.desired_state < TaskState.SHUTDOWN
+        )
+        if is_running and (node := view.nodes.get(task.node_id)) is not None:
+            yield task, node
 
 
 def _is_wanted(mount: Mount) -> bool:

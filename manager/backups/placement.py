@@ -50,7 +50,7 @@ def choose_node(view: View, rows: Sequence[BackupSet]) -> Node | str:
     for row in view.table(BackupSet):
         if row.id not in own and row.is_present:
             held.setdefault(row.destination if row.is_awaited else row.node_id, []).append(row.name)
-    names = {row.name for row in rows}
+    names = {row.name for row in rows if not row.is_bind}
     free = [n for n in nodes if n.id in fitting and names.isdisjoint(held.get(n.id, ()))]
     if not free:
         return "each node that fits has a volume of this name" if fitting else "no node is active"

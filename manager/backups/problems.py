@@ -15,7 +15,7 @@ from manager.backups.retention import find_last_good
 from manager.backups.sets import find_schedule
 from manager.doctor.lapses import BACKUP_GRACE_SECONDS
 from manager.store import View
-from manager.store.backups import awaits_takeover, get_target
+from manager.store.backups import awaits_takeover, get_target, is_isolated
 from proto.ids import NodeID
 from proto.levels import BACKUPS_LEVEL, RESTORES_LEVEL
 from proto.monitoring.checks import Check, some_of
@@ -152,6 +152,10 @@ def check_backups(view: View, now: float) -> Iterator[Check]:
     """Yield the checks of `swarm doctor`."""
     if awaits_takeover(view):
         what = "This cluster was restored: it makes no backups, and sends no alerts or heartbeat."
+        if is_isolated(view):
+            what += (
+                " It is a trial: its tasks reach nothing outside, and it orders no certificates."
+            )
         yield Check("backups", "warning", what, f"{READ_ONLY.partition(': ')[2].capitalize()}.")
     problems = list(find_problems(view, now))
     for problem in problems:
@@ -169,7 +173,12 @@ def check_backups(view: View, now: float) -> Iterator[Check]:
     yield from _check_restores(view)
     if excluded := list_excluded(view):
         what = f"This is not backed up: {some_of(excluded)}."
-        yield Check("backups", "advice", what, "Keep data that matters in named local volumes.")
+        yield Check(
+            "backups",
+            "advice",
+            what,
+            "Keep data that matters in named local volumes, or add these labels.",
+        )
 
 
 def _check_restores(view: View) -> Iterator[Check]:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -13,18 +14,19 @@ from manager.backups.coverage import list_excluded
 from manager.backups.damage import describe_skipped
 from manager.backups.moments import choose_recovery_backup, list_recovery_warnings
 from manager.backups.namesakes import follow_records, list_outdated
-from manager.backups.sets import find_schedule, list_services
+from manager.backups.sets import find_schedule, list_services, mark_gone
 from manager.backups.settings import adopt_recipient
 from manager.backups.states import describe_states, rank_states
 from manager.backups.users import match_users
 from manager.control.nodes import with_removed
 from manager.control.references import find_node
 from manager.control.replicated import forget_copies, is_lost
-from manager.store import Transaction, View
-from manager.store.backups import get_target
+from manager.store import Transaction, View, backups
+from manager.store.backups import get_keys, get_target
 from manager.store.levels import check_storable
 from manager.store.purgeright import grant_purge
 from manager.store.replicated import store_volume
+from manager.store.trials import find_way_out
 from manager.store.volume_homes import is_excluded
 from manager.store.volumes.slots import list_current_users
 from manager.store.volumes.upgrade import convert_homes
@@ -34,6 +36,7 @@ from proto.ids import NodeID
 from proto.levels import FEATURE_LEVEL, TRASH_LEVEL, VOLUMES_LEVEL
 from proto.objects import (
     BackupEntry,
+    BackupKeys,
     BackupSet,
     BackupTarget,
     Node,
@@ -77,6 +80,7 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
     *,
     entry: BackupEntry | None = None,
     has_images: bool = True,
+    is_isolated: bool = False,
 ) -> Recovery:
     """Return a state without the lost nodes, in which their volumes await their restore.
 
@@ -86,7 +90,11 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
         NotFoundError: a node to keep is not in the state.
     """
     tx, kept = Transaction(state, now), {_find_former(state, name).id for name in keep_nodes}
-    _raise_level(tx, state, (target, *records))
+    keys = get_keys(tx)
+    assert keys is not None
+    keys = replace(keys, is_isolated=is_isolated)
+    _raise_level(tx, state, (target, keys, *records))
+    tx.update(keys)
     former = get_target(tx)
     assert former is not None
     target = replace(
@@ -100,6 +108,9 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
     adopt_recipient(tx, records)
     _merge_records(tx, records)
     follow_records(tx, state, records)
+    binds = [r for r in tx.table(BackupSet) if r.is_bind and r.is_present and r.node_id not in kept]
+    for row in binds:
+        mark_gone(tx, row)
     newest = {
         (row.node_id, row.name): row
         for row in sorted(tx.table(BackupSet), key=lambda row: row.volume_created_at)
@@ -136,13 +147,20 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
     plan = RecoveryPlan(
         states=describe_states(own_set),
         recipient=(get_target(view) or former).recipient,
-        steps=(*first, *steps, *_describe_outdated(outdated)),
-        warnings=(*warnings, *(f"no backup of {what}" for what in list_excluded(view))),
+        steps=(*first, *steps, *_describe_outdated(outdated), *_describe_isolation(view)),
+        is_isolated=is_isolated,
+        warnings=(
+            *warnings,
+            *_describe_binds(binds),
+            *(f"no backup of {what}" for what in list_excluded(view)),
+        ),
     )
     return Recovery(view, labels, plan)
 
 
-def _raise_level(tx: Transaction, state: View, rows: Sequence[BackupSet | BackupTarget]) -> None:
+def _raise_level(
+    tx: Transaction, state: View, rows: Sequence[BackupSet | BackupTarget | BackupKeys]
+) -> None:
     """Let a state from before an upgrade hold later rows; its only manager has this version."""
     try:
         for row in rows:
@@ -232,6 +250,25 @@ def _describe_state(
         steps.append(f"remove the former nodes {', '.join(sorted(node.name for node in lost))}")
     kept = sorted({node.name for node in state.nodes} - {node.name for node in lost})
     return [*steps, *(f"keep node {name} with its volumes, for swarm rejoin" for name in kept)]
+
+
+def _describe_isolation(view: View) -> Iterator[str]:
+    if not backups.is_isolated(view):
+        return
+    yield "keep the tasks from reaching anything outside their networks, and order no certificates"
+    for service in sorted(view.services, key=lambda service: service.spec.name):
+        if reason := find_way_out(view, service.spec.task):
+            yield f"start no task of service {service.spec.name}, since {reason}"
+
+
+def _describe_binds(rows: Sequence[BackupSet]) -> list[str]:
+    return [
+        f"{row.title} is not restored: get its files with swarm volume restore --node "
+        f"{row.node_name} --to NAME {shlex.quote(row.name)}"
+        if row.entries
+        else f"no backup of {row.title}"
+        for row in sorted(rows, key=lambda row: (row.name, row.node_name))
+    ]
 
 
 def _describe_outdated(rows: Sequence[BackupSet]) -> list[str]:

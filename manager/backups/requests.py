@@ -9,7 +9,7 @@ from typing import NoReturn
 from msgspec.structs import replace
 
 from gotext.timestamps import rfc3339
-from manager.access.actions import SCHEDULE
+from manager.access.actions import HOST_ACCESS, SCHEDULE
 from manager.access.rights import Rights, denial
 from manager.backups.jobs import (
     CANCELLED,
@@ -34,6 +34,7 @@ from manager.store.volumes.rows import get_volume
 from manager.store.volumes.slots import find_bound_nodes
 from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
 from proto.ids import NodeID, new_id
+from proto.levels import BIND_BACKUPS_LEVEL
 from proto.names import check_volume_name
 from proto.objects import (
     BackupEntry,
@@ -49,12 +50,24 @@ from proto.text import quoted
 from proto.volumes.backupwire import VolumeChoice
 
 
+def may_know(rights: Rights, row: BackupSet) -> bool:
+    """Tell whether a user may know of a set. That of a bind mount has the files of a node."""
+    may_read = not row.is_bind or rights.allows(HOST_ACCESS, row.collection)
+    return may_read and rights.knows("backup", row.collection)
+
+
+def may_know_job(view: View, rights: Rights, job: BackupJob) -> bool:
+    """Tell whether a user may know of a job, whose set may be gone."""
+    row = view.table(BackupSet).get(job.set_id) or BackupSet(id=job.set_id)
+    return may_know(rights, replace(row, collection=job.collection))
+
+
 def list_visible(view: View, rights: Rights, name: str = "") -> list[BackupSet]:
     """Return the sets of volumes that a user may know of; with a name, only those."""
     rows = (
         row
         for row in view.table(BackupSet)
-        if row.name and name in {"", row.name} and rights.knows("backup", row.collection)
+        if row.name and name in {"", row.name} and may_know(rights, row)
     )
     return sorted(rows, key=lambda row: (row.name, row.node_name, row.volume_created_at))
 
@@ -151,6 +164,11 @@ def plan_restore(
     """Return the backup and the destination of a restore that the user may ask for."""
     require_target(view, RESTORE)
     row, entry = _choose_backup(view, rights, choice, node)
+    if row.is_bind and (not choice.to or choice.force):
+        raise InvalidError(
+            f"the backup of {row.title} is restored into a new volume: name it with --to, and "
+            "omit --force"
+        )
     name = choice.to or row.name
     check_volume_name(name)
     rights.require("backup.restore", row.collection, f"volume {row.name}")
@@ -162,6 +180,11 @@ def plan_restore(
         raise ConflictError(f"volume {name} is replicated: restore it on its owner {owner.name}")
     if node.id != row.node_id and not rights.may_schedule(node):
         raise denial(rights.name, SCHEDULE, "that node")
+    if row.is_bind and node.description.engine.feature_level < BIND_BACKUPS_LEVEL:
+        raise PreconditionError(
+            f"node {node.name} cannot restore bind mounts: upgrade swarmd on it, or name another "
+            "with --node"
+        )
     if node.status.state is NodeState.DOWN:
         raise PreconditionError(
             f"node {node.name} is down: if it is gone for good, name another one with --node"

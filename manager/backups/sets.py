@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 from msgspec.structs import replace
@@ -13,9 +14,11 @@ from manager.store.volumes.rows import list_templates
 from manager.store.volumes.slots import list_bound_users, list_current_users
 from proto.errors import InvalidError
 from proto.ids import NodeID, new_id
+from proto.levels import BIND_BACKUPS_LEVEL
 from proto.objects import BackupSet, Node, Service
-from proto.objects.backups import CLUSTER_SET_ID
+from proto.objects.backups import CLUSTER_SET_ID, is_bind_name
 from proto.services.schedules import Schedule
+from proto.text import printable
 from proto.volumes.backuplabels import ENABLED, BackupPolicy, parse_policy, parse_schedule
 from proto.volumes.labellevels import limit_labels
 from proto.world import SecureRandom
@@ -30,7 +33,8 @@ _NAME_CHARACTERS_MAX = 64
 def create_set(tx: Transaction, rng: SecureRandom, name: str = "") -> BackupSet:
     """Add the set of a volume, or without a name that of the cluster."""
     set_id = new_id(rng) if name else CLUSTER_SET_ID
-    directory = f"{name[:_NAME_CHARACTERS_MAX]}-{set_id[:12]}" if name else set_id
+    word = "bind" + re.sub(r"[^A-Za-z0-9_]+", "-", name) if is_bind_name(name) else name
+    directory = f"{word[:_NAME_CHARACTERS_MAX]}-{set_id[:12]}" if name else set_id
     password = rng.randbytes(_PASSWORD_BYTES).hex()
     return tx.create(BackupSet(id=set_id, directory=directory, password=password, name=name))
 
@@ -102,7 +106,7 @@ def find_set(view: View, node_id: NodeID, facts: VolumeFacts) -> BackupSet | Non
 def record_volume(
     tx: Transaction, node: Node, facts: VolumeFacts, rng: SecureRandom, *, is_wanted: bool = False
 ) -> None:
-    """Update a volume's set. It gets one if a service uses it, or a label or a user wants that."""
+    """Update a volume's set. It gets one if it is in use, or a label or a user wants that."""
     row, shared = find_set(tx, node.id, facts), find_volume(tx, facts.name)
     if (
         shared is not None
@@ -112,15 +116,18 @@ def record_volume(
         return
     found = dict.fromkeys((*facts.users, *list_bound_users(tx, node.id, facts.name)))
     users = list_current_users(tx, node.id, facts.name, list(found))
+    names = facts.containers[:USERS_MAX] if tx.feature_level >= BIND_BACKUPS_LEVEL else ()
+    containers = tuple(printable(name, _NAME_CHARACTERS_MAX) for name in names)
     if row is None:
-        if not (users or is_wanted or facts.labels.get(ENABLED.label) == "true"):
+        if not (users or containers or is_wanted or facts.labels.get(ENABLED.label) == "true"):
             return
         row = create_set(tx, rng, facts.name)
     # The tasks of a stopped service are gone, and it still belongs to the volume.
     seen = {user.service_id for user in users}
     stopped = [user for user in row.users if user.service_id not in seen]
     users += list_current_users(tx, node.id, facts.name, stopped)
-    tx.update(replace(describe_volume(row, node, facts), users=tuple(users[:USERS_MAX])))
+    row = describe_volume(row, node, facts)
+    tx.update(replace(row, users=tuple(users[:USERS_MAX]), containers=containers))
 
 
 def describe_volume(row: BackupSet, node: Node, facts: VolumeFacts) -> BackupSet:

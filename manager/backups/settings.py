@@ -12,7 +12,7 @@ from manager.backups.damage import forget_verifications
 from manager.backups.formertargets import adopt_records, remember_target
 from manager.backups.jobs import CANCELLED, READ_ONLY, VERIFY_SECONDS, end_job, list_open, queue_job
 from manager.backups.sets import create_set
-from manager.backups.tasks import remove_helper
+from manager.backups.tasks import remove_helper, restart_isolated
 from manager.store import Transaction, View
 from manager.store.backups import awaits_takeover, get_keys, get_target
 from proto.errors import ConflictError, InvalidError, PreconditionError
@@ -246,7 +246,9 @@ def take_over(tx: Transaction, owner: str) -> None:
     keys = get_keys(tx)
     assert keys is not None
     tx.allow_parts()
-    tx.update(replace(keys, owner=owner, is_restored=False))
+    tx.update(replace(keys, owner=owner, is_restored=False, is_isolated=False))
+    if keys.is_isolated:
+        restart_isolated(tx)
     _forget_snapshots(tx)
 
 

@@ -35,7 +35,9 @@ from proto.objects import (
     Service,
     ServiceSpec,
     StopReason,
+    is_job,
 )
+from proto.services.restarts import is_moved
 from proto.states import TaskState
 from scheduler import volumes_on_nodes
 from worker.backups.messages import name_staging_volume
@@ -66,6 +68,17 @@ def stop_tasks(
         tx.update(replace(job, interruption=begin_interruption(tx, running, job.interruption)))
     for task in stopped:
         tx.update(stop_task(task, StopReason.BACKUP))
+
+
+def restart_isolated(tx: Transaction) -> None:
+    """Have the tasks of a trial replaced, since they keep their rules; a job's run goes on."""
+    for task in list(tx.tasks):
+        service = tx.services.get(task.service_id)
+        if service is None or is_job(service.spec.mode) or not is_moved(service.spec.task.restart):
+            continue
+        is_given = TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
+        if is_given and task.desired_state <= TaskState.RUNNING:
+            tx.update(stop_task(task, StopReason.BACKUP))
 
 
 def list_awaiting(view: View) -> list[str]:

@@ -41,6 +41,7 @@ from proto.objects import (
 )
 from proto.services.autoscaling import AUTOSCALE, scaling_rule
 from proto.services.choices import (
+    BACKUP_INCLUDE_LABEL,
     DRAIN_ORDER,
     JOINED_MOVES,
     OUTAGE_WAIT,
@@ -89,6 +90,10 @@ def check_service_spec(spec: ServiceSpec, former: ServiceSpec | None = None) -> 
     _check_schedule(spec)
     _check_scaling(spec)
     check_container(spec)
+    if BACKUP_INCLUDE_LABEL in spec.labels or BACKUP_INCLUDE_LABEL in spec.task.container.labels:
+        from proto.volumes.bindlabels import check_bind_labels  # noqa: PLC0415 -- rarely used
+
+        check_bind_labels(spec)
     _check_resources(spec.task.resources)
     _check_restart(spec.task.restart)
     _check_placement(spec.task.placement)

@@ -17,6 +17,7 @@ from collections.abc import Set as AbstractSet
 import msgspec
 
 from manager.allocator.ports import find_taken_ports
+from manager.store.backups import is_isolated
 from manager.store.retiring import find_reachable
 from manager.store.tables import UPDATING, View
 from manager.store.watch import Change
@@ -228,6 +229,10 @@ def _assignment(view: View, task: Task) -> Assignment:
     is_present = service is not None and service.spec_version == task.spec_version
     if service and service.spec.labels != spec.labels:
         spec = _with_present_labels(spec, service.spec)
+    if is_isolated(view):
+        from manager.store.trials import isolate_spec  # noqa: PLC0415 -- only in a trial
+
+        spec = isolate_spec(view, spec)
     # Most have no ports, and comparing specs takes long.
     has_ports = service and (
         not is_present or (service.spec.endpoint and service.spec.endpoint.ports)

@@ -31,6 +31,12 @@ def awaits_takeover(view: View) -> bool:
     return keys is not None and keys.is_restored
 
 
+def is_isolated(view: View) -> bool:
+    """Tell whether this is a trial restore whose tasks and proxy must reach nothing outside."""
+    keys = get_keys(view)
+    return keys is not None and keys.is_isolated
+
+
 def find_awaited_volume(view: View, service: Service) -> BackupSet | None:
     """Return a volume that has to be restored before the tasks of a service start."""
     return min(_list_awaited(view, service), key=lambda row: row.name, default=None)

@@ -16,6 +16,11 @@ DRILL = "drill"
 QUEUED, RUNNING, DONE, FAILED = "queued", "running", "done", "failed"
 
 
+def is_bind_name(name: str) -> bool:
+    """Tell whether the name of a set is the path of a bind mount; no volume's name has a slash."""
+    return name.startswith("/")
+
+
 class BackupTarget(Stored, frozen=True):
     """Where backups go. Without this row, none are made.
 
@@ -70,6 +75,7 @@ class BackupKeys(Stored, frozen=True):
         owner: this cluster writes to a target only while the marker there has this text.
         is_restored: whether the state is from a backup, and no administrator has taken over.
         former: the targets that the cluster can return to, the last one first.
+        is_isolated: whether it is a trial whose tasks and proxy must reach nothing outside.
     """
 
     id: str = KEYS_ID
@@ -81,6 +87,7 @@ class BackupKeys(Stored, frozen=True):
     owner: str = ""
     is_restored: bool = False
     former: tuple[FormerTarget, ...] = ()
+    is_isolated: bool = False
 
     @override
     def __repr__(self) -> str:
@@ -148,7 +155,8 @@ class Interruption(Stored, frozen=True):
 class BackupSet(Stored, frozen=True):
     """The backups of one volume, or of the cluster's state and images: one restic repository.
 
-    A volume's identity is its node, its name and the time of its creation.
+    A volume's identity is its node, its name and the time of its creation. A bind mount has its
+    path on the node as its name, no time, and no `users`.
 
     Attributes:
         directory: the name of its repository and its records in the target.
@@ -173,6 +181,7 @@ class BackupSet(Stored, frozen=True):
         drill_attempted_at, drill_error: of the last drill.
         stored_bytes: the repository's size after the last backup or prune; 0 if it is not known.
         recipient: only in a record: the public key for which that was written.
+        containers: the names of the standalone containers that write to it.
     """
 
     id: str
@@ -214,12 +223,18 @@ class BackupSet(Stored, frozen=True):
     drill_error: str = ""
     stored_bytes: int = 0
     recipient: str = ""
+    containers: tuple[str, ...] = ()
+
+    @property
+    def is_bind(self) -> bool:
+        """Whether it has the backups of a bind mount."""
+        return is_bind_name(self.name)
 
     @property
     def title(self) -> str:
         """What messages call it."""
-        is_cluster = self.id == CLUSTER_SET_ID
-        return "the cluster" if is_cluster else f"volume {self.name} on {self.node_name}"
+        is_cluster, kind = self.id == CLUSTER_SET_ID, "bind mount" if self.is_bind else "volume"
+        return "the cluster" if is_cluster else f"{kind} {self.name} on {self.node_name}"
 
     @override
     def __repr__(self) -> str:

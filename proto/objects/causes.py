@@ -67,6 +67,7 @@ class WaitKind(StrEnum):
     DEPLOYMENT = "deployment"
     MIGRATION = "migration"
 
+    TRIAL = "trial"
     BACKUP_RESTORE = "backup-restore"
     SNAPSHOT_RESTORE = "snapshot-restore"
     SNAPSHOT = "snapshot"

@@ -8,15 +8,19 @@ from collections.abc import Iterable, Iterator
 from proto.text import quoted
 
 _PREFIX = "swarm."
+_FOR_BINDS = (
+    "backup.exclude backup.include backup.keep backup.max-pause backup.method backup.schedule"
+)
 _NAMES = {
     "service": (
+        f"{_FOR_BINDS} "
         "autoscale depends.on drain.delay drain.timeout endpoint.affinity file.signal file.update "
         "job.deadline job.once job.overlap job.schedule job.zone placement.strategy priority "
         "publish.address publish.source rebalance.auto route stopped update.canary "
         "update.max-error-rise update.on-push update.poll update.steps update.timeout versions.kept"
     ),
     "container": "api.account api.socket devices gpus image.store ipc pid privileged uts "
-    "archives variables volumes.from volumes.keep",
+    f"archives variables volumes.from volumes.keep {_FOR_BINDS}",
     "volume": (
         "backup backup.check backup.dump backup.keep backup.max-pause backup.method "
         "backup.restore backup.schedule volume.adopts volume.origin volume.stay volume.writers"

@@ -27,6 +27,9 @@ from proto.sessions.connections import TaskRequest
 from proto.sessions.managers import ManagerPeer
 from proto.states import TaskState
 
+ISOLATED_LABEL = "swarm.trial.isolated"
+"""The leader adds this label to the spec of a task that must reach only its own networks."""
+
 
 class Assignment(msgspec.Struct, frozen=True):
     """A task of this node with the version of its service's spec that it was made from.

@@ -105,10 +105,16 @@ class WireBackupSet(_Wire, frozen=True, kw_only=True):
 
 
 class WireBackupStatus(_Wire, frozen=True, kw_only=True):
-    """What every user of backups may know of the target; `IsRestored` is as in its description."""
+    """What every user of backups may know of the target; `IsRestored` is as in its description.
+
+    `IsIsolated` is true in a trial whose tasks reach nothing outside. `Omitted` describes the bind
+    mounts and the volumes of standalone containers that are neither backed up nor opted out.
+    """
 
     has_target: bool
     is_restored: bool
+    is_isolated: bool = False
+    omitted: tuple[str, ...] = ()
 
 
 class WireTarget(_Wire, frozen=True, kw_only=True):
@@ -204,7 +210,7 @@ class RecoverySpec(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
     other fields are as in `POST /backup/v1/restore`.
 
     `StateID` chooses a backup of the state by the beginning of its ID. `NoImages` leaves the
-    images out.
+    images out. `AllowOutbound` lets the tasks and the proxy of a trial reach other machines.
     """
 
     access: TargetAccess
@@ -220,6 +226,7 @@ class RecoverySpec(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
     availability: str = ""
     state_id: str = msgspec.field(default="", name="StateID")
     no_images: bool = False
+    allow_outbound: bool = False
 
     @override
     def __repr__(self) -> str:
@@ -232,6 +239,7 @@ class RecoveryPlan(_Wire, frozen=True, kw_only=True):
 
     `States` describes all backups of the state, newest first. `Recipient` is the public key that
     the chosen one has for new backups. `ImagesError` names images that have not come back.
+    `IsIsolated` if its tasks and its proxy reach nothing outside.
     """
 
     steps: tuple[str, ...] = ()
@@ -240,3 +248,4 @@ class RecoveryPlan(_Wire, frozen=True, kw_only=True):
     states: tuple[str, ...] = ()
     recipient: str = ""
     images_error: str = ""
+    is_isolated: bool = False

@@ -12,9 +12,9 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from proto.errors import PreconditionError
-from proto.levels import COMPOSE_LEVEL, RESTORES_LEVEL, UNITS_LEVEL
+from proto.levels import BIND_BACKUPS_LEVEL, COMPOSE_LEVEL, RESTORES_LEVEL, UNITS_LEVEL
 from proto.objects import ServiceSpec
-from proto.services.choices import BACKUP_CHECK_LABEL
+from proto.services.choices import BACKUP_CHECK_LABEL, BACKUP_INCLUDE_LABEL
 from proto.text import quoted
 
 # ruff: noqa: PLC0415 -- only a cluster with older nodes loads `oldunits`
@@ -62,6 +62,14 @@ def require_label_level(labels: Mapping[str, str], cluster_level: int) -> None:
 
 def require_spec_level(spec: ServiceSpec, former: ServiceSpec | None, cluster_level: int) -> None:
     """Raise `PreconditionError` if a cluster cannot store a service's labels and options yet."""
+    labels = (
+        (*spec.labels, *spec.task.container.labels) if cluster_level < BIND_BACKUPS_LEVEL else ()
+    )
+    if BACKUP_INCLUDE_LABEL in labels:
+        raise PreconditionError(
+            f"the label {BACKUP_INCLUDE_LABEL} needs feature level {BIND_BACKUPS_LEVEL}: upgrade "
+            "all managers"
+        )
     if cluster_level < COMPOSE_LEVEL:
         from proto.containers.nodelevel import require_container_level
 

@@ -26,6 +26,7 @@ class ReadMarker(Message, frozen=True):
 class TakeBackup(Message, frozen=True, kw_only=True):
     """Backs up the volume with this name and time of creation; the result is `Snapshot`.
 
+    From `BIND_BACKUPS_LEVEL` on, `name` may be the path of a bind mount.
     `parent` is an earlier snapshot whose unchanged files are not read again.
     """
 
@@ -59,6 +60,7 @@ class RestoreBackup(Message, frozen=True, kw_only=True):
         former_name: the name of the volume that gets the former content.
         command: reads a dump; "" if the snapshot has files.
         subpaths: the directories to create for that command, each with the user of its service.
+        must_be_new: whether an existing volume is an error. From `BIND_BACKUPS_LEVEL` on.
     """
 
     job_id: str
@@ -72,6 +74,7 @@ class RestoreBackup(Message, frozen=True, kw_only=True):
     size_bytes: int
     command: str
     subpaths: Mapping[str, str] = {}
+    must_be_new: bool = False
 
 
 class DrillBackups(Message, frozen=True):

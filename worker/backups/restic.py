@@ -242,9 +242,10 @@ class Restic:
         return process
 
     async def save_directory(self, source: Path, parent: str, report: Report) -> Outcome:
-        """Back up a directory; the snapshot has it under its last name."""
+        """Back up a directory or a file; the snapshot has it under its last name."""
         options = ("--parent", parent) if parent else ("--force",)
-        return await self._save((*options, source.name), report, source=source)
+        name = f"./{source.name}" if source.name.startswith("-") else source.name
+        return await self._save((*options, name), report, source=source)
 
     async def save_stream(self, feed: Feed, report: Report) -> Snapshot:
         """Back up what a function writes, as the file `DUMP_NAME`."""

@@ -32,7 +32,6 @@ from worker.copying.volumes import UNSCHEDULED, find_obstacle, find_volume
 from worker.runtime.api import Execution
 from worker.volume.access import name_taken
 from worker.volume.record import Volume
-from worker.volume.store import DATA
 
 
 async def discard_staging(host: Host, job_id: str) -> None:
@@ -51,6 +50,8 @@ def _find_destination(host: Host, order: RestoreBackup) -> Volume | None:
     if volume is not None:
         if not is_within_any(volume.collection, order.allowed):
             raise name_taken(order.name)
+        if order.must_be_new and not swapping.is_restored_by(volume, order.job_id):
+            raise ConflictError(f"volume {order.name} exists: choose a new name")
         if obstacle := find_obstacle(volume):
             raise ConflictError(f"volume {order.name} cannot be filled: {obstacle}")
     return volume
@@ -151,12 +152,22 @@ async def _fetch_files(session: Session, restic: Restic, order: RestoreBackup) -
         restic.run("restore", *options, "--target", str(target), order.snapshot),
         _show_writes(session, restic, order.size_bytes),
     )
-    content = target / DATA
-    if not path_exists(content) or not stat.S_ISDIR(content.lstat().st_mode):
-        raise RuntimeFailedError("the backup does not contain a volume")
+    content = _find_content(target)
     if not is_sparse:
         await run_on_disk(partial(dig_holes, content))
     content.rename(staging.path)
+
+
+def _find_content(target: Path) -> Path:
+    """Return the directory in a restored snapshot, or for a single file the one around it."""
+    found = list(target.iterdir()) if path_exists(target) else []
+    kind = stat.S_IFMT(found[0].lstat().st_mode) if len(found) == 1 else 0
+    if kind == stat.S_IFDIR:
+        return found[0]
+    if kind != stat.S_IFREG:
+        raise RuntimeFailedError("the backup does not contain a volume")
+    target.chmod(0o755)
+    return target
 
 
 def _create_subpaths(host: Host, order: RestoreBackup) -> None:

@@ -20,10 +20,12 @@ from proto.channel.sockets import Channel
 from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError
 from proto.objects import VolumeUser
+from proto.services.choices import BACKUP_LABEL
 from proto.system.waiting import until_first
 from proto.volumes.labellevels import limit_labels
 from worker.agent import Agent
 from worker.backups import messages as m
+from worker.backups.binds import describe_binds
 from worker.backups.drilling import Drills
 from worker.backups.restic import find_missing_program
 from worker.backups.restoring import discard_staging, restore_backup
@@ -157,14 +159,29 @@ def _list_volumes(host: Host, volumes: list[Volume]) -> Inventory:
     for machine, mount in host.agent.list_volume_mounts():
         task = machine.assignment.task
         users.setdefault(mount.source, set()).add((task.service_id, task.slot, mount.target))
-    found = (
-        _describe(
-            volume, msgspec.convert(sorted(users.get(volume.name, ())), tuple[VolumeUser, ...])
-        )
+    containers, writers = host.standalone.summaries(), dict[str, list[str]]()
+    for container in containers:
+        for mount in container.mounts:
+            if mount.type == "volume" and not mount.read_only:
+                writers.setdefault(mount.source, []).append(container.name)
+    obstacle = find_replica_obstacle()
+
+    def describe(volume: Volume) -> VolumeFacts:
+        own = msgspec.convert(sorted(users.get(volume.name, ())), tuple[VolumeUser, ...])
+        names = tuple(sorted(writers.get(volume.name, ())))
+        return replace(_describe(volume, own), replica_obstacle=obstacle, containers=names)
+
+    named = (
+        volume
         for volume in volumes
         if not volume.owner and ANONYMOUS_LABEL not in volume.labels
         if not volume.replica_id or host.agent.gate().owns(volume.replica_id)
     )
-    obstacle = find_replica_obstacle()
-    facts = tuple(msgspec.structs.replace(known, replica_obstacle=obstacle) for known in found)
-    return Inventory(facts, find_missing_program("restic"))
+    anonymous = (
+        volume
+        for volume in volumes
+        if volume.owner or ANONYMOUS_LABEL in volume.labels
+        if volume.name in writers and BACKUP_LABEL in volume.labels
+    )
+    others = (*map(describe, anonymous), *describe_binds(containers))
+    return Inventory(tuple(map(describe, named)), find_missing_program("restic"), others)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import socket
 from collections.abc import AsyncIterator
 from functools import partial
@@ -16,8 +17,10 @@ from proto.channel.messages import Progress
 from proto.channel.sockets import SILENCE_SECONDS_MAX, Channel
 from proto.clock import Clock
 from proto.errors import ConflictError, UnavailableError
-from proto.objects import is_job
+from proto.objects import Mount, is_job
+from proto.objects.backups import is_bind_name
 from proto.services.restarts import is_moved
+from proto.volumes.bindlabels import overlaps
 from proto.world import draw_secret
 from worker.agent import Agent
 from worker.backups.activity import (
@@ -35,6 +38,12 @@ PROGRESS_SECONDS = 0.5
 LOOK_SECONDS = 0.05
 
 
+def _writes_to(mount: Mount, path: str) -> bool:
+    if mount.type != "bind" or mount.read_only:
+        return False
+    return overlaps(os.path.realpath(mount.source), os.path.realpath(path))
+
+
 class Host(NamedTuple):
     """The parts of a node in a swarm."""
 
@@ -46,16 +55,24 @@ class Host(NamedTuple):
     make_room: MakeRoom = make_no_room
 
     def find_tasks(self, name: str, *others: str) -> list[TaskMachine]:
-        """Return the tasks with any of some volumes that have not ended."""
+        """Return the tasks with any of some volumes that have not ended.
+
+        For a bind mount, these are the tasks that can write to it.
+        """
+        is_bind = is_bind_name(name)
         found = {
             machine.task_id: machine
-            for machine, mount in self.agent.list_volume_mounts()
-            if mount.source in (name, *others) and not machine.status.state.is_terminal
+            for machine, mount in self.agent.list_volume_mounts("bind" if is_bind else "volume")
+            if (_writes_to(mount, name) if is_bind else mount.source in (name, *others))
+            and not machine.status.state.is_terminal
         }
         return list(found.values())
 
     def find_standalone(self, name: str) -> list[ContainerSummary]:
         """Return the standalone containers with a volume that are up."""
+        if is_bind_name(name):
+            running = (container for container in self.standalone.summaries() if container.is_up)
+            return [c for c in running if any(_writes_to(mount, name) for mount in c.mounts)]
         found = map(self.standalone.summary, self.standalone.volumes_in_use().get(name, ()))
         return [container for container in found if container is not None and container.is_up]
 

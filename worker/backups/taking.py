@@ -15,6 +15,7 @@ from proto.channel.messages import Failed
 from proto.errors import ConflictError, RuntimeFailedError, SwarmError
 from proto.ids import ContainerID, container_id_of
 from proto.objects import ownership_of
+from proto.objects.backups import is_bind_name
 from proto.states import TaskState
 from proto.system.waiting import cancel_tasks
 from proto.volumes.backuplabels import DUMP, LIMIT_LABEL, LIVE, STOP
@@ -23,6 +24,7 @@ from worker.backups.activity import (
     assume_progress,
     run_on_disk,
 )
+from worker.backups.binds import find_bind_content
 from worker.backups.commands import run_command
 from worker.backups.messages import Snapshot, Snapshots, TakeBackup, TakeBackups, describe_failure
 from worker.backups.restic import VANISHED, Outcome, Restic, copy_stream
@@ -51,7 +53,7 @@ async def take_backup(session: Session, order: TakeBackup) -> Snapshot:
     restic, now = session.open_restic(order.password), host.clock.wall()
     if order.method == DUMP:
         return replace(await _save_dump(session, restic, order), taken_at=now)
-    if replica_id := host.agent.volumes.inspect(order.name).replica_id:
+    if replica_id := _find_replica_id(host, order):
         return await _save_replica(session, restic, order, replica_id)
     reader = _Reader(session, order)
     if order.method == LIVE:
@@ -98,7 +100,13 @@ async def _save_replica(
     return replace(outcome.snapshot, taken_at=now)
 
 
+def _find_replica_id(host: Host, order: TakeBackup) -> str:
+    return "" if is_bind_name(order.name) else host.agent.volumes.inspect(order.name).replica_id
+
+
 def _find_content(host: Host, order: TakeBackup) -> Path:
+    if is_bind_name(order.name):
+        return find_bind_content(order.name)
     volume = host.agent.volumes.inspect(order.name)
     if (volume.created_at, volume.collection) != (order.created_at, order.collection):
         raise ConflictError("the volume was created again, or moved to another collection")
@@ -149,9 +157,13 @@ class _Reader:
         """Read a local volume while its tasks run."""
         host, clock = self._host, self._host.clock
         self._path = _find_content(host, self.order)
-        self._replica_id = host.agent.volumes.inspect(self.order.name).replica_id
+        self._replica_id = _find_replica_id(host, self.order)
         if self._replica_id:
             self.is_changed = True
+            return
+        if self._path.is_file():  # A bind mount of one file, which is read again in any case.
+            self.is_changed = True
+            await self._read("")
             return
         now, started = clock.wall(), clock.monotonic()
         await run_on_disk(partial(changes.sync_volume, self._path))
@@ -189,7 +201,9 @@ class _Reader:
             return
         async with free:
             await self.find_changes()
-            if self.is_changed:
+            if self._path.is_file():
+                await self._read("")
+            elif self.is_changed:
                 await run_on_disk(partial(changes.mark_changes, self._path, self._since_ns))
                 await self._read(self._passes[0].snapshot.id)
 

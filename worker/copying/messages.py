@@ -28,6 +28,8 @@ class VolumeFacts(msgspec.Struct, frozen=True, kw_only=True):
     is_replicated: bool = False
     replica_obstacle: str = ""
     """Why its node could not keep it as a replicated volume."""
+    containers: tuple[str, ...] = ()
+    """The names of the standalone containers that write to it."""
 
 
 class Inventory(Message, frozen=True):
@@ -35,3 +37,5 @@ class Inventory(Message, frozen=True):
 
     volumes: tuple[VolumeFacts, ...]
     obstacle: str = ""
+    others: tuple[VolumeFacts, ...] = ()
+    """The bind mounts of standalone containers, and their anonymous volumes with a backup label."""

@@ -11,6 +11,7 @@ import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
+from pathlib import Path
 from typing import Any, TypeVar, assert_never
 from weakref import WeakValueDictionary
 
@@ -35,7 +36,7 @@ from proto.ids import ContainerID, ImageID, TaskID, container_id_of
 from proto.names import clean_target
 from proto.objects import Ownership, RegistryAuth, ownership_of
 from proto.services.choices import FILE_SIGNAL
-from proto.sessions.assignments import FileContent
+from proto.sessions.assignments import ISOLATED_LABEL, FileContent
 from worker.api import Assignment
 from worker.execution.apisockets import ApiSockets
 from worker.execution.contents import FileContents
@@ -403,6 +404,8 @@ class Runner:
             if node_network_of(assignment.task) != "host" and not access.has_host_ids:
                 own = await self._runtime.make_namespaces(container_id)
             netns_path, address = await self._connected(assignment, container_id, own)
+        if ISOLATED_LABEL in assignment.spec.labels and netns_path != NEW_NAMESPACE:
+            await _isolate(assignment, netns_path)
         if replicas := self._list_replicas(assignment):
             await self._gate().fence_task(task_id, netns_path, replicas)
         prepared = prepared_of(
@@ -751,3 +754,12 @@ class _WorkFailedError(Exception):
     def __init__(self, sentence: str) -> None:
         super().__init__(sentence)
         self.sentence = sentence
+
+
+async def _isolate(assignment: Assignment, netns_path: str) -> None:
+    from worker.network.isolation import isolate_namespace  # noqa: PLC0415 -- only in a trial
+
+    if not netns_path:
+        raise InvalidError("a task on the host's network cannot run in a trial restore")
+    addresses = [address for place in places_of(assignment.task) for address in place.addresses]
+    await isolate_namespace(Path(netns_path), addresses)

@@ -31,6 +31,7 @@ from proto.objects import (
     PortMode,
     StandaloneSpec,
 )
+from proto.services.choices import BACKUP_EXCLUDE_LABEL, BACKUP_INCLUDE_LABEL
 from proto.text import quoted
 from proto.units.sizes import parse_bytes
 from proto.validation.mounts import PROPAGATIONS
@@ -435,6 +436,8 @@ def with_image(spec: StandaloneSpec, image: ImageConfig) -> StandaloneSpec:
             name: value
             for name, value in {**image.labels, **spec.labels}.items()
             if not name.startswith(INTERNAL_LABEL_PREFIX)
+            # An image does not choose which of the node's files are backed up.
+            if name in spec.labels or name not in {BACKUP_INCLUDE_LABEL, BACKUP_EXCLUDE_LABEL}
         },
         user=spec.user or image.user,
         working_dir=spec.working_dir or image.working_dir,

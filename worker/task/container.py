@@ -329,11 +329,13 @@ def named_volumes(assignment: Assignment, templates: Templates) -> frozenset[str
     return frozenset(mount.source for mount in expand_volume_mounts(assignment, templates))
 
 
-def expand_volume_mounts(assignment: Assignment, templates: Templates) -> list[Mount]:
-    """Return the spec's mounts of named volumes, with the templates in these names expanded."""
+def expand_volume_mounts(
+    assignment: Assignment, templates: Templates, kind: str = "volume"
+) -> list[Mount]:
+    """Return the spec's mounts of named volumes, or another kind, with their sources expanded."""
     mounts = []
     for mount in assignment.spec.task.container.mounts:
-        if mount.type == "volume" and mount.source:
+        if mount.type == kind and mount.source:
             # With an invalid template there will be no container, so no volume is needed.
             with contextlib.suppress(template.TemplateError):
                 mounts.append(msgspec.structs.replace(mount, source=templates.expand(mount.source)))

@@ -298,6 +298,7 @@ _FROM_TARGET = (
     Flag("no-images", "", "With --from: leave out the images of the cluster's store"),
     Flag("state", "string", "With --from: the ID of an earlier state, as --dry-run lists them"),
     Flag("trial", "", "With --from: restore a copy while the original cluster runs"),
+    Flag("allow-outbound", "", "With --trial: let tasks and the proxy reach other machines"),
     *ACCESS_FLAGS,
 )
 BACKUP = Spec(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 
-from cli.commands.backups.progress import DETACH, follow_jobs
+from cli.commands.backups.progress import DETACH, follow_jobs, warn_of_omitted
 from cli.errors import CommandError
 from cli.files.backupfile import BackupHeader, by_identity
 from cli.files.contentfile import given_text
@@ -41,6 +41,8 @@ def _drill(console: Console, flags: Flags, arguments: list[str]) -> None:
     if "identity" in flags:
         _prove_key(console, given_text(flags["identity"]))
     coverage = console.engine.post(f"{TARGET_PATH}/drill", {"Volumes": arguments})
+    if arguments:
+        warn_of_omitted(console)
     for line in coverage["Excluded"]:
         console.warn(f"WARNING: not backed up: {line}")
     for line in coverage["Unknown"]:

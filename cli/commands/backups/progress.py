@@ -11,7 +11,7 @@ from cli.errors import CommandError, DaemonError
 from cli.parsing.flags import Flag
 from cli.program import Console
 from gotext.units import human_size
-from proto.volumes.backupwire import JOBS_PATH
+from proto.volumes.backupwire import JOBS_PATH, STATUS_PATH
 
 DETACH = Flag("detach", "", "Do not wait for the end", "d")
 OUTAGE_SECONDS_MAX = 60.0
@@ -79,6 +79,12 @@ class JobFollower:
         except KeyboardInterrupt:
             self._console.warn("Operation continuing in background.")
             raise
+
+
+def warn_of_omitted(console: Console) -> None:
+    """Name the bind mounts and standalone volumes that are neither backed up nor opted out."""
+    for text in console.engine.get(STATUS_PATH).get("Omitted", ()):
+        console.warn(f"WARNING: not backed up: {text}")
 
 
 def follow_jobs(console: Console, jobs: Sequence[Any], *, is_detached: bool) -> None:

@@ -42,6 +42,20 @@ def fetch_key(console: Console, access: dict[str, object], identity: str) -> str
     return _open_key(wrapped, identity).hex()
 
 
+def _read_later_options(flags: Flags) -> dict[str, object]:
+    """Return the fields that earlier daemons reject, if their flags are given."""
+    spec: dict[str, object] = {}
+    if "state" in flags:
+        if not flags.text("state"):
+            raise CommandError("--state is empty")
+        spec["StateID"] = flags.text("state")
+    if flags.is_on("no-images"):
+        spec["NoImages"] = True
+    if flags.is_on("allow-outbound"):
+        spec["AllowOutbound"] = True
+    return spec
+
+
 def restore_from_target(console: Console, flags: Flags) -> None:
     """Restore the state and the images, and follow the restore of the volumes."""
     if "identity" not in flags:
@@ -58,15 +72,11 @@ def restore_from_target(console: Console, flags: Flags) -> None:
         "DataPathAddr": flags.text("data-path-addr"),
         "Availability": availability(flags) or "",
     }
-    # Earlier daemons reject these two fields.
-    if "state" in flags:
-        if not flags.text("state"):
-            raise CommandError("--state is empty")
-        spec["StateID"] = flags.text("state")
-    if flags.is_on("no-images"):
-        spec["NoImages"] = True
+    spec |= _read_later_options(flags)
     dry_run = {"DryRun": True, "Probe": flags.is_on("dry-run")}
     plan = console.engine.post(RECOVERY_PATH, spec | dry_run)
+    if flags.is_on("trial") and "IsIsolated" not in plan:
+        raise CommandError("this daemon cannot isolate the tasks of a trial: upgrade swarmd")
     _print_plan(console, flags, plan, identity)
     if flags.is_on("dry-run"):
         return
@@ -81,6 +91,8 @@ def restore_from_target(console: Console, flags: Flags) -> None:
         console.line("Autolock is on. Store the key before this manager restarts: swarm unlock-key")
     _follow_volumes(console)
     console.line(_AFTERWARDS)
+    if plan.get("IsIsolated"):
+        console.line("Until a takeover, its tasks reach nothing outside their networks.")
     if images_error:
         raise CommandError(
             "the state and the volumes are restored, but not all images: swarm image ls --cluster "

@@ -7,7 +7,7 @@ from typing import Any
 
 from cli.commands import common
 from cli.commands.backups.access import ACCESS_FLAGS, read_access
-from cli.commands.backups.progress import DETACH, describe_job, follow_jobs
+from cli.commands.backups.progress import DETACH, describe_job, follow_jobs, warn_of_omitted
 from cli.commands.images.repo import ago
 from cli.errors import CommandError
 from cli.files.contentfile import given_text
@@ -17,7 +17,7 @@ from cli.program import Console, Spec
 from gotext.durations import format_duration
 from proto.text import system_reason
 from proto.units.durations import parse_positive_duration
-from proto.volumes.backupwire import JOBS_PATH, TARGET_PATH, VOLUMES_PATH
+from proto.volumes.backupwire import JOBS_PATH, STATUS_PATH, TARGET_PATH, VOLUMES_PATH
 
 _RECORD_BYTES_MAX = 16 * 1024 * 1024
 
@@ -71,6 +71,7 @@ def _verify(console: Console, flags: Flags, _arguments: list[str]) -> None:
     jobs = console.engine.post(f"{TARGET_PATH}/verify")["Jobs"]
     if not jobs:
         raise CommandError("there are no backups yet: run swarm backup-target run")
+    warn_of_omitted(console)
     follow_jobs(console, jobs, is_detached=flags.is_on(DETACH.name))
 
 
@@ -120,6 +121,7 @@ def _inspect(console: Console, flags: Flags, _arguments: list[str]) -> None:
     for label, text in rows:
         if text:
             console.line(f"{label + ':':<11}{text}")
+    warn_of_omitted(console)
 
 
 def _remove(console: Console, _flags: Flags, _arguments: list[str]) -> None:
@@ -136,7 +138,10 @@ def _cancel(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 
 def _take_over(console: Console, _flags: Flags, _arguments: list[str]) -> None:
+    was_isolated = console.engine.get(STATUS_PATH).get("IsIsolated")
     console.engine.post(f"{TARGET_PATH}/takeover")
+    if was_isolated:
+        console.line("The trial has ended. Its tasks are restarted, and can reach other machines.")
     console.line("This cluster makes the backups and sends the alerts from now on.")
     console.line(
         "Backups that another cluster has made meanwhile stay in the target, but only plain restic "

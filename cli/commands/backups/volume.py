@@ -6,7 +6,7 @@ import heapq
 from typing import Any
 
 from cli.commands import common
-from cli.commands.backups.progress import DETACH, follow_jobs
+from cli.commands.backups.progress import DETACH, follow_jobs, warn_of_omitted
 from cli.commands.images.repo import ago
 from cli.errors import CommandError
 from cli.output.views import Listing, Row
@@ -96,6 +96,7 @@ def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
         common.show(console, flags, _BACKUPS, rows)
     for problem in (problem for row in sets for problem in row["Problems"]):
         console.warn(f"WARNING: {problem}")
+    warn_of_omitted(console)
 
 
 def _start(console: Console, flags: Flags, verb: str, body: dict[str, object]) -> None:
@@ -113,6 +114,7 @@ def _back_up(console: Console, flags: Flags, arguments: list[str]) -> None:
         _cancel(console, flags, "backup/cancel", arguments[0])
         return
     _start(console, flags, "backup", {"Name": arguments[0]})
+    warn_of_omitted(console)
 
 
 def _parse_moment(text: str, now: float) -> float:

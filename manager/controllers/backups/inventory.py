@@ -8,12 +8,14 @@ from typing import TYPE_CHECKING
 
 import structlog
 
-from manager.backups.sets import mark_missing, record_volume
+from manager.backups.binds import collect_binds
+from manager.backups.sets import list_sets_on, mark_missing, record_volume
 from manager.controllers.backups.orders import send_order
 from manager.store import Store, Transaction
 from manager.store.backups import get_target
 from proto.channel.messages import Text
 from proto.errors import SwarmError, UnavailableError, reason_of
+from proto.levels import BIND_BACKUPS_LEVEL
 from proto.names import is_volume_name
 from proto.objects import BackupJob, Node
 from proto.world import get_world
@@ -48,7 +50,11 @@ async def update_sets(
             inventory = await send_order(links, node, order, Inventory)
     except TimeoutError:
         raise UnavailableError(f"node {node.name} does not respond") from None
+    view = store.view()
     volumes = {facts.name: facts for facts in inventory.volumes if is_volume_name(facts.name)}
+    if view.feature_level >= BIND_BACKUPS_LEVEL:
+        volumes |= {facts.name: facts for facts in inventory.others if is_volume_name(facts.name)}
+        volumes |= collect_binds(view, node, inventory.others)
 
     def record(tx: Transaction, facts: VolumeFacts) -> None:
         if get_target(tx) is not None:
@@ -93,7 +99,7 @@ async def update_all_sets(
         except SwarmError as error:
             problems[node.id] = error.message
         else:
-            if inventory.obstacle and inventory.volumes:
+            if inventory.obstacle and (inventory.volumes or list_sets_on(store.view(), node.id)):
                 problems[node.id] = f"node {node.name}: {inventory.obstacle}"
 
     await asyncio.gather(*map(update, nodes))

@@ -9,6 +9,7 @@ import structlog
 from msgspec.structs import replace
 
 from manager.backups import jobs, waits
+from manager.backups.binds import list_service_binds
 from manager.backups.placement import group_awaited, queue_awaited
 from manager.backups.requests import cancel_job
 from manager.backups.sets import mark_gone
@@ -58,15 +59,16 @@ async def keep_backups(context: Context) -> None:
 def _list_volume_tasks(view: View) -> dict[NodeID, set[str]]:
     found: dict[NodeID, set[str]] = {}
     for service in view.services:
-        if list_kept_names(service.spec.task):
+        binds = [mount for mount in list_service_binds(service) if mount.labels]
+        if binds or list_kept_names(service.spec.task):
             for task in view.tasks.find("service_id", service.id):
                 if task.status.running_at or task.status.state is TaskState.COMPLETE:
-                    found.setdefault(task.node_id, set()).add(task.id)
+                    found.setdefault(task.node_id, set()).add(f"{task.id} {binds}")
     return found
 
 
 async def _keep_inventory(context: Context) -> None:
-    """Ask a node when another task with a volume has run there, and from time to time."""
+    """Ask a node when a task with data has run there or has new labels, and from time to time."""
     store, known = context.manager.store, dict[NodeID, set[str]]()
 
     async def ask_node(node_id: NodeID) -> Result:

@@ -44,6 +44,7 @@ from proto.objects import BackupEntry, BackupJob, BackupSet, Node, NodeState
 from proto.objects.backups import BACKUP, CLUSTER_SET_ID, PRUNE, REMOVE, RESTORE, VERIFY
 from proto.text import printable
 from proto.volumes.backuplabels import DUMP, LIVE, PAUSE, STOP, parse_policy
+from proto.volumes.bindlabels import check_bind_method
 from proto.volumes.labellevels import limit_labels
 from worker.backups import messages as m
 from worker.copying.messages import Inventory
@@ -255,6 +256,8 @@ class Work:
             raise ConflictError(obstacle)
         if not row.is_present:
             raise ConflictError("the volume was removed")
+        if row.is_bind:
+            check_bind_method(row.labels)
         policy = parse_policy(row.labels)
         await self._open_verification(repository).prepare_backup()
         is_clean, row = await repository.begin_backup(), repository.row
@@ -300,6 +303,7 @@ class Work:
             size_bytes=entry.size_bytes,
             command=replayed.restore_command if replayed else "",
             subpaths=list_subpaths(view, replayed) if replayed else {},
+            must_be_new=row.is_bind,
         )
         assistance = self._assist(repository, node, Access.READ)
         try:

@@ -25,6 +25,7 @@ from manager.proxy import table
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import DONE, Result
 from manager.store import Store
+from manager.store.backups import is_isolated
 from manager.store.watch import Event, Resync
 from proto.aliases import module_getattr
 from proto.clock import Clock
@@ -104,7 +105,8 @@ class CertificateKeeper:
         # The others follow the agenda, which has renewals first.
         names = sorted(jobs, key=lambda name: name not in self._jobs)
         self._jobs.set_keys(dict.fromkeys(names[:JOBS_MAX]))
-        failing = selfcheck.list_failing_hosts(self._store.view(), self._sources)
+        view = self._store.view()
+        failing = () if is_isolated(view) else selfcheck.list_failing_hosts(view, self._sources)
         self._names = {host: self._names.get(host) or selfcheck.NameHistory() for host in failing}
         self._self_checks.set_keys(dict.fromkeys(failing))
         return seconds
@@ -144,7 +146,7 @@ class CertificateKeeper:
         """Return the jobs that are due, and the seconds until the next one is."""
         view, now, jobs = self._store.view(), self._clock.wall(), dict[str, Job]()
         settings, account = issuer_settings(view), acme_account(view)
-        for due in upkeep.acme_agenda(view, self._sources, now):
+        for due in () if is_isolated(view) else upkeep.acme_agenda(view, self._sources, now):
             assert account is not None
             if due.at > now:
                 return jobs, min(due.at - now, IDLE_SECONDS)

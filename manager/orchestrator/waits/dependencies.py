@@ -37,7 +37,7 @@ import msgspec
 
 from manager.orchestrator.plan import has_had_node, is_over, is_wanted
 from manager.store import View
-from manager.store.backups import find_awaited_volume, find_restored_nodes
+from manager.store.backups import find_awaited_volume, find_restored_nodes, is_isolated
 from manager.store.completion import (
     find_final_failure,
     has_completed,
@@ -116,6 +116,8 @@ def find_start_wait(
     service = view.services.get(service_id)
     if service is None:
         return None
+    if is_isolated(view) and (wait := _find_trial_wait(view, service, now)):
+        return wait
     other, volume = (
         _find_service_wait(view, service, now, is_heard),
         find_awaited_volume(view, service),
@@ -139,6 +141,15 @@ def find_start_wait(
         exempt = find_restored_nodes(view, service) if is_by_node else frozenset()
         return msgspec.structs.replace(wait, recheck_at=now + HEARD_SECONDS, exempt_nodes=exempt)
     return other
+
+
+def _find_trial_wait(view: View, service: Service, now: float) -> Wait | None:
+    from manager.store.trials import find_isolation_obstacle  # noqa: PLC0415 -- only in a trial
+
+    if reason := find_isolation_obstacle(view, service.spec.task):
+        wait = make_wait(WaitKind.TRIAL, _TASKS, detail=reason)
+        return msgspec.structs.replace(wait, recheck_at=now + HEARD_SECONDS)
+    return None
 
 
 def _find_service_wait(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from typing import NamedTuple
 
 import msgspec
@@ -115,10 +115,11 @@ def _name_node(view: View, node_id: str) -> str:
     return node_id if node is None else node.name
 
 
-def describe_anonymous_data(view: View) -> Iterator[str]:
-    """Describe the anonymous volumes of tasks and containers that hold data."""
+def describe_anonymous_data(view: View, skipped: Container[tuple[str, str]] = ()) -> Iterator[str]:
+    """Describe the anonymous volumes with data, except for some by their node and name."""
     for row in view.table(LocalVolume):
-        if not row.target or row.content is not VolumeContent.DATA:
+        is_skipped = (row.node_id, row.name) in skipped
+        if is_skipped or not row.target or row.content is not VolumeContent.DATA:
             continue
         if not row.bindings and (node := view.nodes.get(row.node_id)) is not None:
             yield f"a container on {node.name}: the anonymous volume at {row.target}"

@@ -127,6 +127,8 @@ export interface BackupSet {
 export interface BackupStatus {
   HasTarget: boolean;
   IsRestored: boolean;
+  IsIsolated: boolean;
+  Omitted: string[];
 }
 
 export interface Bucket {

@@ -16,11 +16,13 @@ class _Spare(Host):
     def __init__(self, cluster, number):
         super().__init__(cluster, number)
         self.clock.offset, self.found = cluster.find_leader().clock.offset, {}
+        self.started = set()
         self.on_start.append(self._look)
         self.start()
         cluster.wait(0.1)
 
     def _look(self, config):
+        self.started.add(config.id)
         if not config.name.startswith("swarm-"):
             for name, directory in list_volumes(config).items():
                 self.found.setdefault(name, read_writes(directory))
@@ -53,11 +55,14 @@ def rehearse_recovery(user, variant):
             if not (found if is_any else found == user.read_backup(user.find_newest(own)["ID"])):
                 user.cluster.violate(f"a restored cluster lacks the last backup: {name}")
         user.cluster.reach("a cluster is restored from its target")
+        if spare.started - user.isolated:
+            user.cluster.violate("a task of a trial restore can reach the outside")
         if not spare.run("backup-target run").code:
             user.cluster.violate("a restored cluster writes to the target before a takeover")
         # Afterwards both clusters would act on the outside services of other features.
         if variant == "takeover" and user.cluster.features.keys() <= {"backup", "replica"}:
             user.insist(spare.run("backup-target takeover"))
+            user.cluster.wait(30)  # It restarts the tasks, and a dump needs one.
             user.insist(spare.run("volume backup backup_data"))
             user.do_wrong("volume backup backup_data")
 

@@ -16,6 +16,7 @@ from tests.sim.cluster.data.targets import ADDRESSES, OTHER_ADDRESS, Target
 from tests.sim.cluster.data.user import VolumeUser
 from tests.sim.cluster.models.restic import Restic
 from tests.sim.cluster.outside import Outage
+from worker.network.isolation import isolate_namespace
 
 _DATA, _LOG = _VOLUMES = "backup_data", "backup_log"
 _METHODS = {
@@ -68,6 +69,7 @@ class Backup(VolumeUser):
         "a cluster is restored from its target",
         "a backup outlasts an outage of its target",
         "a full target is freed",
+        "a bind mount is restored",
         "a cluster returns to a former target",
     )
     refusals = (
@@ -120,6 +122,7 @@ class Backup(VolumeUser):
         self._promised, self._deleted, self._copies = {}, set(), itertools.count(1)
         self._skipped_hours, self._rehearsal = 0, self.rng.choice(("", "plain"))
         self._is_damaged = self._is_corrupt = self._is_relocated = False
+        self.isolated = set()
         with (
             super().install(),
             self.target.install(),
@@ -127,6 +130,12 @@ class Backup(VolumeUser):
             mock.patch("worker.backups.commands.kill_family"),
         ):
             yield
+
+    def list_models(self, host):
+        async def isolate(namespace, _addresses):
+            self.isolated.add(namespace.name)
+
+        return super().list_models(host) | {isolate_namespace: isolate}
 
     def list_programs(self, host):
         return self.databases.equip(host) | self._restic.programs | self.target.programs
@@ -402,12 +411,40 @@ class Backup(VolumeUser):
                 self.insist(self.run("backup-target drill --identity first.key"))
             case 3 if not self._is_relocated:
                 self._restore_removed()
+            case 4 if not self._is_relocated:
+                self.do_bind()
         self._have_bad_day()
+        self._rehearse()
+
+    def _rehearse(self):
         is_aged = self._rehearsal == "aged" or (self._rehearsal and self.rng.random() < 0.6)
         if is_aged and not self._is_relocated:
             self._outdate_state()
         if self._rehearsal:
             rehearse_recovery(self, self._rehearsal)
+
+    def do_bind(self):
+        """A bind mount is named until it has the label, and comes back in a new volume."""
+        node, number = self.rng.choice(list(self.cluster.hosts)), next(self._copies)
+        (source := self.cluster.root / f"bind{number}").mkdir()
+        (source / "writes").write_bytes(b"bound")
+        options = f"--constraint node.hostname=={node} --mount type=bind,src={source},dst=/bound"
+        options += (
+            " --mount type=bind,src=/tmp,dst=/other"  # The first is in /proc, so never named.
+        )
+        self.insist(self.run(f"service create -q --no-resolve-image --name bound {options} web:1"))
+        if "bind mount of /tmp " not in self.run("backup-target inspect").errors:
+            self.cluster.violate("a bind mount without a backup is not named")
+        self.insist(self.run("service update -d --label-add swarm.backup.include=/bound bound"))
+        self.insist(self.run(f"volume backup {source}"))
+        self.insist(self.run("service rm bound"))
+        self.do_wrong(f"volume restore --to {_DATA} --force {source}")
+        self.insist(self.run(f"volume restore --to backup-copy{number} {source}"))
+        volumes = self.cluster.hosts[node].config.worker_dir / "volumes"
+        if read_writes(volumes / f"backup-copy{number}" / "_data") != b"bound":
+            self.cluster.violate("a restored bind mount differs from its backup")
+        self.insist(self.run(f"volume rm-backups -f {source}"))
+        self.cluster.reach("a bind mount is restored")
 
     def _outdate_state(self):
         """The volumes get backups that are newer than the last one of the cluster's state."""

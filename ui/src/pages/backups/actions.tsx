@@ -33,10 +33,13 @@ export function backUp(volume: VolumeChoice): void {
 export function restore(set: BackupSet, backup: Backup): void {
   const others = nodeField().options?.filter(([id]) => id !== set.NodeID) ?? [];
   const home = isPresent(set) ? set.Node : `${set.Node} (or another, if it was removed)`;
+  const isBind = set.Name.startsWith("/");
   const to = {
     label: "To another volume",
     placeholder: "Name",
-    hint: `Leave this empty to restore ${set.Name} itself.`,
+    hint: isBind
+      ? "A bind mount is restored into a new volume."
+      : `Leave this empty to restore ${set.Name} itself.`,
   };
   const force = { label: "Replace that volume's content if it exists", kind: "checkbox" } as const;
   const node = {
@@ -47,15 +50,17 @@ export function restore(set: BackupSet, backup: Backup): void {
       : undefined,
   };
   // A field that the user may not use is left out, and so has no value.
-  const fields = { ...(!denied("volume.create", set) && { to, force }), node };
+  const fields = { ...(!denied("volume.create", set) && { to, ...(!isBind && { force }) }), node };
   openAction<string>({
     title: `Restore ${set.Name}`,
     verb: "Restore",
     danger: true,
     description:
       `The volume gets the content of backup ${shortId(backup.ID)} from ` +
-      `${new Date(backup.TakenAt).toLocaleString()}. The tasks that use it are restarted. ` +
-      "Its former content is kept, as a volume of its own.",
+      `${new Date(backup.TakenAt).toLocaleString()}. ` +
+      (isBind
+        ? "The bind mount stays as it is."
+        : "The tasks that use it are restarted. Its former content is kept, as a volume of its own."),
     fields,
     preview: ({ to, node }) => (
       <>

@@ -80,8 +80,14 @@ export function TargetNotices({ status }: { status: BackupStatus | undefined }) 
         >
           Its original may still run, so it only reads the target, and sends no alerts and no
           heartbeat. Take over if the original is gone.
+          {status.IsIsolated && " It is a trial, whose tasks reach nothing outside until then."}
         </Notice>
       )}
+      {status?.Omitted.length ? (
+        <Notice tone="warn" title="Some data is not backed up">
+          {status.Omitted.map(capitalize).join("\n")}
+        </Notice>
+      ) : null}
       {status?.HasTarget === false && adminOnly() && (
         <Notice tone="warn" title="No backup target">
           Nothing is backed up until an administrator sets one.

@@ -1,0 +1,108 @@
+"""Bind mounts and the volumes of standalone containers are backed up by a label, or named."""
+
+import json
+
+import pytest
+
+from tests.integration.backups.conftest import (
+    find_content,
+    list_backups,
+    list_running,
+    run_cluster,
+    set_directory_target,
+    wait_for,
+)
+
+pytestmark = pytest.mark.integration
+
+WRITER = "trap exit TERM; while :; do echo $((i+=1)) > /data/new; mv /data/new /data/count; usleep 20000; done"  # noqa: E501
+REPORTS = (
+    *(("backup-target", verb) for verb in ("run", "verify", "inspect", "drill")),
+    ("volume", "backups"),
+)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    """A single server with a target."""
+    with run_cluster("binds", 1, 0) as made:
+        set_directory_target(made, tmp_path_factory.mktemp("backups"))
+        yield made
+
+
+def _list_warnings(cluster):
+    return [cluster.swarm("m1", *command).stderr for command in REPORTS]
+
+
+@pytest.mark.capability("a bind mount is backed up by a label, and restored into a new volume")
+def test_bind_mounts_of_a_service(cluster, tmp_path):
+    """The label restarts no task, and the restore leaves the node's files alone."""
+    data, cache, single = tmp_path / "-my data", tmp_path / "cache", tmp_path / "app.db"
+    data.mkdir()
+    cache.mkdir()
+    (data / "note").write_text("first")
+    single.write_text("rows")
+    mounts = {data: "/data", cache: "/cache", single: "/app.db", tmp_path: "/all,readonly"}
+    cluster.swarm(
+        *("m1", "service", "create", "--detach", "--name", "db", "--no-resolve-image"),
+        *(f"--mount=type=bind,source={source},target={path}" for source, path in mounts.items()),
+        *("--entrypoint", "sh", "web:1", "-c", WRITER),
+    )
+    tasks = wait_for(lambda: list_running(cluster, "db"), "db runs")
+    for text in _list_warnings(cluster):
+        assert [f"bind mount of {path} (" in text for path in mounts] == [True, True, True, False]
+    update = ("m1", "service", "update", "--detach", "--label-add")
+    refused = cluster.swarm(*update, "swarm.backup.include=/typo", "db", check=False)
+    assert "mounts nothing" in refused.stderr
+    cluster.swarm(*update, "swarm.backup.include=/data,/app.db", "db")
+    done = cluster.swarm("m1", "backup-target", "run")
+    assert f"bind mount {data} on m1: backup" in done.stdout
+    assert "tasks paused for" in done.stdout
+    assert [str(path) in done.stderr for path in (data, cache, single)] == [False, True, False]
+    assert str(cache) in cluster.swarm("m1", "backup-target", "drill", str(data)).stderr
+    assert str(cache) in cluster.swarm("m1", "volume", "backup", str(single)).stderr
+    cluster.swarm(*update, "swarm.backup.exclude=/cache", "db")
+    assert not any(str(tmp_path) in text for text in _list_warnings(cluster))
+
+    (data / "note").write_text("second")
+    restore = ("m1", "volume", "restore")
+    assert "into a new volume" in cluster.swarm(*restore, str(data), check=False).stderr
+    cluster.swarm(*restore, "--to", "files", str(data))
+    cluster.swarm(*restore, "--to", "file", str(single))
+    assert (find_content(cluster, "m1", "files") / "note").read_text() == "first"
+    assert (find_content(cluster, "m1", "file") / "app.db").read_text() == "rows"
+    for options in ((), ("--force",)):
+        assert cluster.swarm(*restore, *options, "--to", "file", str(data), check=False).returncode
+    assert (data / "note").read_text() == "second"
+    assert list_running(cluster, "db") == tasks
+    cluster.swarm("m1", "service", "rm", "db")
+
+
+def test_standalone_containers(cluster, tmp_path):
+    """Named and anonymous volumes take the volume's label, and bind mounts the container's."""
+    (kept := tmp_path / "kept").mkdir()
+    (other := tmp_path / "other").mkdir()
+    (kept / "note").write_text("kept")
+    cluster.swarm(
+        *("m1", "container", "run", "--detach", "--name", "wiki", "--init"),
+        *("-v", "pages:/pages", "-v", "/loose", "-v", f"{kept}:/kept", "-v", f"{other}:/other"),
+        *("--label", "swarm.backup.include=/kept", "web:1"),
+    )
+    cluster.swarm("m1", "exec", "wiki", "sh", "-c", "echo a | tee /pages/a /loose/a")
+    for text in _list_warnings(cluster):
+        assert "container wiki: volume pages on m1" in text
+        assert f"container wiki: bind mount {other} on m1" in text
+        assert str(kept) not in text
+    mounts = json.loads(cluster.swarm("m1", "container", "inspect", "wiki").stdout)[0]["Mounts"]
+    (loose,) = (mount["Name"] for mount in mounts if mount["Destination"] == "/loose")
+    for name in ("pages", loose):
+        cluster.swarm("m1", "volume", "create", "--label", "swarm.backup=true", name)
+    said = cluster.swarm("m1", "backup-target", "run").stderr
+    assert ("pages" in said, "/loose" in said) == (False, False)
+    assert [len(list_backups(cluster, name)) for name in ("pages", loose)] == [1, 1]
+    cluster.swarm("m1", "volume", "create", "--label", "swarm.backup=false", "pages")
+    assert "pages" not in cluster.swarm("m1", "backup-target", "run").stderr
+    cluster.swarm("m1", "container", "rm", "--force", "wiki")
+    assert "wiki" not in cluster.swarm("m1", "backup-target", "run").stderr
+    cluster.swarm("m1", "volume", "restore", "--to", "back", str(kept))
+    assert (find_content(cluster, "m1", "back") / "note").read_text() == "kept"

@@ -1,0 +1,157 @@
+"""Backups of bind mounts, what is named for want of a label, and isolated trials."""
+
+import pytest
+from msgspec.structs import replace
+
+from manager.access.allowlist import label_violations
+from manager.access.rights import Rights
+from manager.backups import requests
+from manager.backups.binds import collect_binds
+from manager.backups.coverage import find_unlisted, list_excluded
+from manager.backups.recovery import plan_recovery
+from manager.backups.sets import find_schedule, record_volume
+from manager.orchestrator.waits.dependencies import find_start_wait
+from manager.store.backups import get_keys
+from manager.store.trials import find_way_out, isolate_spec
+from proto.errors import InvalidError, NotFoundError, PreconditionError
+from proto.levels import BIND_BACKUPS_LEVEL
+from proto.objects import BackupSet, Driver, Mount, Service, WaitKind
+from proto.states import TaskState
+from proto.volumes.bindlabels import check_bind_labels
+from proto.volumes.labellevels import require_spec_level
+from tests.unit.access.conftest import spec_of
+from tests.unit.backups.conftest import TARGET
+from tests.unit.backups.test_decisions import restore, rights_on
+
+INCLUDE, EXCLUDE = "swarm.backup.include", "swarm.backup.exclude"
+SHOP = "/Shared/shop"
+
+
+def _spec(labels, source="/srv/db/", **fields):
+    mount = Mount(type="bind", source=source, target="/data", **fields)
+    return replace(spec_of("db", mounts=(mount,)), labels=labels)
+
+
+def _set_level(story, node_id, level):
+    node = story.view.nodes.get(node_id)
+    engine = replace(node.description.engine, feature_level=level)
+    story.put(replace(node, description=replace(node.description, engine=engine)))
+
+
+def _deploy(story, spec):
+    story.put(Service(id="db", spec=spec, spec_version=1))
+    story.follow("db", TaskState.RUNNING, "w1")
+
+
+def _update_sets(story):
+    node = story.view.nodes.get("w1")
+    for facts in collect_binds(story.view, node, ()).values():
+        story.run(lambda tx, facts=facts: record_volume(tx, node, facts, story.rng))
+    return [row for row in story.view.table(BackupSet) if row.is_bind]
+
+
+@pytest.mark.parametrize(
+    ("spec", "is_named"),
+    [
+        (_spec({}), True),
+        (_spec({EXCLUDE: "/other"}), True),
+        (_spec({EXCLUDE: "/other, /data/"}), False),
+        (_spec({}, read_only=True), False),
+        (_spec({}, "/var/run/docker.sock"), False),
+        (_spec({}, "/dev"), False),
+        (_spec({}, "/development"), True),
+    ],
+)
+def test_bind_mount_is_named_until_it_is_opted_out(story, spec, is_named):
+    """Only those that can hold data are."""
+    _deploy(story, spec)
+    assert (bool(list_excluded(story.view)), _update_sets(story)) == (is_named, [])
+
+
+def test_labelled_bind_mount_gets_a_set_on_the_nodes_of_its_tasks(story):
+    """Until then it counts as missing. An older node is named."""
+    _deploy(story, _spec({INCLUDE: "/data"}, "/srv/db{{.Task.Slot}}"))
+    assert [node.id for _, node in find_unlisted(story.view)] == ["w1"]
+    (row,) = _update_sets(story)
+    assert (row.name, row.directory[:13]) == ("/srv/db1", "bind-srv-db1-")
+    assert find_schedule(story.view, row)
+    assert list(find_unlisted(story.view)) == list_excluded(story.view) == []
+    _set_level(story, "w1", BIND_BACKUPS_LEVEL - 1)
+    _update_sets(story)
+    (text,) = list_excluded(story.view)
+    assert "upgrade swarmd" in text
+
+
+@pytest.mark.parametrize(
+    "labels",
+    [
+        {INCLUDE: "/srv/db"},
+        {INCLUDE: "/data", EXCLUDE: "/data"},
+        {INCLUDE: "/data", "swarm.backup.method": "stop"},
+        {INCLUDE: "/data", "swarm.backup.keep": "never"},
+    ],
+)
+def test_labels_that_cannot_be_followed_are_rejected(labels):
+    """The user would otherwise count on a backup."""
+    with pytest.raises(InvalidError):
+        check_bind_labels(_spec(labels))
+
+
+def test_label_needs_host_access_and_current_managers():
+    """An older leader would ignore it."""
+    assert len(list(label_violations({INCLUDE: "/data", EXCLUDE: "/cache"}))) == 2
+    with pytest.raises(PreconditionError, match="upgrade all managers"):
+        require_spec_level(_spec({INCLUDE: "/data"}), None, BIND_BACKUPS_LEVEL - 1)
+
+
+def test_backup_exists_only_for_users_with_host_access(story):
+    """It is restored only into a new volume."""
+    story.add_backup(story.report_volume("/srv/db", "w1", collection=SHOP))
+    member = rights_on(SHOP, "full-control")
+    member = Rights(name="member", inherited={SHOP: member.inherited[SHOP] - {"host.access"}})
+    trusted = Rights(name="member", inherited={SHOP: member.inherited[SHOP] | {"host.access"}})
+    assert requests.list_visible(story.view, member) == []
+    with pytest.raises(NotFoundError):
+        restore(story, member, name="/srv/db", to="copy")
+    for choice in ({}, {"to": "copy", "force": True}):
+        with pytest.raises(InvalidError, match="into a new volume"):
+            restore(story, trusted, name="/srv/db", **choice)
+    job = restore(story, trusted, name="/srv/db", to="copy")
+    assert [requests.may_know_job(story.view, who, job) for who in (member, trusted)] == [0, 1]
+
+
+def test_restored_cluster_names_the_backups_of_its_bind_mounts(story):
+    """It writes nothing to the new machine's directories, and nothing waits for that."""
+    set_id = story.report_volume("/srv/db", "w1")
+    story.add_backup(set_id)
+    records = [row for row in story.view.table(BackupSet) if row.entries]
+    view, _, plan = plan_recovery(story.view, records, TARGET, (), "new", story.now)
+    assert not view.table(BackupSet).get(set_id).is_awaited
+    (warning,) = plan.warnings
+    assert warning.endswith("swarm volume restore --node w1 --to NAME /srv/db")
+
+
+@pytest.mark.parametrize(
+    ("driver", "can_leave"),
+    [
+        (Driver(), False),
+        (Driver(options={"type": "tmpfs"}), False),
+        (Driver(options={"type": "nfs", "o": "addr=192.0.2.1"}), True),
+        (Driver(name="rclone"), True),
+    ],
+)
+def test_trial_mounts_no_volume_of_another_machine(story, driver, can_leave):
+    """It would write to the original's data."""
+    spec = spec_of("db", mounts=(Mount(source="db", target="/data", volume_driver=driver),))
+    assert bool(find_way_out(story.view, spec.task)) == can_leave
+
+
+def test_trial_starts_nothing_beside_an_older_node_and_ships_no_logs(story):
+    """That node would not set the rules."""
+    spec = spec_of("db", task={"log_driver": Driver(name="gelf", options={"gelf-address": "x"})})
+    assert isolate_spec(story.view, spec).task.log_driver == Driver(name="json-file")
+    story.put(Service(id="db", spec=spec, spec_version=1))
+    story.put(replace(get_keys(story.view), is_isolated=True))
+    assert find_start_wait(story.view, "db", story.now) is None
+    _set_level(story, "w1", BIND_BACKUPS_LEVEL - 1)
+    assert find_start_wait(story.view, "db", story.now).kind is WaitKind.TRIAL
