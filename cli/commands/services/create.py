@@ -96,9 +96,11 @@ def _update(console: Console, flags: Flags, arguments: list[str]) -> None:
 def _refuse_rolled_back(console: Console, before: Any) -> None:
     from cli.output.failures import rollback_reason, update_began  # noqa: PLC0415 -- only when attached
 
-    if reason := rollback_reason(fetch(console, before["ID"]), update_began(before)):
+    if rollback_reason(fetch(console, before["ID"]), update_began(before)):
+        name = before["Spec"]["Name"]
         raise CommandError(
-            f"the update of service {before['Spec']['Name']} was rolled back: {reason}"
+            f"the update of service {name} has failed, and was rolled back: see swarm service ps "
+            f"{name}"
         )
 
 
