@@ -105,16 +105,16 @@ def _list_holdings(service: Service) -> set[Hashable]:
 def _shares_data(old: ServiceSpec, new: ServiceSpec, former: Service | None, level: int) -> bool:
     """Tell whether a service would write to files of the old one, which they did not share.
 
-    A new service needs its volumes only after its migration, and once a task of it is prepared.
-    The orchestrator waits for that.
+    A new service needs them only after its migration, and once a task of it is prepared. The
+    orchestrator waits for that.
     """
     is_gated = Condition.COMPLETED in dependencies_of(new.labels).values()
-    is_later = former is None and (is_gated or level >= STAND_IN_LEVEL)
+    later = {"volume", "bind"} if level >= STAND_IN_LEVEL else {"volume"} if is_gated else set()
     written = {m.source for m in old.task.container.mounts if m.source and not m.read_only}
     shared = {mount.source for mount in former.spec.task.container.mounts} if former else set()
     return any(
         mount.source not in shared or VOLUME_WRITERS.of(mount.volume_labels) == "one"
         for mount in new.task.container.mounts
         if mount.source in written and not mount.read_only
-        if not (is_later and mount.type == "volume")
+        if former is not None or mount.type not in later
     )

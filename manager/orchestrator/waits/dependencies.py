@@ -211,7 +211,8 @@ def list_first_waits(view: View, service: Service, now: float) -> Iterator[Wait]
 
 
 def _list_removed_holders(view: View, service: Service) -> list[str]:
-    if not any(mount.type == "volume" for mount in service.spec.task.container.mounts):
+    kinds = {"volume", "bind"} if len(view.table(RetiringService)) else {"volume"}
+    if not any(mount.type in kinds for mount in service.spec.task.container.mounts):
         return []
     from manager.store.volumes.holders import list_removed_holders  # noqa: PLC0415 -- only then
 

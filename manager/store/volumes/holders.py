@@ -1,4 +1,4 @@
-"""Finds the stopping tasks of removed services that still have a volume. Pure."""
+"""Finds the stopping tasks of removed services that still have a volume or a bind mount. Pure."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from manager.store.tables import View
 from manager.store.volumes import rows
 from proto.access.collections import is_within_any
 from proto.aliases import module_getattr
-from proto.objects import Service, ownership_of
+from proto.objects import RetiringService, Service, ServiceSpec, ownership_of
 from proto.services.choices import VOLUME_WRITERS
 from proto.states import TaskState
 
@@ -32,6 +32,25 @@ def list_removed_holders(view: View, service: Service) -> Iterator[str]:
         ]
         if started and not sources <= _list_shared(view, service, min(started)):
             yield version.service_id
+    yield from _list_bind_holders(view, service)
+
+
+def _list_written_paths(spec: ServiceSpec) -> set[str]:
+    return {m.source for m in spec.task.container.mounts if m.type == "bind" and not m.read_only}
+
+
+def _list_bind_holders(view: View, service: Service) -> Iterator[str]:
+    """Yield the retiring services that write to its bind mounts; their rows outlast their tasks."""
+    paths = _list_written_paths(service.spec)
+    for row in view.table(RetiringService) if paths else ():
+        sources = paths & _list_written_paths(row.spec)
+        started = [
+            task.created_at
+            for task in (view.tasks.find("service_id", row.id) if sources else ())
+            if task.status.state is TaskState.RUNNING and is_up(view, task.node_id)
+        ]
+        if started and not sources <= _list_shared(view, service, min(started)):
+            yield row.id
 
 
 def _list_removed_versions(view: View, service: Service) -> dict[str, set[str]]:

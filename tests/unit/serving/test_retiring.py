@@ -1,11 +1,13 @@
 """The tasks of a service that a deployment removes stop last."""
 
 import pytest
+from msgspec.structs import replace
 
 from manager.dispatcher.networks import KnownNetworks, NetworkDirectory
 from manager.proxy.table import add_retiring_routes, route_table
 from proto.objects import (
     EndpointSpec,
+    Mount,
     NetworkAttachmentConfig,
     NetworkSpec,
     PortConfig,
@@ -86,6 +88,35 @@ async def test_it_keeps_its_volume_until_the_successor_is_prepared(world, versio
     assert world.take_events() == ["start db 1"]
     await world.deploy(app("pg", "2", "data"))
     assert (world.events, world.locate("pg")) == (["stop db 1", "start pg 2"], place)
+
+
+def _with_bind(spec):
+    mounts = (Mount(type="bind", source="/srv/db", target="/data"),)
+    container = replace(spec.task.container, mounts=mounts)
+    return replace(spec, task=replace(spec.task, container=container))
+
+
+@pytest.mark.parametrize("is_slow", [False, True])
+async def test_it_keeps_its_bind_mount_until_the_successor_is_prepared(world, is_slow):
+    """The two never run together, however long it takes to stop."""
+    await world.deploy(_with_bind(app("db", "1")))
+    (old,) = world.list_tasks("db")
+    await world.deploy(_with_bind(app("pg", "missing")))
+    assert world.take_events() == ["start db 1"]
+    world.slow = {old.id} if is_slow else set()
+    await world.deploy(_with_bind(app("pg", "2")))
+    assert world.events == ([] if is_slow else ["stop db 1", "start pg 2"])
+    world.slow = set()
+    await world.settle()
+    assert world.events == ["stop db 1", "start pg 2"]
+
+
+async def test_it_serves_on_beside_a_service_that_has_shared_its_bind_mount(world):
+    """That service need not wait for it."""
+    await world.deploy(_with_bind(app("cache", "1")), _with_bind(app("web", "1")))
+    world.take_events()
+    await world.deploy(_with_bind(app("web", "2")))
+    assert world.events == ["stop web 1", "start web 2", "stop cache 1"]
 
 
 async def test_it_stays_if_the_successor_fits_nowhere(world):
