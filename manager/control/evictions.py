@@ -12,6 +12,7 @@ from manager.access.places import default_node_collections
 from manager.control.opennodes import mark_node
 from manager.store import View
 from manager.store.replicated import list_local_names, list_unsent
+from manager.store.volume_homes import may_start_elsewhere_first
 from manager.store.volume_places import list_data_nodes
 from proto.access.collections import SHARED, SYSTEM
 from proto.errors import PreconditionError
@@ -23,7 +24,10 @@ from proto.objects import (
     ReplicatedVolume,
     Service,
     is_global,
+    is_job,
 )
+from proto.services.choices import DRAIN_ORDER
+from proto.services.restarts import is_moved
 from proto.states import TaskState
 from scheduler import has_eligible, meets_constraints
 
@@ -70,7 +74,25 @@ def check_evictions(old: Mapping[str, Node], after: View, *, force: bool) -> lis
             "the node with their local volumes: move the data or change the services first, or "
             "run the swarm command with --force to let them wait for that node"
         )
-    return _describe(after, _classify(after, {**excluded, **drained}.values(), new.values()))
+    evictions = _classify(after, {**excluded, **drained}.values(), new.values())
+    staying = [
+        s for s in evictions.stopping if s.id not in excluded and _leaves_late(after, s, changed)
+    ]
+    stopping = [service for service in evictions.stopping if service not in staying]
+    warnings = _describe(after, evictions._replace(stopping=stopping))
+    if staying:
+        warnings.append(f"tasks of {_name(after, staying)} stay until another node can take them")
+    return warnings
+
+
+def _leaves_late(view: View, service: Service, changed: Iterable[tuple[Node, Node]]) -> bool:
+    """Tell whether the changed nodes keep a service's tasks until their successors run."""
+    spec = service.spec
+    if is_global(spec.mode) or is_job(spec.mode) or not is_moved(spec.task.restart):
+        return False
+    nodes = (node for _, node in changed if service in _services_on(view, node))
+    is_late = all(DRAIN_ORDER.of(node.spec.labels) == "start-first" for node in nodes)
+    return is_late and may_start_elsewhere_first(spec.task)
 
 
 def warn_of_first_worker(view: View) -> list[str]:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from manager.orchestrator.draft import Draft
 from manager.proxy.overlap import starts_first
+from manager.store.volume_homes import writes_alone
 from proto.objects import NANOSECONDS, Service, Task, UpdateConfig
 from proto.routing.routes import route_labels
-from proto.services.choices import MAX_ERROR_RISE, VOLUME_WRITERS, has_canary
+from proto.services.choices import MAX_ERROR_RISE, has_canary
 from proto.services.defaultorder import has_default_order
 from proto.services.updatesteps import UpdateStep, update_steps
 from scheduler import must_be_replaced
-from scheduler.filters import names_replicated_driver
 
 DOUBT_SECONDS = 0.5
 """How often a pass looks whether a new version has answered."""
@@ -70,10 +70,7 @@ def overlaps_only_with_room(service: Service) -> bool:
 
 def has_lone_volume(service: Service) -> bool:
     """Tell whether the service's tasks write to a volume that only one of a slot may have."""
-    return names_replicated_driver(service.spec.task) or any(
-        VOLUME_WRITERS.of(mount.volume_labels) == "one" and not mount.read_only
-        for mount in service.spec.task.container.mounts
-    )
+    return writes_alone(service.spec.task)
 
 
 def is_first_batch_observed(service: Service) -> bool:

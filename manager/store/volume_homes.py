@@ -11,17 +11,32 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from proto.ids import NodeID
+from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import Homing, Mount, Node, Task, TaskSpec
-from proto.services.choices import VOLUME_STAY
+from proto.services.choices import VOLUME_STAY, VOLUME_WRITERS
 from scheduler import volumes_on_nodes
 from scheduler.constraints import parse_constraint
-from scheduler.filters import constraints_of
+from scheduler.filters import constraints_of, names_replicated_driver
 
 
 def is_bound(spec: TaskSpec) -> bool:
     """Tell whether tasks wait for the node with their data, and do not begin without it."""
     names = volumes_on_nodes(spec)
     return any(is_mount_bound(mount) for mount in spec.container.mounts if mount.source in names)
+
+
+def writes_alone(spec: TaskSpec) -> bool:
+    """Tell whether tasks write to a volume that only one of a slot may have."""
+    return names_replicated_driver(spec) or any(
+        VOLUME_WRITERS.of(mount.volume_labels) == "one" and not mount.read_only
+        for mount in spec.container.mounts
+    )
+
+
+def may_start_elsewhere_first(spec: TaskSpec) -> bool:
+    """Tell whether a task's data and addresses let its successor run beside it on another node."""
+    has_address = any(has_fixed_address(network.driver_options) for network in spec.networks)
+    return not (has_address or writes_alone(spec) or is_bound(spec))
 
 
 def is_mount_bound(mount: Mount) -> bool:

@@ -25,7 +25,6 @@ from itertools import chain
 import msgspec
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.placement.homes import is_bound
 from manager.orchestrator.plan import Slot, is_wanted, slot_of
 from manager.orchestrator.replacing.procedure import (
     Replacement,
@@ -36,7 +35,7 @@ from manager.orchestrator.replacing.procedure import (
 from manager.orchestrator.replacing.table import Method, Phase
 from manager.orchestrator.rollout import config_of, has_lone_volume, is_active, is_dirty, is_paused
 from manager.proxy.overlap import may_serve_on
-from proto.networking.fixed_addresses import has_fixed_address
+from manager.store.volume_homes import may_start_elsewhere_first
 from proto.objects import (
     NANOSECONDS,
     Rebalance,
@@ -95,9 +94,7 @@ def may_overlap(draft: Draft, task: Task) -> bool:
         return False
     if draft.rules.is_bound_to_nodes or draft.rules.is_job or not is_moved(draft.policy_of(task)):
         return False
-    if has_lone_volume(service) or is_bound(service.spec.task):
-        return False
-    return not any(has_fixed_address(one.driver_options) for one in service.spec.task.networks)
+    return may_start_elsewhere_first(service.spec.task)
 
 
 def move(draft: Draft, usage: Usage) -> None:

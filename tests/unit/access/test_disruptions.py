@@ -63,6 +63,23 @@ async def test_a_node_with_data_is_taken_away_only_by_force(world, change):
     ]
 
 
+@pytest.mark.parametrize(
+    ("order", "words"), [("start-first", "stay until another node"), ("stop-first", "stop, and no")]
+)
+async def test_drain_says_whether_tasks_without_another_node_stop(world, order, words):
+    """Those with data stop in either order."""
+    await run(world, "w1", name="db", mounts=DATA)
+    await run(world, "w1")
+    for node in [node.id for node in world.view.nodes if node.id != "w1"]:
+        await change_node(world, node, availability=NodeAvailability.DRAIN)
+    labels = {**world.view.nodes.get("w1").spec.labels, "swarm.drain.order": order}
+    first, second = await change_node(
+        world, "w1", availability=NodeAvailability.DRAIN, labels=labels
+    )
+    assert first.startswith("tasks of service db stop")
+    assert second.startswith(f"tasks of service web {words}")
+
+
 async def test_drain_and_removal_name_their_services(world):
     """They ask for the eviction, so they need no force for it."""
     await run(world, "w1", name="db", mounts=DATA)
