@@ -155,7 +155,7 @@ class VolumeWatch:
         return list(self._resources.containers())
 
     async def _watch(self) -> None:
-        seen, probe_at, took = 0, 0.0, 0.0
+        seen, probe_at, took, is_unsent = 0, 0.0, 0.0, False
         while True:
             await asyncio.sleep(max(LOOK_SECONDS, took * _LOOK_REST_FACTOR))
             changed_at, began = self._resources.volumes.read_change_time(), self._clock.monotonic()
@@ -165,12 +165,15 @@ class VolumeWatch:
             if not is_due or self._resources.agent is None:
                 continue
             try:
-                self._hash = await self.inventory.compute_digest()
+                former, self._hash = self._hash, await self.inventory.compute_digest()
                 self.digest = self._hash + self._nonce
+                # `stored` may be outdated, and a volume that returns brings its digest back.
+                is_unsent = is_unsent or self._hash != former
                 took = self._clock.monotonic() - began
                 # Repeated, since a cluster stores it only from its feature level on.
-                if self.digest != self.stored:
+                if is_unsent or self.digest != self.stored:
                     await self._describe_now()
+                    is_unsent = False
             except (SwarmError, OSError) as error:
                 log.debug("volume_digest_not_sent", error=reason_of(error))
             # A new volume is looked at twice, since its container comes after it.
