@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import Any
+
 from proto.errors import SwarmError
 
 FLAG_EXIT_CODE = 125
@@ -25,19 +28,25 @@ class UnreachableError(CommandError):
     """The daemon cannot be reached, or the connection to it has broken."""
 
 
+class DeclinedError(CommandError):
+    """The user has answered a question with no, so nothing was changed."""
+
+
 class DaemonError(SwarmError):
     """The daemon answered with an error.
 
     Attributes:
         status: the HTTP status code.
         reason: the message that the daemon sent.
+        consequences: the JSON of the harm for which it has refused a change.
     """
 
-    def __init__(self, status: int, reason: str) -> None:
+    def __init__(self, status: int, reason: str, consequences: Sequence[Any] = ()) -> None:
         """Make the error with the message that Docker's client prints."""
         super().__init__(f"Error response from daemon: {reason}")
         self.status = status
         self.reason = reason
+        self.consequences = consequences
 
     @property
     def is_not_found(self) -> bool:

@@ -28,6 +28,7 @@ from engine.requests import (
 )
 from proto.aliases import module_getattr
 from proto.errors import (
+    ConsequencesError,
     InvalidError,
     LockedError,
     NotImplementedYetError,
@@ -62,6 +63,9 @@ async def errors_as_json(request: web.Request, handler: Handler) -> web.StreamRe
     """Turn every error into `{"message": …}`. Unexpected errors are logged and not shown."""
     try:
         return await handler(request)
+    except ConsequencesError as error:
+        body = {"message": printable_lines(error.message), "Consequences": error.consequences}
+        return json_response(body, error.http_status)
     except SwarmError as error:
         answer = _refusal_response(error.message, error.http_status)
         if CALLER in request and (refusal := _refusal_of(error)):

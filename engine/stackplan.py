@@ -40,6 +40,7 @@ from proto.objects import (
     file_version_id,
     is_job,
 )
+from proto.services.consequencewire import convert_consequences
 from proto.text import printable
 from scheduler import Difference, difference_of
 from stack.difference import changes_of, lines_of
@@ -88,6 +89,7 @@ async def deployment_of(stack: str, wire: WireDeployment) -> Deployment:
         prunes=wire.prune,
         variables=tuple(sorted(set(wire.variables))[:STACK_OBJECTS_MAX]),
         secret_variables=wire.secret_variables,
+        substitutions=dict(sorted(wire.substitutions.items())[:STACK_OBJECTS_MAX]),
     )
     refuse(stack, problems)
     return deployment if wire.project is None else _add_project(deployment, wire.project)
@@ -138,6 +140,7 @@ async def plan_of(outcome: Outcome) -> WirePlan:
         services,
         list(outcome.warnings),
         outcome.question,
+        convert_consequences(outcome.obstacles),
     )
 
 

@@ -9,7 +9,7 @@ scheduler's "no suitable node") is a value, not one of these; a *bug* is an `Ass
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from proto.text import CUT_MARK
 
@@ -151,6 +151,15 @@ class ImageVolumesError(InvalidError):
     def paths(self) -> tuple[str, ...]:
         """The paths of the image's volumes."""
         return tuple(self.joined_paths.split("\0")[:-1])
+
+
+class ConsequencesError(InvalidError):
+    """A change would do harm that nobody has accepted; nothing was done."""
+
+    def __init__(self, message: str, consequences: Sequence[object]) -> None:
+        """Keep the `WireConsequence`s that stand in the way, for a client that asks its user."""
+        super().__init__(message)
+        self.consequences = consequences
 
 
 class DockerfileError(InvalidError):

@@ -130,6 +130,8 @@ CAUSES_LEVEL = 20
 """From this level on rows have typed causes beside their messages."""
 BIND_BACKUPS_LEVEL = 20
 """From this level on bind mounts are backed up, and the tasks of a trial restore are isolated."""
+CONSEQUENCES_LEVEL = 20
+"""From this level on, volumes follow new constraints, and a cluster can refuse harmful changes."""
 STAND_IN_LEVEL = 20
 """From this level on a renamed service is prepared before the old one stops, and tasks report
 failed health checks."""
@@ -313,6 +315,9 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("TaskStatus.failure", "FailureCause", "TaskStatus.closed_ports"),
             *("TaskStatus.image_volumes", "NodeStatus.departure"),
             *("UpdateStatus.report", "UpdateReport", "UpdateCause"),
+            # The check of consequences.
+            *("ClusterSpec.refuses_harm", "Homing.moves_along", "StackRevision.substitutions"),
+            *("Secret.superseded_digest", "Config.superseded_digest"),
             # Failed health checks of a route's last tasks.
             *("TaskStatus.is_failing_checks", "Task.is_spared"),
             # Data that stays on a manager, or is missing.

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
+from typing import Any
 
 from proto.deployments.gitwire import HOST_VARIABLE
+from proto.deployments.stacks import Substitution
 from proto.marks import override
 from stack.references import find_references
 from stack.variables import SecretVariableError, Variables
@@ -75,3 +77,39 @@ def describe_lacking(variables: Variables, last_used: Collection[str]) -> list[s
         "from the file"
         for name in sorted(variables.missing.intersection(last_used) - variables.found)
     ]
+
+
+def list_passed_on(manifest: Mapping[str, Any]) -> set[str]:
+    """Return the variables that services and builds take from outside, by their name alone."""
+    return {
+        name
+        for service in manifest["services"].values()
+        for values in (service.get("environment"), service.get("build", {}).get("args"))
+        for name, value in (values or {}).items()
+        if value is None
+    }
+
+
+def list_substitutions(
+    variables: Variables,
+    stored: Mapping[str, str],
+    last_used: Collection[str],
+    *,
+    passed_on: Collection[str],
+    is_chosen: Callable[[str], bool],
+) -> dict[str, Substitution]:
+    """After a load, return the variables that do not get their stored or last values.
+
+    `is_chosen` tells whether a value is from the shell, or from a file that a flag names.
+    """
+    found, values = {}, variables.with_references()
+    for name in sorted(variables.found.intersection(stored)):
+        if Variables(stored).is_secret(name):
+            if not find_references(values[name]):
+                found[name] = Substitution.SECRET
+        elif values[name] != stored[name]:
+            found[name] = Substitution.SHELL if is_chosen(name) else Substitution.DOTENV
+    for name in sorted(variables.missing.intersection(last_used) - variables.found):
+        is_empty = name in variables.unset or name in passed_on
+        found[name] = Substitution.EMPTY if is_empty else Substitution.DEFAULT
+    return found

@@ -421,10 +421,11 @@ def decoded(status: int, text: bytes) -> Any:
         except ValueError as error:
             raise CommandError(f"the daemon's response is not JSON: {text[:100]!r}") from error
     try:
-        reason = str(json.loads(text)["message"])
+        body = json.loads(text)
+        reason, consequences = str(body["message"]), body.get("Consequences") or ()
     except (ValueError, KeyError, TypeError):
-        reason = text.decode(errors="replace").strip() or f"HTTP status {status}"
-    raise DaemonError(status, reason)
+        reason, consequences = text.decode(errors="replace").strip() or f"HTTP status {status}", ()
+    raise DaemonError(status, reason, consequences)
 
 
 def chunks(source: IO[bytes]) -> Iterator[bytes]:

@@ -21,6 +21,7 @@ _FIELDS: Mapping[str, tuple[str, str]] = {
     "cert-expiry": ("CAConfig", "NodeCertExpiry"),
     "external-ca": ("CAConfig", "ExternalCAs"),
     "allow": ("Orchestration", "Allowed"),
+    "refuse-harm": ("Orchestration", "RefuseHarm"),
     "autolock": ("EncryptionConfig", "AutoLockManagers"),
 }
 

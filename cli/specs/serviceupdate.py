@@ -43,7 +43,7 @@ from stack.ports import Port
 PROGRESS = ("pause", "resume", "cancel")
 """The flags that tell an update in progress what to do; the API has the same words."""
 
-NOT_AN_UPDATE = frozenset({"rollback", *PROGRESS, "back", "detach", "quiet"})
+NOT_AN_UPDATE = frozenset({"rollback", *PROGRESS, "back", "detach", "quiet", "accept"})
 """The only flags that may be given together with `--rollback` or those of `PROGRESS`."""
 
 

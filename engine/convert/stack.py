@@ -9,6 +9,8 @@ from typing_extensions import override
 
 from proto.deployments.gitwire import CommitResult
 from proto.deployments.projects import WireProject
+from proto.deployments.stacks import Substitution
+from proto.services.consequencewire import WireConsequence
 
 Spec = dict[str, Any]
 
@@ -37,7 +39,8 @@ class WireDeployment(msgspec.Struct, frozen=True, rename="pascal", forbid_unknow
 
     `Variables` names those for which the files had values. `SecretVariables` maps the names of
     secrets to the stack's secret variables, whose values become their data. `Commit` counts only
-    in the cluster's own deployments from git.
+    in the cluster's own deployments from git. `Substitutions` names the variables that do not get
+    their stored or last values.
     """
 
     networks: list[Spec] = []
@@ -51,6 +54,7 @@ class WireDeployment(msgspec.Struct, frozen=True, rename="pascal", forbid_unknow
     secret_variables: dict[str, str] = {}
     commit: CommitResult | None = None
     project: WireProject | None = None
+    substitutions: dict[str, Substitution] = {}
 
     @override
     def __repr__(self) -> str:
@@ -97,7 +101,8 @@ class WirePlan(msgspec.Struct, frozen=True, rename="pascal"):
     """What a deployment has changed, or in a dry run would change.
 
     `Revision` is the stack's newest afterwards, and `Restores` the one that a rollback returns to.
-    `Question` says why it needs `Project.Confirmed`, if it does.
+    `Question` says why it needs `Project.Confirmed`, if it does. A dry run with `ask=1` is not
+    refused for harm, but lists in `Consequences` what the deployment has to accept.
     """
 
     revision: int
@@ -106,6 +111,7 @@ class WirePlan(msgspec.Struct, frozen=True, rename="pascal"):
     services: list[WireDeployed]
     warnings: list[str]
     question: str = ""
+    consequences: list[WireConsequence] = []
 
 
 class WireDifference(msgspec.Struct, frozen=True, rename="pascal"):

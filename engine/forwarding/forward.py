@@ -64,7 +64,7 @@ SELF = "self"
 JOIN_PREFIX = "/join/"
 
 _REVIEWED = ("service.create", "service.update", "stack.deploy", "stack.rollback")
-_SENT_HEADERS = ("Content-Type", "X-Registry-Auth", *SIGNATURE_HEADERS)
+_SENT_HEADERS = ("Content-Type", "User-Agent", "X-Registry-Auth", *SIGNATURE_HEADERS)
 _PASSED_HEADERS = ("Content-Type", "Warning", "Retry-After")
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
+from engine.convert.consequences import read_consent
 from engine.gate.rights import act_for_caller
 from engine.gate.state import transact
 from engine.requests import attempt_of, backend_of, body_decoder, flag, json_response
@@ -43,6 +44,7 @@ async def list_variables(request: web.Request) -> web.StreamResponse:
             collection=known.collection,
             variables=sorted(variables, key=lambda variable: variable.name),
             last_used=list(known.last_used),
+            refuses_harm=view.require_cluster().spec.refuses_harm,
         )
     )
 
@@ -51,10 +53,11 @@ async def change(request: web.Request) -> web.StreamResponse:
     """Set and remove variables."""
     stack, asked = get_stack_name(request), await body_decoder(VariablesChange)(request)
     for_previews, is_repeat = flag(request, "previews"), attempt_of(request).is_repeat
+    consent = read_consent(request.query)
     await transact(
         request,
         lambda tx: change_variables(
-            tx, stack, asked, for_previews=for_previews, is_repeat=is_repeat
+            tx, stack, asked, for_previews=for_previews, is_repeat=is_repeat, consent=consent
         ),
     )
     return await list_variables(request)

@@ -134,7 +134,9 @@ def _update(part: Part, noun: str) -> Handler:
         version = version_of(request, noun)
         spec = await _spec_in(request)
         try:
-            await files.update(reference, version, spec)
+            # Docker's client has no command that updates a file, apart from `stack deploy`.
+            is_deployment = request.headers.get("User-Agent", "").startswith("Docker-Client/")
+            await files.update(reference, version, spec, is_deployment=is_deployment)
         except SequenceConflictError as error:
             if not attempt_of(request).is_repeat:
                 raise

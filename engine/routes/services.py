@@ -13,6 +13,7 @@ from engine.consistency.attempts import Kind
 from engine.consistency.repeats import is_gone, settle_removal
 from engine.convert import older
 from engine.convert.common import Json
+from engine.convert.consequences import read_consent
 from engine.convert.names import new_name
 from engine.convert.service import (
     has_replicas,
@@ -219,7 +220,8 @@ async def _submit(request: web.Request, change: Submission) -> ServiceResult:
         facts = backend.facts()
         return {} if facts.listeners is None else {facts.node_id: facts.listeners()}
 
-    submit = partial(services.submit, change, read_listeners=read_listeners)
+    consent = read_consent(request.query, is_dockers_route=True)
+    submit = partial(services.submit, change, read_listeners=read_listeners, consent=consent)
     result, _ = await with_review(request, submit)  # The result has the review's warnings too.
     return result
 
@@ -317,6 +319,7 @@ ROUTES = (
         place=Place.LEADER,
         retry=Kind.REPEATABLE,
         body=Body(_spec_in),
+        audited_query=("accept",),
     ),
     Route(
         "POST",
@@ -355,7 +358,7 @@ ROUTES = (
         retry=Kind.REPEATABLE,
         is_once=lambda query: bool(query.get("rollback") or query.get("progress")),
         body=Body(_spec_in),
-        audited_query=("rollback", "progress"),
+        audited_query=("rollback", "progress", "accept"),
     ),
     Route(
         "DELETE",

@@ -10,6 +10,7 @@ import msgspec
 from aiohttp import web
 
 from engine.consistency.attempts import Kind
+from engine.convert.consequences import CONSENT_QUERY, read_consent
 from engine.convert.service import service_spec_to_json
 from engine.convert.stack import (
     WireDeployment,
@@ -84,7 +85,8 @@ def _origin(request: web.Request) -> Origin:
 async def _deployment_in(request: web.Request) -> Deployment:
     from engine.stackplan import deployment_of
 
-    return await deployment_of(_name(request), await asked_of(request, WireDeployment))
+    deployment = await deployment_of(_name(request), await asked_of(request, WireDeployment))
+    return msgspec.structs.replace(deployment, consent=read_consent(request.query))
 
 
 @once_per_request
@@ -135,6 +137,7 @@ async def roll_back(request: web.Request) -> web.StreamResponse:
         _origin(request),
         is_dry_run=flag(request, "dryRun"),
         restores_volumes=flag(request, "volumes"),
+        consent=read_consent(request.query),
     )
     return await _planned(request, change)
 
@@ -204,10 +207,10 @@ ROUTES = (
         place=Place.LEADER,
         retry=Kind.REPEATABLE,
         body=Body(_deployment_in, DEPLOYMENT_BYTES_MAX),
-        audited_query=("dryRun",),
+        audited_query=("dryRun", "accept"),
         doc=Doc(
             "Deploy a stack: all of it, or nothing and an error with all problems.",
-            query=_DRY_RUN,
+            query=_DRY_RUN | CONSENT_QUERY,
             request=WireDeployment,
             response=WirePlan,
         ),
@@ -221,10 +224,10 @@ ROUTES = (
         place=Place.LEADER,
         retry=Kind.REPEATABLE,
         body=Body(_rollback_in),
-        audited_query=("revision", "dryRun", "volumes"),
+        audited_query=("revision", "dryRun", "volumes", "accept"),
         doc=Doc(
             "Deploy an earlier revision of a stack again, as a new revision.",
-            query=_REVISION | _DRY_RUN | _VOLUMES,
+            query=_REVISION | _DRY_RUN | _VOLUMES | CONSENT_QUERY,
             request=WireRollback,
             response=WirePlan,
         ),

@@ -58,7 +58,7 @@ async def init(request: web.Request) -> web.StreamResponse:
 
     wire = decoded(await json_body(request), WireInit)
     refuse_new_root(wire.spec)
-    spec = cluster_spec_from(wire.spec, ClusterSpec())
+    spec = cluster_spec_from(wire.spec, ClusterSpec(refuses_harm=not wire.force_new_cluster))
     # Clients ask for the lock in the spec. Older ones do so in a member of its own.
     check_address_pool(wire.default_addr_pool, wire.subnet_size or SUBNET_SIZE)
     if wire.data_path_port:

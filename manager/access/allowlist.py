@@ -127,7 +127,8 @@ def _words(*words: str) -> Callable[[str], bool]:
 
 LABELS: Mapping[str, Rule] = {
     **allowed(
-        "swarm.api.account swarm.api.socket swarm.autoscale swarm.depends.on swarm.drain.delay "
+        "swarm.accept swarm.api.account swarm.api.socket swarm.autoscale swarm.depends.on "
+        "swarm.drain.delay "
         "swarm.drain.timeout swarm.endpoint.affinity swarm.file.signal swarm.file.update "
         "swarm.image.store swarm.ip swarm.ip6 swarm.job.deadline swarm.job.overlap "
         "swarm.job.schedule swarm.job.zone swarm.placement.strategy swarm.publish.address "

@@ -130,31 +130,41 @@ def check_left_data(
     Raises:
         PreconditionError: another mount would take the place of one that has data.
     """
+    if spec and not is_rollback:
+        check_switch(view, service, spec)
+    judged = list(judge_left_data(view, service, spec, is_rollback=is_rollback))
+    for text in (text for text, is_replaced in judged if is_replaced):
+        raise PreconditionError(text)
+    return [f"service {service.spec.name}: {text}" for text, _ in judged]
+
+
+def judge_left_data(
+    view: View, service: Service, spec: ServiceSpec | None, *, is_rollback: bool
+) -> Iterator[tuple[str, bool]]:
+    """Yield what a change does to those volumes, and whether another mount replaces the data."""
     mounts = {clean_target(m.target): m for m in spec.task.container.mounts} if spec else {}
-    if spec and KEEP_VOLUMES in spec.task.container.labels and not is_rollback:
-        _check_switch(view, service, spec, mounts)
-    name, warnings = service.spec.name, dict[str, str]()
     if spec and list_adopted(spec).keys() - list_adopted(service.spec).keys():
-        warnings[""] = (
-            f"service {name}: its anonymous volumes get names and keep their data; if this update "
-            "fails, it pauses until you deploy again or run `swarm stack rollback`"
+        text = (
+            "its anonymous volumes get names and keep their data; if this update fails, it pauses "
+            "until you deploy again or run `swarm stack rollback`"
         )
+        yield text, False
+    told = set[str]()
     for old, row, task in _list_filled(view, service):
-        if spec and any(
+        is_mounted = spec and any(
             rows.expand_for_task(view, m.source, spec, task) == row.name for m in mounts.values()
-        ):
+        )
+        if is_mounted or old.target in told:
             continue
+        told.add(old.target)
         node = name_usable_node(view, service.spec.task, row.node_id)
         where = f"the data at {old.target} is in volume {row.name} on node {node}"
         new = mounts.get(clean_target(old.target))
         if new is not None and new.type != "tmpfs" and not is_rollback:
-            raise PreconditionError(
-                f"{where}, and the new mount would replace it: to keep it, mount a top-level "
-                f'volume with `name: "{old.source}"` there; to go on without it, run `swarm '
-                f"service rm {name}` first"
-            )
-        warnings.setdefault(old.target, f"service {name}: {where}, which is left behind")
-    return list(warnings.values())
+            remedy = f'to keep it, mount a top-level volume with `name: "{old.source}"` there'
+            yield f"{where}, and the new mount would replace it: {remedy}", True
+        else:
+            yield f"{where}, which is left behind", False
 
 
 def _list_filled(view: View, service: Service) -> Iterator[tuple[Mount, LocalVolume, Task]]:
@@ -165,10 +175,11 @@ def _list_filled(view: View, service: Service) -> Iterator[tuple[Mount, LocalVol
                 yield mount, row, task
 
 
-def _check_switch(
-    view: View, service: Service, spec: ServiceSpec, mounts: Mapping[str, Mount]
-) -> None:
+def check_switch(view: View, service: Service, spec: ServiceSpec) -> None:
     """Refuse to begin keeping volumes if data that containers own now cannot be adopted."""
+    if KEEP_VOLUMES not in spec.task.container.labels:
+        return
+    mounts = {clean_target(mount.target): mount for mount in spec.task.container.mounts}
     for task in view.tasks.find("service_id", service.id):
         node = view.nodes.get(task.node_id) if task.status.state is TaskState.RUNNING else None
         if node is not None and node.description.engine.feature_level < COMPOSE_LEVEL:

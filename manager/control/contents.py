@@ -5,6 +5,7 @@ All functions are pure apart from their transaction.
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Collection, Mapping
 from typing import TypeVar
 
@@ -61,6 +62,17 @@ def set_content(tx: Transaction, row: F, data: bytes) -> F:
         number = max(version.number for version in versions) + 1
         keep_content(tx, row.id, number, data)
     return tx.update(msgspec.structs.replace(row, content=number, is_unfinished=False))
+
+
+def derive_digest(row: File, data: bytes) -> str:
+    """Return what `File.superseded_digest` holds of a content."""
+    return hashlib.sha256(row.id.encode() + data).hexdigest()
+
+
+def is_superseded(view: View, row: File, data: bytes) -> bool:
+    """Tell whether a stack gave a file `data`, before a user gave it the present content."""
+    is_former = bool(row.superseded_digest) and row.superseded_digest == derive_digest(row, data)
+    return is_former and data != content_of(view, row.id, row.content)
 
 
 def is_borrowed(view: View, noun: str, row: File, stack: str, data: bytes) -> bool:

@@ -6,7 +6,6 @@ from manager.access.actions import SCHEDULE
 from manager.access.caller import caller_of, rights_in
 from manager.access.rights import denial
 from manager.control.authoring import volume_names
-from manager.control.routes import warn_of_opened_routes
 from manager.store import View
 from manager.store.missing_images import refuse_missing_image
 from manager.store.replicated import list_local_names
@@ -22,7 +21,7 @@ _NAMED_MAX = 5
 
 
 def check_disruption(view: View, service: Service, former: Service | None) -> list[str]:
-    """Refuse a change that cannot run, and return warnings about stranded tasks and data.
+    """Refuse a change that cannot run, and return warnings about stranded tasks.
 
     Args:
         view: the state of the cluster, for the author of the change.
@@ -35,18 +34,12 @@ def check_disruption(view: View, service: Service, former: Service | None) -> li
             or a volume that it mounts there.
     """
     refuse_missing_image(view, service.spec, former.spec if former else None)
-    opened = warn_of_opened_routes(service.spec, former.spec if former else None)
     if former is not None and service.spec.task == former.spec.task:
-        return opened
+        return []
     if former is not None:
         _refuse_lost_nodes(view, service, former)
         _refuse_lost_volumes(view, service, former)
-    return [
-        *opened,
-        *_warn_of_no_node(view, service, former),
-        *warn_of_left_data(view, service, former),
-        *_warn_of_kept_volumes(service, former),
-    ]
+    return [*_warn_of_no_node(view, service, former), *_warn_of_kept_volumes(service, former)]
 
 
 def _refuse_lost_nodes(view: View, service: Service, former: Service) -> None:

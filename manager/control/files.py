@@ -16,8 +16,10 @@ import msgspec
 from manager.control.admission import placed, with_spec
 from manager.control.contents import (
     content_of,
+    derive_digest,
     give_contents,
     is_borrowed,
+    is_superseded,
     keep_content,
     prune_contents,
     set_content,
@@ -36,6 +38,7 @@ from manager.store.history import list_needed_specs
 from manager.store.revisions import forget_removed_stack
 from proto.errors import InvalidError, NotImplementedYetError, PreconditionError
 from proto.ids import new_id
+from proto.levels import CONSEQUENCES_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Config,
@@ -167,7 +170,9 @@ class FileControl(Generic[F]):
         await self._store.update(change)
         return new
 
-    async def update(self, ref: str, version: int, spec: FileSpec) -> None:
+    async def update(
+        self, ref: str, version: int, spec: FileSpec, *, is_deployment: bool = False
+    ) -> None:
         """Change a file's labels and content; a new content updates the services that use the file.
 
         Args:
@@ -175,6 +180,7 @@ class FileControl(Generic[F]):
             version: the version of the file's row that the caller has read.
             spec: the same name, the new labels, and the new content; if the content is empty, the
                 file keeps the one that it has.
+            is_deployment: whether `docker stack deploy` sends the content of a stack's file.
 
         Raises:
             NotFoundError: there is no such file.
@@ -198,7 +204,9 @@ class FileControl(Generic[F]):
             tx.update(with_spec(tx, self._kind.noun, row, _without_data(spec)))
             if spec.data and spec.data != content_of(tx, row.id, row.content):
                 check_file_spec(spec, self._kind)
-                self._change_content(tx, row.id, spec.data)
+                if is_deployment:
+                    self._refuse_superseded(tx, row, spec.data)
+                self._change_content(tx, row.id, spec.data, is_deployment=is_deployment)
             return row.id
 
         await self.finish(await self._store.update(change))
@@ -248,7 +256,17 @@ class FileControl(Generic[F]):
 
         await self._store.update(end)
 
-    def _change_content(self, tx: Transaction, file_id: str, data: bytes) -> None:
+    def _refuse_superseded(self, view: View, row: F, data: bytes) -> None:
+        """Docker's client prints no warning, and Docker itself refuses every other content."""
+        if is_superseded(view, row, data) and view.require_cluster().spec.refuses_harm:
+            raise PreconditionError(
+                f"{self._kind.noun} {row.spec.name} was updated by hand, and its file would undo "
+                "that: put the new content into the file, or deploy with swarm stack deploy"
+            )
+
+    def _change_content(
+        self, tx: Transaction, file_id: str, data: bytes, *, is_deployment: bool = False
+    ) -> None:
         """Store a new content of a file, and update all services that use the file.
 
         If a kept version has this content already, the file gets that one. So the tasks of a
@@ -257,6 +275,11 @@ class FileControl(Generic[F]):
         """
         row = tx.table(self._row).get(file_id)
         assert row is not None
+        if NAMESPACE_LABEL in row.spec.labels and tx.feature_level >= CONSEQUENCES_LEVEL:
+            digest = row.superseded_digest or derive_digest(
+                row, content_of(tx, row.id, row.content)
+            )
+            row = msgspec.structs.replace(row, superseded_digest="" if is_deployment else digest)
         row = set_content(tx, row, data)
         before = tx.savepoint()
         for user in [one.id for one in tx.services if file_id in contents_of(one.spec)]:

@@ -114,23 +114,9 @@ def refuse_conflicts(view: View, spec: ServiceSpec, former: ServiceSpec | None) 
 
 def warn_of_opened_routes(spec: ServiceSpec, former: ServiceSpec | None) -> list[str]:
     """Name the routes that lose a restriction: a new text of a route replaces all its options."""
-    if former is None or spec.labels == former.labels:
-        return []
-    had = {route.name: _list_restrictions(route) for route in _routes(former)}
-    return [
-        f"route {route.name} no longer {lost}: repeat the option to keep it"
-        for route in _routes(spec)
-        for lost in sorted(had.get(route.name, set()) - _list_restrictions(route))
-    ]
+    from proto.routing.protections import list_opened  # noqa: PLC0415 -- rarely needed
 
-
-def _list_restrictions(route: Route) -> set[str]:
-    options = route.options
-    present = {
-        "requires a login (auth, forward-auth)": options.auth or options.forward_auth,
-        "checks the client's address (allow)": options.allowed,
-    }
-    return {text for text, value in present.items() if value}
+    return [message for _, message in list_opened([former] if former else [], [spec])]
 
 
 def routes_using(view: View, file: File) -> Iterator[tuple[Service, Route]]:

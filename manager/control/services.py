@@ -39,6 +39,7 @@ from manager.control.validation import check_service_spec, check_version
 from manager.store import Store, Transaction, View
 from manager.store.history import find_served_version
 from manager.store.privileges import refuse_disallowed
+from manager.store.replicated import list_migrations
 from manager.store.retiring import end_conflicting
 from manager.store.revisions import forget_removed_stack
 from manager.store.volume_places import has_volumes, leave_data
@@ -65,6 +66,7 @@ from scheduler import NodeAnswer
 
 if TYPE_CHECKING:
     from manager.trust.review import Review
+    from proto.services.consequences import Consent
 
 # How many services a transaction lets begin to move their tasks.
 _BEGUN_MAX = 100
@@ -82,11 +84,26 @@ def write_update(tx: Transaction, service: Service, *, is_deployment: bool = Fal
     require_spec_level(service.spec, former.spec, tx.feature_level)
     _admit_volumes(tx, service, former, is_deployment=is_deployment)
     end_conflicting(tx, service, former)
-    service = tx.update(_note_versions(tx, service, former), is_asked_for=True)
+    service = _end_following(tx, _note_versions(tx, service, former), former)
+    service = tx.update(service, is_asked_for=True)
     if spec_version_id(service.id, service.spec_version) not in tx.spec_versions:
         tx.create(changes.spec_version_of(service, former.spec))
     warnings += _bind_volumes(tx, service, former, is_deployment=is_deployment)
     return warnings if is_deployment else warnings + warn_of_no_failover(tx, service)
+
+
+def _end_following(view: View, service: Service, former: Service) -> Service:
+    """Let the check of consequences decide again whether volumes follow other constraints."""
+    homing = service.homing
+    if homing is None or not homing.moves_along:
+        return service
+    is_same = service.spec.task.placement.constraints == former.spec.task.placement.constraints
+    users = (user for operation in list_migrations(view) for user in operation.users)
+    if is_same or any(user.service_id == service.id for user in users):
+        return service
+    return msgspec.structs.replace(
+        service, homing=msgspec.structs.replace(homing, moves_along=False)
+    )
 
 
 def _note_versions(tx: Transaction, service: Service, former: Service) -> Service:
@@ -120,7 +137,6 @@ def _bind_volumes(
 
     warnings = []
     if former is not None:
-        warnings += volumes.warn_of_anonymous(tx, former, service)
         warnings += volumes.note_scale_down(tx, former, service)
     if volumes.changes_volumes(tx, service, former):
         volumes.bind_volumes(tx, service)
@@ -218,6 +234,7 @@ class ServiceControl:
         *,
         review: Review | None = None,
         read_listeners: Callable[[], Mapping[NodeID, Sequence[Listener]]] = dict,
+        consent: Consent | None = None,
     ) -> ServiceResult:
         """Create, update or roll back a service; the warnings are of the same transaction.
 
@@ -229,9 +246,11 @@ class ServiceControl:
             review: what is known about the image, if a policy applies.
             read_listeners: returns the ports of this node's programs, since its description may be
                 a few seconds old. It is called only for a service with published ports.
+            consent: the harm that the author accepts; by default none.
 
         Raises:
             InvalidError: the spec breaks a rule, or `ref` fits several services.
+            ConsequencesError: the change does harm that nobody has accepted.
             NameConflictError: another service has the name.
             NotFoundError: there is no such service, or a network does not exist.
             PreconditionError: another service has published one of the ports, or the spec to
@@ -242,7 +261,7 @@ class ServiceControl:
         """
         from manager.control import advice  # noqa: PLC0415 -- an idle manager does not need it
 
-        write = self._prepare(change, review)
+        write = self._prepare(change, review, consent)
 
         def run(tx: Transaction) -> ServiceResult:
             service, former, effects = write(tx)
@@ -258,9 +277,27 @@ class ServiceControl:
         return await self._store.update(run)
 
     def _prepare(
+        self, change: Submission, review: Review | None, consent: Consent | None = None
+    ) -> Callable[[Transaction], _Written]:
+        """Return the transaction of a change, which ends with the check of its consequences."""
+        from manager.control.consequences.check import admit_service  # noqa: PLC0415 -- not idle
+
+        write, is_rollback = self._prepare_write(change, review), isinstance(change, Rollback)
+
+        def run(tx: Transaction) -> _Written:
+            before = self._store.head()
+            written = write(tx)
+            warnings = admit_service(
+                tx, before, written.service.id, consent, is_rollback=is_rollback
+            )
+            return written._replace(warnings=[*warnings, *written.warnings])
+
+        return run
+
+    def _prepare_write(
         self, change: Submission, review: Review | None
     ) -> Callable[[Transaction], _Written]:
-        """Check what does not depend on the cluster's state, and return the transaction."""
+        """Check what does not depend on the cluster's state, and return what stores the change."""
         if isinstance(change, Update):
             return lambda tx: _update_service(tx, change, review)
         if isinstance(change, Rollback):

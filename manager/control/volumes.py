@@ -17,8 +17,8 @@ from proto.ids import NodeID
 from proto.levels import VOLUMES_LEVEL
 from proto.monitoring.checks import some_of
 from proto.objects import LocalVolume, ReplicatedMode, Service, ServiceSpec, VolumeContent, is_job
-from proto.services.choices import VOLUME_WRITERS
 from proto.states import TaskState
+from proto.volumes.databases import has_single_writer
 from scheduler import Difference, difference_of, must_be_replaced, suits
 
 _NOTES_MAX = 10
@@ -59,7 +59,7 @@ def note_scale_down(tx: Transaction, former: Service, service: Service) -> list[
     if not new.replicas:
         tx.allow_parts()
         mark_idle_slots(tx, service)
-        return warn_of_anonymous(tx, former, None)
+        return []
     tasks = tx.tasks.find("service_id", service.id)
     waiting = sorted(t.slot for t in tasks if t.home and not t.node_id and t.slot <= new.replicas)
     if not waiting or not list_local_names(tx, service.spec.task):
@@ -86,7 +86,7 @@ def judge_leftover(old: ServiceSpec, new: ServiceSpec) -> tuple[str, bool]:
     if not shared or is_job(old.mode) or old.mode == ReplicatedMode(replicas=0):
         return "", False
     is_alike = all(getattr(first, key) == getattr(second, key) for key in _IDENTIFYING_FIELDS)
-    is_single = any(VOLUME_WRITERS.of(mount.volume_labels) == "one" for mount in shared)
+    is_single = any(has_single_writer(second, mount) for mount in shared)
     is_same_image = first.image.partition("@")[0] == second.image.partition("@")[0]
     text = (
         f"service {new.name}: {old.name} is not in the file, and still writes to volume "
@@ -211,6 +211,13 @@ def _find_split(view: View, peers: list[Service]) -> str:
 
 def warn_of_anonymous(view: View, former: Service, service: Service | None) -> list[str]:
     """Name the anonymous volumes whose data an update leaves behind, or a removal deletes."""
+    return [text for _, text in list_anonymous_losses(view, former, service)]
+
+
+def list_anonymous_losses(
+    view: View, former: Service, service: Service | None
+) -> list[tuple[str, str]]:
+    """Return the paths that `warn_of_anonymous` is about, each with its warning."""
     difference = difference_of(former.spec, service.spec) if service else Difference.TEMPLATE
     if is_job(former.spec.mode) or difference is Difference.NONE:
         return []
@@ -235,9 +242,10 @@ def warn_of_anonymous(view: View, former: Service, service: Service | None) -> l
                     node = name_usable_node(view, wanted, old.id)
                     places.setdefault(mount.target, []).append(f"on node {node}")
     fate = "new tasks start without it, and it is" if service else "it is"
-    return [
-        f"service {former.spec.name}: the data at {target} is in an anonymous volume "
-        f"({some_of(found)}); {fate} deleted with the old task's container: mount a named volume "
+    texts = {
+        target: f"service {former.spec.name}: the data at {target} is in an anonymous volume "
+        f"({some_of(found)}); {fate} removed with the old task's container: mount a named volume "
         f"at {target} to keep such data"
-        for target, found in sorted(places.items())
-    ]
+        for target, found in places.items()
+    }
+    return sorted(texts.items())

@@ -87,6 +87,16 @@ def _load_replication() -> Loop:
     return keep_volumes
 
 
+def _load_following() -> Loop:
+    from manager.controllers.replication.following import keep_moving_along
+
+    return keep_moving_along
+
+
+def _has_moving(view: View) -> bool:
+    return bool(view.services.count("moving", True))
+
+
 def _load_volumes() -> Loop:
     from manager.controllers.volumes.loop import keep_inventory
 
@@ -136,6 +146,7 @@ ALERTS = Controller("alerts", (Cluster,), _load_alerts)
 LOCAL_ALERTS = Controller("local alerts", (Cluster,), _load_local_alerts, is_leader_only=False)
 BACKUPS = Controller("backups", (BackupTarget,), _load_backups)
 REPLICATION = Controller("replication", (ReplicatedVolume, VolumeOperation), _load_replication)
+FOLLOWING = Controller("following volumes", (Service,), _load_following, is_needed=_has_moving)
 VOLUMES = Controller("volumes", (Node, LocalVolume), _load_volumes, is_needed=_has_volumes)
 SPREADING = Controller("spreading", (Node, Service), _load_spreading, is_needed=_can_spread)
 GIT = Controller("git", (StackSource,), _load_git)
@@ -145,5 +156,5 @@ TAGS = Controller(
 
 CONTROLLERS = (
     *(IMAGES, REGISTRY, SCANNING, STORAGE, CACHE, CERTIFICATES),
-    *(ALERTS, LOCAL_ALERTS, BACKUPS, REPLICATION, VOLUMES, SPREADING, GIT, TAGS),
+    *(ALERTS, LOCAL_ALERTS, BACKUPS, REPLICATION, FOLLOWING, VOLUMES, SPREADING, GIT, TAGS),
 )

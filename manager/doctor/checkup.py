@@ -10,6 +10,7 @@ import msgspec
 from manager.allocator.kept_ports import port_checks
 from manager.doctor import cluster
 from manager.doctor.alerting import check_alerting
+from manager.doctor.consequences import check_exposure
 from manager.doctor.images import image_checks
 from manager.doctor.lapses import check_lapses
 from manager.doctor.logshippers import log_shipper_checks
@@ -105,6 +106,7 @@ async def check_cluster(
         *cluster.slowness_checks(nodes, clock.wall()),
         *cluster.root_checks(view.require_cluster(), clock.wall()),
         *cluster.security_checks(view),
+        *check_exposure(view),
         *cluster.growth_checks(view),
         *cluster.check_families(nodes),
         *image_checks(view),

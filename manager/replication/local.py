@@ -201,7 +201,12 @@ def request_migration(  # noqa: PLR0917 -- all that the plan depends on
         is_tidy=False,
         message=f"checking that {destination.name} can run the tasks",
     )
-    unchecked = list_unchecked(tx, _list_moving(tx, operation), destination.id)
+    return begin_migration(tx, operation)
+
+
+def begin_migration(tx: Transaction, operation: VolumeOperation) -> VolumeOperation:
+    """Store a planned migration, whose tasks stop once the destination has checked them."""
+    unchecked = list_unchecked(tx, _list_moving(tx, operation), operation.destination)
     operation = tx.create(replace(operation, unchecked=unchecked))
     return operation if unchecked else stop_users(tx, operation)
 

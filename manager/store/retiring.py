@@ -17,7 +17,6 @@ from proto.names import NAMESPACE_LABEL
 from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import RetiringService, Service, ServiceSpec, is_job, ownership_of
 from proto.routing.routes import read_routes
-from proto.services.choices import VOLUME_WRITERS
 from proto.services.dependencies import Condition, dependencies_of
 from proto.states import TaskState
 
@@ -108,12 +107,14 @@ def _shares_data(old: ServiceSpec, new: ServiceSpec, former: Service | None, lev
     A new service needs them only after its migration, and once a task of it is prepared. The
     orchestrator waits for that.
     """
+    from proto.volumes.databases import has_single_writer  # noqa: PLC0415 -- only after a removal
+
     is_gated = Condition.COMPLETED in dependencies_of(new.labels).values()
     later = {"volume", "bind"} if level >= STAND_IN_LEVEL else {"volume"} if is_gated else set()
     written = {m.source for m in old.task.container.mounts if m.source and not m.read_only}
     shared = {mount.source for mount in former.spec.task.container.mounts} if former else set()
     return any(
-        mount.source not in shared or VOLUME_WRITERS.of(mount.volume_labels) == "one"
+        mount.source not in shared or has_single_writer(new.task.container, mount)
         for mount in new.task.container.mounts
         if mount.source in written and not mount.read_only
         if former is not None or mount.type not in later

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from proto.ids import NodeID
 from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import Homing, Mount, Node, Task, TaskSpec
-from proto.services.choices import VOLUME_STAY, VOLUME_WRITERS
+from proto.services.choices import VOLUME_STAY
 from scheduler import volumes_on_nodes
 from scheduler.constraints import parse_constraint
 from scheduler.filters import constraints_of, names_replicated_driver
@@ -27,8 +27,12 @@ def is_bound(spec: TaskSpec) -> bool:
 
 def writes_alone(spec: TaskSpec) -> bool:
     """Tell whether tasks write to a volume that only one of a slot may have."""
+    if not spec.container.mounts:
+        return False
+    from proto.volumes.databases import has_single_writer  # noqa: PLC0415 -- only with mounts
+
     return names_replicated_driver(spec) or any(
-        VOLUME_WRITERS.of(mount.volume_labels) == "one" and not mount.read_only
+        has_single_writer(spec.container, mount) and not mount.read_only
         for mount in spec.container.mounts
     )
 
@@ -70,13 +74,14 @@ def follow_constraints(
     present = constraints_of(spec)[0]
     known = {_meaning(text) for text in homing.constraints}
     added = [constraint for constraint in present if _meaning(str(constraint)) not in known]
+    added = [] if homing.moves_along else added
     released = {
         node.id for node in map(node_of, homing.released) if node and is_excluded(spec, node)
     }
     for node in map(node_of, set(homes()) if added else ()):
         if node is not None and not all(constraint.matches(node) for constraint in added):
             released.add(node.id)
-    return Homing(constraints=tuple(map(str, present)), released=tuple(sorted(released)))
+    return Homing(tuple(map(str, present)), tuple(sorted(released)), homing.moves_along)
 
 
 def homing_for(spec: TaskSpec) -> Homing:

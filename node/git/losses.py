@@ -9,6 +9,7 @@ from node.git.adapt import is_generated_file
 from proto.deployments.gitwire import CommitJob
 from proto.errors import InvalidError
 from stack.loading import Manifest
+from stack.stored import list_passed_on
 from stack.variables import Variables
 
 _DEFINITION = re.compile(r"\s*(?:export\s+)?(\w+)\s*(?:([=:])\s*(.*))?")
@@ -39,13 +40,7 @@ def find_lost_variables(
     job: CommitJob, manifest: Manifest, variables: Variables, references: Collection[str]
 ) -> list[str]:
     """After a load, return the variables that had values, have none, and have no default."""
-    passed_on = {
-        name
-        for service in manifest["services"].values()
-        for values in (service.get("environment"), service.get("build", {}).get("args"))
-        for name, value in (values or {}).items()
-        if value is None
-    }
+    passed_on = list_passed_on(manifest)
     lacking = variables.unset | (passed_on.union(references) - variables.found)
     return sorted(lacking.intersection(job.last_variables))
 

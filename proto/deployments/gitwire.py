@@ -68,11 +68,15 @@ class VariablesChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
 
 class WireVariables(_Wire, frozen=True, kw_only=True):
-    """The variables of a stack. `LastUsed` names those for which its last deployment had values."""
+    """The variables of a stack. `LastUsed` names those for which its last deployment had values.
+
+    `RefusesHarm` is the cluster's setting; with it, a deployment should name its `Substitutions`.
+    """
 
     collection: str
     variables: list[WireVariable]
     last_used: list[str]
+    refuses_harm: bool = False
 
 
 class FollowChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):

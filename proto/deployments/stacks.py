@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from enum import StrEnum
 
 from proto.errors import InvalidError
 from proto.text import printable
@@ -16,6 +17,18 @@ IMAGE_LABEL = "com.docker.stack.image"
 """The label of a service that has its image as the compose file names it, without a digest."""
 
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
+
+
+class Substitution(StrEnum):
+    """What a deployment has in the place of a variable's stored or last value."""
+
+    SHELL = "shell"
+    """Another value from the shell, or from a file that a flag names."""
+    DOTENV = "dotenv"
+    SECRET = "secret"  # noqa: S105 -- a kind
+    """A value from any of these, in the place of a secret variable."""
+    EMPTY = "empty"
+    DEFAULT = "default"
 
 
 def check_stack_name(name: str) -> None:

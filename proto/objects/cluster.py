@@ -449,10 +449,12 @@ class Homing(Stored, frozen=True):
     Attributes:
         constraints: the service's constraints when the orchestrator last looked.
         released: the nodes with its data that a constraint excluded when it was added.
+        moves_along: whether the volumes follow new constraints, which then release no node.
     """
 
     constraints: tuple[str, ...] = ()
     released: tuple[NodeID, ...] = ()
+    moves_along: bool = False
 
 
 class Service(Stored, frozen=True):

@@ -45,6 +45,7 @@ class File(Stored, frozen=True):
         content: the number of the present content, which services get from now on.
         is_unfinished: whether some services may not have been given the newest content, since they
             did not all fit in one transaction, and the others have not followed yet.
+        superseded_digest: identifies the content in its stack's file, if a user has replaced that.
     """
 
     id: str
@@ -55,6 +56,7 @@ class File(Stored, frozen=True):
     content: int = 1
     is_unfinished: bool = False
     collection: str = "/"
+    superseded_digest: str = ""
 
 
 class Secret(File, frozen=True):

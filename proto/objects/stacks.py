@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from proto.objects.spec import Stored
 
 
@@ -50,6 +52,7 @@ class StackRevision(Stored, frozen=True):
         images: the digests of its images in the cluster's store, which are therefore kept.
         variables: the names of the variables for which its files had values.
         project: None if its files have the meaning of `docker stack`.
+        substitutions: a `Substitution` for each variable that did not get its stored value.
     """
 
     id: str
@@ -69,3 +72,4 @@ class StackRevision(Stored, frozen=True):
     images: tuple[str, ...] = ()
     variables: tuple[str, ...] = ()
     project: StackProject | None = None
+    substitutions: Mapping[str, str] = {}

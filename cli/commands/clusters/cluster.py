@@ -291,6 +291,14 @@ _SETTINGS = (
         "duration",
         "Time for which removed volumes can be restored; 0s turns the trash off (default 48h)",
     ),
+    Flag(
+        "refuse-harm",
+        "",
+        "Refuse changes that cost data or protection, unless they are accepted (true|false) "
+        "(default true in a new cluster)",
+        "",
+        boolean,
+    ),
     Flag("max-snapshots", "uint", "Number of additional Raft snapshots to retain", "", unsigned),
     Flag(
         "snapshot-interval",

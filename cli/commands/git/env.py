@@ -8,6 +8,7 @@ from cli.collectionflag import with_collection
 from cli.commands import common
 from cli.commands.stacks.objects import checked_name
 from cli.commands.stacks.plan import stack_path
+from cli.consent import with_consent
 from cli.errors import CommandError, DaemonError
 from cli.files.contentfile import STDIN, given_text
 from cli.output.views import Listing
@@ -81,16 +82,18 @@ def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 
 SET = with_collection(
-    Spec(
-        _set,
-        (
-            Flag("env-file", "file", "Set all variables of a file in the syntax of .env"),
-            Flag("secret", "", "Read the value from STDIN, and never show it again"),
-            _PREVIEWS,
-        ),
-        "[OPTIONS] STACK [NAME=VALUE...]",
-        least=1,
-        most=None,
+    with_consent(
+        Spec(
+            _set,
+            (
+                Flag("env-file", "file", "Set all variables of a file in the syntax of .env"),
+                Flag("secret", "", "Read the value from STDIN, and never show it again"),
+                _PREVIEWS,
+            ),
+            "[OPTIONS] STACK [NAME=VALUE...]",
+            least=1,
+            most=None,
+        )
     )
 )
 REMOVE = with_collection(

@@ -10,6 +10,7 @@ from cli.commands import common
 from cli.commands.services import flags as service_flags
 from cli.commands.services.service import fetch, order_update, put_service, roll_back
 from cli.connection.transport import filters, quoted
+from cli.consent import list_accepted, post_change, with_consent
 from cli.errors import CommandError, DaemonError
 from cli.parsing.flags import Flags
 from cli.parsing.values import merged_environment, read_env_file
@@ -18,6 +19,7 @@ from cli.specs.servicespec import References, at, create_spec
 from cli.specs.serviceupdate import NOT_AN_UPDATE, PROGRESS, update_spec
 from proto.errors import InvalidError, UnavailableError
 from proto.images.references import has_host, parse_reference, with_tag
+from proto.services.consequences import Harm
 
 NO_DIGEST_WARNING = """\
 image {image} could not be accessed on a registry to record
@@ -40,7 +42,7 @@ def _create(console: Console, flags: Flags, arguments: list[str]) -> None:
     is_pinned = flags.is_on("no-resolve-image") or pin(
         spec, image, headers, RegistryAnswers(console)
     )
-    answer = console.engine.post("/services/create", spec, headers=headers)
+    answer = post_change(console, "/services/create", spec, headers=headers)
     if not is_pinned:
         console.warn(NO_DIGEST_WARNING.format(image=image))
     common.print_warnings(console, answer)
@@ -76,6 +78,8 @@ def _update(console: Console, flags: Flags, arguments: list[str]) -> None:
     if "image" in flags:
         flags["image"] = with_tag(flags["image"])
     references = _references(console, flags, flags.many("network-rm"))
+    if "route-add" in flags and Harm.OPEN_ROUTE not in list_accepted(flags):
+        flags = _keep_protections(console, service["Spec"], flags)
     spec = update_spec(service["Spec"], flags, references)
     image = at(spec, "TaskTemplate", "ContainerSpec").get("Image", "")
     headers = registry_headers(flags, image)
@@ -102,6 +106,20 @@ def _refuse_rolled_back(console: Console, before: Any) -> None:
             f"the update of service {name} has failed, and was rolled back: see swarm service ps "
             f"{name}"
         )
+
+
+def _keep_protections(console: Console, spec: Any, flags: Flags) -> Flags:
+    """Give each route of --route-add the login and the allow list of the one that it replaces."""
+    from proto.routing.protections import keep_protections  # noqa: PLC0415 -- only with routes
+
+    kept = keep_protections(spec.get("Labels") or {}, flags.many("route-add"))
+    for text, words in kept.items():
+        if words:
+            console.warn(
+                f"route {text.partition(',')[0]} keeps {', '.join(words)}: to remove that, add "
+                f"--accept {Harm.OPEN_ROUTE}"
+            )
+    return Flags({**flags, "route-add": [",".join([text, *words]) for text, words in kept.items()]})
 
 
 def _refuse_without_update(service: Any) -> None:
@@ -203,20 +221,26 @@ def _identifiers(console: Console, path: str, references: list[Any]) -> dict[str
 
 
 CREATE = with_collection(
-    Spec(
-        _create,
-        service_flags.CREATE,
-        "[OPTIONS] IMAGE [COMMAND] [ARG...]",
-        least=1,
-        most=None,
-        interspersed=False,
+    with_consent(
+        Spec(
+            _create,
+            service_flags.CREATE,
+            "[OPTIONS] IMAGE [COMMAND] [ARG...]",
+            least=1,
+            most=None,
+            interspersed=False,
+        )
     )
 )
-UPDATE = with_collection(Spec(_update, service_flags.UPDATE, "[OPTIONS] SERVICE", least=1, most=1))
-RESTART = Spec(
-    _restart,
-    (common.DETACH, common.QUIET_PROGRESS),
-    "[OPTIONS] SERVICE [SERVICE...]",
-    least=1,
-    most=None,
+UPDATE = with_collection(
+    with_consent(Spec(_update, service_flags.UPDATE, "[OPTIONS] SERVICE", least=1, most=1))
+)
+RESTART = with_consent(
+    Spec(
+        _restart,
+        (common.DETACH, common.QUIET_PROGRESS),
+        "[OPTIONS] SERVICE [SERVICE...]",
+        least=1,
+        most=None,
+    )
 )

@@ -362,7 +362,12 @@ def _rm(flag: str, text: str, **parse: object) -> Flag:
 
 
 UPDATE: tuple[Flag, ...] = (
-    Flag("route-add", "route", f"Add or replace an HTTPS route ({_ROUTE})", many=True),
+    Flag(
+        "route-add",
+        "route",
+        f"Add or change an HTTPS route ({_ROUTE})",
+        many=True,
+    ),
     Flag("route-rm", "list", "Remove an HTTPS route by its HOST[/PATH]", many=True),
     *COMMON,
     Flag("args", "command", "Service command args", "", command_words),

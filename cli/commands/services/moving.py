@@ -8,6 +8,7 @@ from typing import Any
 from cli.commands import common
 from cli.commands.services.service import fetch, put_service
 from cli.connection.transport import filters
+from cli.consent import with_consent
 from cli.errors import CommandError, DaemonError
 from cli.parsing.flags import Flag, Flags, unsigned
 from cli.program import Console, Spec
@@ -140,17 +141,21 @@ REBALANCE = Spec(
     "[OPTIONS] [SERVICE]",
     most=1,
 )
-STOP = Spec(
-    _stop,
-    (common.DETACH, common.QUIET_PROGRESS),
-    "[OPTIONS] SERVICE [SERVICE...]",
-    least=1,
-    most=None,
+STOP = with_consent(
+    Spec(
+        _stop,
+        (common.DETACH, common.QUIET_PROGRESS),
+        "[OPTIONS] SERVICE [SERVICE...]",
+        least=1,
+        most=None,
+    )
 )
-START = Spec(
-    _start,
-    (common.DETACH, common.QUIET_PROGRESS),
-    "[OPTIONS] SERVICE [SERVICE...]",
-    least=1,
-    most=None,
+START = with_consent(
+    Spec(
+        _start,
+        (common.DETACH, common.QUIET_PROGRESS),
+        "[OPTIONS] SERVICE [SERVICE...]",
+        least=1,
+        most=None,
+    )
 )

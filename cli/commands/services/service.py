@@ -6,6 +6,7 @@ from typing import Any
 
 from cli.commands import common
 from cli.connection.transport import Query, filters, quoted
+from cli.consent import post_change, with_consent
 from cli.errors import CommandError, DaemonError, joined
 from cli.parsing.flags import Flag, Flags, unsigned
 from cli.program import Console, Spec
@@ -164,7 +165,8 @@ def put_service(
 ) -> Any:
     """Write a service's spec. This fails if the service has changed since it was read."""
     version = {"version": str(service["Version"]["Index"])}
-    return console.engine.post(
+    return post_change(
+        console,
         f"/services/{service['ID']}/update",
         spec,
         query={**version, **(query or {})},
@@ -252,7 +254,9 @@ TASKS = Spec(
     least=1,
     most=None,
 )
-SCALE = Spec(_scale, (common.DETACH,), "SERVICE=REPLICAS [SERVICE=REPLICAS...]", least=1, most=None)
+SCALE = with_consent(
+    Spec(_scale, (common.DETACH,), "SERVICE=REPLICAS [SERVICE=REPLICAS...]", least=1, most=None)
+)
 _TO = Flag(
     "to",
     "version",
@@ -260,7 +264,9 @@ _TO = Flag(
     "",
     unsigned,
 )
-ROLLBACK = Spec(
-    _rollback, (common.DETACH, common.QUIET_PROGRESS, _TO), "[OPTIONS] SERVICE", least=1, most=1
+ROLLBACK = with_consent(
+    Spec(
+        _rollback, (common.DETACH, common.QUIET_PROGRESS, _TO), "[OPTIONS] SERVICE", least=1, most=1
+    )
 )
 REMOVE = Spec(_remove, (), "SERVICE [SERVICE...]", least=1, most=None)

@@ -20,7 +20,7 @@ from cli.files.contentfile import STDIN, given_text, read_content, read_text
 from cli.parsing.flags import Flags
 from cli.program import Console
 from proto.containers.hostaccess import ALLOWABLE
-from proto.deployments.stacks import check_stack_name
+from proto.deployments.stacks import Substitution, check_stack_name
 from proto.errors import InvalidError, SwarmError
 from stack.compose.projectname import find_project_name
 from stack.conversion import Conversion, Wanted
@@ -30,6 +30,7 @@ from stack.dotenv import OptionalDotenv, read_dotenv
 from stack.loading import DOT_ENV, LoadSettings, Manifest, load
 from stack.names import undefined_names
 from stack.report import LoadError, Report
+from stack.stored import StoredVariables, list_passed_on, list_substitutions
 from stack.variables import Variables, expand
 from stack.warnings import warnings_of
 
@@ -73,8 +74,34 @@ def _variables(
         )
     path = str(Path(directory) / DOT_ENV)
     read = partial(read_text, path, "surrogateescape")
-    dotenv = OptionalDotenv(read, os.environ, path, cache(_warner(console)), stored)
-    return Variables(os.environ, dotenv, stored)
+    first: Mapping[str, str] = os.environ
+    if secrets := [row["Name"] for row in _list_stored(stored, path) if row["Secret"]]:
+        # A laptop's passwords are for the laptop, also where other lines of the file use them.
+        first = Variables(os.environ, StoredVariables({}, secrets))
+    dotenv = OptionalDotenv(read, first, path, cache(_warner(console)), stored)
+    return Variables(first, dotenv, stored)
+
+
+def _list_stored(stored: Mapping[str, str], dotenv: str) -> list[Any]:
+    """Return the JSON of the stack's variables, if a `.env` exists that must not replace them."""
+    if not isinstance(stored, ClusterVariables) or not Path(dotenv).is_file():
+        return []
+    answer = stored.answer or {}
+    return list(answer["Variables"]) if answer.get("RefusesHarm") else []
+
+
+def find_substitutions(flags: Flags, loaded: LoadedStack) -> dict[str, Substitution]:
+    """Return the variables that do not get their stored or last values, if the leader asks."""
+    variables, stored = loaded.variables, loaded.stored
+    if stored is None or not (variables.found or variables.missing):
+        return {}
+    if not (stored.answer or {}).get("RefusesHarm"):
+        return {}
+    return list_substitutions(
+        *(variables, stored, stored.answer["LastUsed"]),
+        passed_on=list_passed_on(loaded.manifest),
+        is_chosen=lambda name: name in os.environ or "env-file" in flags,
+    )
 
 
 def _find_name(files: Sequence[tuple[str, str]], variables: Mapping[str, str]) -> str:
@@ -186,6 +213,7 @@ def load_stack(
         profiles=frozenset(flags.many("profile")),
         expands=not flags.is_on("skip-interpolation"),
         has_dotenv=flags.text("env-file") != "none",
+        is_dotenv_partial=bool(_list_stored(stored, str(Path(directory) / DOT_ENV))),
         note_compose_file=texts.__setitem__,
         warn=_warner(console),
         builds_all=flags.is_on("build") or flags.is_on("watch"),

@@ -8,7 +8,8 @@ from typing import Any
 
 from cli.commands import common
 from cli.connection.transport import quoted
-from cli.errors import CommandError, DaemonError
+from cli.consent import post_change
+from cli.errors import CommandError, DaemonError, DeclinedError
 from cli.formats.stack import applied_lines, plan_lines
 from cli.parsing.flags import Flags
 from cli.program import Console
@@ -39,8 +40,9 @@ def send_plan(
     query = {"dryRun": "1" if is_dry_run else None, "revision": revision}
     query["volumes"] = "1" if flags.is_on("volumes") else None
     try:
-        return console.engine.post(path, body, query=query)
-    except DaemonError:
+        may_ask = not (is_dry_run or flags.is_on("yes"))
+        return post_change(console, path, body, query=query, may_ask=may_ask)
+    except (DaemonError, DeclinedError):
         raise
     except CommandError as error:
         if is_dry_run:

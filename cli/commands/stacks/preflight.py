@@ -7,7 +7,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
 from cli.commands.services.create import registry_headers
-from cli.commands.stacks.files import LoadedStack
+from cli.commands.stacks.files import LoadedStack, find_substitutions
 from cli.commands.stacks.plan import stack_path
 from cli.errors import DaemonError
 from cli.files.contentfile import read_content
@@ -50,6 +50,8 @@ def build_trial(
         body["Services"].append(service)
     if loaded.project:
         body["Project"] = loaded.project
+    if substitutions := find_substitutions(flags, loaded):
+        body["Substitutions"] = substitutions
     check_size(stack, body)
     return body
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from cli.commands.services.create import NO_DIGEST_WARNING, RegistryAnswers, pin, registry_headers
-from cli.commands.stacks.files import LoadedStack
+from cli.commands.stacks.files import LoadedStack, find_substitutions
 from cli.commands.stacks.objects import stack_filter
 from cli.errors import CommandError
 from cli.files.contentfile import read_content
@@ -70,9 +70,12 @@ def deployment_request(
         and loaded.stored.answer
     ):
         body["Variables"] = sorted(variables.found)
-        lacking = describe_lacking(variables, loaded.stored.answer["LastUsed"])
-        for line in (*lacking, *describe_overridden(variables, loaded.stored)):
-            console.warn(f"warning: {line}")
+        if loaded.stored.answer.get("RefusesHarm"):
+            body["Substitutions"] = find_substitutions(flags, loaded)
+        else:
+            lacking = describe_lacking(variables, loaded.stored.answer["LastUsed"])
+            for line in (*lacking, *describe_overridden(variables, loaded.stored)):
+                console.warn(f"warning: {line}")
     body["Services"], unresolved = _services(console, flags, stack, specs, build())
     try:
         check_size(stack, body)

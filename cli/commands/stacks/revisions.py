@@ -9,6 +9,7 @@ from cli.commands.stacks.objects import checked_name
 from cli.commands.stacks.plan import report_plan, send_plan, stack_path
 from cli.commands.stacks.stack import DEPLOYING, WITH_REGISTRY_AUTH
 from cli.connection.transport import quoted
+from cli.consent import with_consent
 from cli.errors import CommandError, DaemonError
 from cli.formats.stack import difference_lines
 from cli.parsing.flags import Flag, Flags
@@ -96,10 +97,12 @@ HISTORY = Spec(
 )
 DIFF = Spec(_diff, (), "STACK [REVISION]", least=1, most=2)
 _VOLUMES = Flag("volumes", "", "Also return replicated volumes to their data of that revision")
-ROLLBACK = Spec(
-    _rollback,
-    (*DEPLOYING, _VOLUMES, WITH_REGISTRY_AUTH),
-    "[OPTIONS] STACK [REVISION]",
-    least=1,
-    most=2,
+ROLLBACK = with_consent(
+    Spec(
+        _rollback,
+        (*DEPLOYING, _VOLUMES, WITH_REGISTRY_AUTH),
+        "[OPTIONS] STACK [REVISION]",
+        least=1,
+        most=2,
+    )
 )

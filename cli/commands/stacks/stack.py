@@ -13,6 +13,7 @@ from cli.collectionflag import with_collection
 from cli.commands import common
 from cli.commands.stacks.objects import checked_name, remove_one, stack_filter
 from cli.connection.transport import filters, quoted
+from cli.consent import with_consent
 from cli.errors import CommandError, DaemonError
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
@@ -203,23 +204,25 @@ _FROM_FILES = (
     Flag("watch", "", "Build and deploy again whenever a source file changes"),
     Flag("prune", "", "Prune services that are no longer referenced"),
     Flag("resolve-image", "string", 'Resolve digests: "always", "changed" or "never"'),
-    Flag("yes", "", "Take over a stack of another meaning or project without asking", "y"),
+    Flag("yes", "", "Ask no questions, not even before taking over another project's stack", "y"),
     WITH_REGISTRY_AUTH,
 )
 DEPLOY = with_collection(
-    Spec(_deploy, (*_FROM_FILES, *DEPLOYING, _COMPOSE), "[OPTIONS] [STACK]", most=1)
+    with_consent(Spec(_deploy, (*_FROM_FILES, *DEPLOYING, _COMPOSE), "[OPTIONS] [STACK]", most=1))
 )
 UP = with_collection(
-    Spec(
-        _up,
-        (
-            *_FROM_FILES,
-            *DEPLOYING[1:],
-            Flag("detach", "", "Exit immediately instead of waiting", "d"),
-            Flag("file", "strings", "Same as --compose-file", "f", many=True),
-        ),
-        "[OPTIONS] [STACK]",
-        most=1,
+    with_consent(
+        Spec(
+            _up,
+            (
+                *_FROM_FILES,
+                *DEPLOYING[1:],
+                Flag("detach", "", "Exit immediately instead of waiting", "d"),
+                Flag("file", "strings", "Same as --compose-file", "f", many=True),
+            ),
+            "[OPTIONS] [STACK]",
+            most=1,
+        )
     )
 )
 CONFIG = Spec(

@@ -24,6 +24,7 @@ from manager.control.contents import (
     content_of,
     give_contents,
     is_borrowed,
+    is_superseded,
     keep_content,
     set_content,
 )
@@ -68,7 +69,9 @@ from proto.objects import (
     ServiceSpec,
     StackProject,
     is_job,
+    with_contents,
 )
+from proto.services.consequences import Harm
 from proto.services.schedules import schedule_of
 from proto.text import printable
 from proto.volumes.anonymous import keeps_volumes
@@ -134,6 +137,8 @@ class _Application:
         # The kinds and names of objects with problems. Their users are not reported as well.
         self._failed: set[tuple[str, str]] = set()
         self._contents: dict[str, int] = {}
+        # The contents that users have given to files, and that stay in the place of the stack's.
+        self._kept: dict[str, int] = {}
         self._changed_files: list[File] = []
         self._routed: list[tuple[ServiceSpec, ServiceSpec | None]] = []
         self._is_denied = False
@@ -148,7 +153,6 @@ class _Application:
         own = sorted(tx.services.find("stack", self._stack), key=lambda row: row.spec.name)
         verdict = judge_project(tx, deployment)
         self._problems += verdict.problems
-        self._warnings += verdict.warnings
         self._problems += obstacles.volume_obstacles(
             (row.spec for row in own), specs, self._stack, lambda name: bool(find_volume(tx, name))
         )
@@ -173,7 +177,6 @@ class _Application:
         # Only now, since a route may move from one service of the stack to another.
         for spec, former in self._routed:
             self._attempt("service", spec.name, self._check_routes, spec, former)
-        self._check_leftovers([] if deployment.prunes else others)
         is_new_project = deployment.project and not own
         self._problems += dict.fromkeys(
             find_stranded_volumes(tx, self._stack) if is_new_project else ()
@@ -199,28 +202,15 @@ class _Application:
             self._attempt("service", spec.name, self._update_one_off, service, spec, wanted)
         oneoffs.retry_gated_updates(self._tx, self._stack)
 
-    def _check_leftovers(self, omitted: list[Service]) -> None:
-        """Refuse a rename without --prune, which would give a volume two writers."""
-        tx = self._tx
-        for old in (row for row in omitted if row.spec.task.container.mounts and tx.shows(row)):
-            from manager.control.volumes import judge_leftover  # noqa: PLC0415 -- only then
-
-            for spec in (spec for spec, former in self._routed if former is None):
-                text, is_renamed = judge_leftover(old.spec, spec)
-                if text:
-                    (self._problems if is_renamed else self._warnings).append(text)
-
     def _warn_of_volumes(self, before: list[Service], pruned: list[Service]) -> list[str]:
         tx, former = self._tx, {service.id: service for service in before}
         present = sorted(tx.services.find("stack", self._stack), key=lambda row: row.spec.name)
         if not any(has_volumes(tx, service.spec) for service in (*present, *pruned)):
             return []
-        from manager.control import anonymousvolumes, volumes  # noqa: PLC0415 -- only then
+        from manager.control import volumes  # noqa: PLC0415 -- only then
 
         changed = (row for row in present if volumes.changes_volumes(tx, row, former.get(row.id)))
-        lost = (text for row in pruned for text in volumes.warn_of_anonymous(tx, row, None))
-        left = (text for row in pruned for text in anonymousvolumes.check_left_data(tx, row, None))
-        return [*lost, *left, *volumes.warn_of_splits(tx, changed)]
+        return volumes.warn_of_splits(tx, changed)
 
     def _attempt(self, noun: str, name: str, step: Callable[..., str], *arguments: object) -> None:
         """Run a step for one object, which returns its problem or raises it."""
@@ -307,11 +297,24 @@ class _Application:
             )
         else:
             row = tx.update(with_spec(tx, noun, row, stored))
-            if row.is_unfinished or spec.data != content_of(tx, row.id, row.content):
+            if self._keeps_newer(row, spec.data):
+                self._kept[row.id] = row.content
+                self._warnings.append(
+                    f"{noun} {spec.name} keeps the content that it was given by hand, since its "
+                    f"file is as before; --accept {Harm.REVERT_SECRET} returns to the file's"
+                )
+            elif row.is_unfinished or spec.data != content_of(tx, row.id, row.content):
                 row = set_content(tx, row, spec.data)
                 self._changed_files.append(row)
+            if row.superseded_digest and row.id not in self._kept and not self._deployment.restores:
+                row = tx.update(replace(row, superseded_digest=""))
         self._contents[row.id] = row.content
         return ""
+
+    def _keeps_newer(self, row: File, data: bytes) -> bool:
+        """Tell whether a deployment would only undo a `secret update`, as after a leak."""
+        is_accepted = Harm.REVERT_SECRET in self._deployment.consent.accepted
+        return is_superseded(self._tx, row, data) and not is_accepted
 
     def _release_moving_ports(self, specs: Iterable[ServiceSpec]) -> None:
         """Take ports from services of the stack that give them up to others, whatever the order."""
@@ -350,6 +353,7 @@ class _Application:
         if self._failed and not self._failed.isdisjoint(_references(wanted.spec)):
             return ""
         spec = with_files(tx, merged_spec(wanted, former), self._contents)
+        spec = with_contents(spec, self._kept) if self._kept else spec
         if not self._deployment.restores:
             spec = pinned(tx, spec, former, is_deployment=not wanted.keeps_image)
             self._warnings += source_notes(lambda: tx.nodes, spec, former)
@@ -382,10 +386,8 @@ class _Application:
         tx, is_rollback = self._tx, bool(self._deployment.restores)
         deployed = {wanted.spec.name: wanted.spec for wanted in self._deployment.services}
         spec = anonymousvolumes.name_volumes(tx, spec, deployed)
-        if service is not None:
-            self._warnings += anonymousvolumes.check_left_data(
-                tx, service, spec, is_rollback=is_rollback
-            )
+        if service is not None and not is_rollback:
+            anonymousvolumes.check_switch(tx, service, spec)
         return spec
 
     def _create_service(self, spec: ServiceSpec, wanted: WantedService) -> None:

@@ -15,10 +15,18 @@ from manager.control.admission import (
     knows_stack,
     require_on_stack,
 )
+from manager.control.consequences.change import Change, Pair
+from manager.control.consequences.check import admit_change
 from manager.control.networks import NetworkControl
 from manager.control.stacks.apply import apply_deployment, service_named
 from manager.control.stacks.drift import history_of
-from manager.control.stacks.projects import LEVEL_PROBLEM, describe_project, remove_unused_parts
+from manager.control.stacks.projects import (
+    LEVEL_PROBLEM,
+    describe_project,
+    find_project,
+    list_left_places,
+    remove_unused_parts,
+)
 from manager.control.stacks.request import Deployment, Steps, check_deployment
 from manager.control.stacks.revisions import (
     Origin,
@@ -40,6 +48,7 @@ from proto.errors import InvalidError, NotImplementedYetError, PreconditionError
 from proto.ids import ServiceID
 from proto.levels import COMPOSE_LEVEL, STACK_LEVEL
 from proto.objects import RegistryAuth, ReplicatedVolume, StackRevision
+from proto.services.consequences import Consent, Consequence
 
 if TYPE_CHECKING:
     from manager.trust.review import Review
@@ -58,6 +67,7 @@ class Outcome(NamedTuple):
         services: the names of the deployment's services, in its order.
         followers: the services of other stacks that get new contents of this one's files.
         question: why it needs a confirmation; "" if it needs none.
+        obstacles: in the dry run of a client that asks its user, the harm to be accepted.
     """
 
     revision: int
@@ -70,6 +80,7 @@ class Outcome(NamedTuple):
     followers: tuple[ServiceID, ...] = ()
     warnings: tuple[str, ...] = ()
     question: str = ""
+    obstacles: tuple[Consequence, ...] = ()
 
 
 class Comparison(NamedTuple):
@@ -189,6 +200,7 @@ class StackControl:
         is_dry_run: bool = False,
         review: Review | None = None,
         restores_volumes: bool = False,
+        consent: Consent = Consent(),  # noqa: B008 -- frozen
     ) -> Outcome:
         """Deploy a revision again, as a new one; 0 means the previous one.
 
@@ -199,7 +211,8 @@ class StackControl:
         self._view()
 
         def deployment_in(view: View) -> Deployment:
-            return restoring(view, revision_numbered(view, stack, number), auths)
+            deployment = restoring(view, revision_numbered(view, stack, number), auths)
+            return replace(deployment, consent=consent)
 
         return await self._run(
             stack,
@@ -237,7 +250,16 @@ class StackControl:
             if steps is not None:
                 named = origin._replace(description=steps.admit(target, deployment))
             notes = _restore_volumes(target, deployment) if restores_volumes else []
-            outcome = _deploy(target, view, deployment, checks, named, rng=self._rng, review=review)
+            outcome = _deploy(
+                target,
+                view,
+                deployment,
+                checks,
+                named,
+                rng=self._rng,
+                review=review,
+                is_dry_run=is_dry_run,
+            )
             if restores_volumes:
                 _require_nodes(target, stack)
             if steps is None and action == "stack.deploy" and get_source(view, stack):
@@ -267,12 +289,19 @@ def _deploy(
     *,
     rng: random.Random,
     review: Review | None,
+    is_dry_run: bool,
 ) -> Outcome:
     """Apply and record a deployment in a transaction that begins at `view`."""
     stack = deployment.stack
     tx.allow_parts()
     old = state_of(view, stack)
     applied = apply_deployment(tx, deployment, checks, rng, review)
+    findings, obstacles = admit_change(
+        tx,
+        _describe_change(view, tx, deployment),
+        f"stack {stack}",
+        only_lists=is_dry_run and deployment.consent.asks,
+    )
     new = state_of(tx, stack)
     if new != old:
         record_found(tx, stack, old, view)
@@ -287,8 +316,21 @@ def _deploy(
         *(number, deployment.restores, view, tx.to_view(), old, new),
         services=tuple(wanted.spec.name for wanted in deployment.services),
         followers=tuple(applied.followers),
-        warnings=tuple(dict.fromkeys(applied.warnings)),
+        warnings=tuple(dict.fromkeys([*findings.warnings, *applied.warnings])),
         question=applied.question,
+        obstacles=tuple(obstacles),
+    )
+
+
+def _describe_change(before: View, after: View, deployment: Deployment) -> Change:
+    old, new = (
+        {row.spec.name: row for row in view.services.find("stack", deployment.stack)}
+        for view in (before, after)
+    )
+    pairs = tuple(Pair(old.get(name), new.get(name)) for name in sorted(old | new))
+    left = list_left_places(find_project(before, deployment.stack), deployment)
+    return Change(
+        before, after, pairs, deployment.consent, deployment, bool(deployment.restores), left
     )
 
 

@@ -113,10 +113,9 @@ def _list_binds(view: View, service: Service) -> dict[str, str]:
 def judge_project(view: View, deployment: Deployment) -> Verdict:
     """Compare a deployment's meaning and project with those of its stack."""
     stored, wanted = find_project(view, deployment.stack), deployment.project
-    warnings = tuple(_warn_of_left_data(stored, deployment))
     if wanted is None:
         if stored is None or deployment.restores:
-            return Verdict(None, warnings=warnings)
+            return Verdict(None)
         problem = (
             "it has Compose's meaning, but its files were read with that of docker stack: deploy "
             "it with `swarm up`"
@@ -128,7 +127,7 @@ def judge_project(view: View, deployment: Deployment) -> Verdict:
     problems = list(_find_left_data(view, deployment)) if question else []
     if question and not deployment.is_confirmed:
         problems.append(f"{question}: confirm the change, or choose another name")
-    return Verdict(_merge(stored or StackProject(), wanted), question, tuple(problems), warnings)
+    return Verdict(_merge(stored or StackProject(), wanted), question, tuple(problems))
 
 
 def _merge(stored: StackProject, wanted: StackProject) -> StackProject:
@@ -182,15 +181,16 @@ def _find_left_data(view: View, deployment: Deployment) -> Iterator[str]:
                 )
 
 
-def _warn_of_left_data(stored: StackProject | None, deployment: Deployment) -> Iterator[str]:
+def list_left_places(stored: StackProject | None, deployment: Deployment) -> dict[str, str]:
+    """Return a message for each volume or path of a project that a deployment does not mount."""
     places = _list_places(deployment) if stored else set()
-    for mount in stored.mounts if stored else ():
-        if mount.is_used and mount.place and mount.place not in places:
-            noun = "volume" if mount.kind == VOLUME else "the node's path"
-            yield (
-                f"the data of {mount.source} stays in {noun} {mount.place}, which this deployment "
-                "does not mount"
-            )
+    return {
+        mount.place: f"the data of {mount.source} stays in {noun} {mount.place}, which this "
+        "deployment does not mount"
+        for mount in (stored.mounts if stored else ())
+        if mount.is_used and mount.place and mount.place not in places
+        for noun in ["volume" if mount.kind == VOLUME else "the node's path"]
+    }
 
 
 def find_stranded_volumes(view: View, stack: str) -> Iterator[str]:

@@ -10,10 +10,11 @@ import msgspec
 
 from manager.control.registry_auth import AuthSource
 from manager.store import Transaction
-from proto.deployments.stacks import check_stack_name
+from proto.deployments.stacks import Substitution, check_stack_name
 from proto.errors import DeniedError, InvalidError
 from proto.names import NAMESPACE_LABEL
 from proto.objects import FileSpec, NetworkSpec, RegistryAuth, ServiceSpec, StackProject
+from proto.services.consequences import Consent
 from proto.text import printable
 
 PROBLEMS_SHOWN_MAX = 50
@@ -51,6 +52,7 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
         project: None if the files were read with the meaning of `docker stack`.
         is_confirmed: whether it may change a stack of the other meaning, or of another project.
         replaced_binds: the paths of nodes that such a change may give up.
+        substitutions: the variables that do not get their stored or last values.
     """
 
     stack: str
@@ -69,6 +71,8 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
     project: StackProject | None = None
     is_confirmed: bool = False
     replaced_binds: tuple[str, ...] = ()
+    consent: Consent = Consent()
+    substitutions: Mapping[str, Substitution] = {}
 
 
 class Steps(Protocol):

@@ -27,7 +27,7 @@ from manager.store.revisions import revisions_of
 from proto.deployments.stacks import REVISIONS_KEPT
 from proto.errors import PreconditionError
 from proto.ids import ConfigID, SecretID
-from proto.levels import GIT_LEVEL
+from proto.levels import CONSEQUENCES_LEVEL, GIT_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Config,
@@ -87,17 +87,28 @@ def record(
         return 0
     variables = deployment.variables if tx.feature_level >= GIT_LEVEL else ()
     project = deployment.project
+    substitutions = deployment.substitutions if tx.feature_level >= CONSEQUENCES_LEVEL else {}
     is_same = newest is not None and (newest.project is None) == (project is None)
     is_same = is_same and not any(changes_between(before, after))
     if newest and is_same and decode_state(newest.data).compose_files == state.compose_files:
         if tx.change_count:  # A job runs again, and must not once more if the request is retried.
             newest = replace(newest, request_id=origin.request_id)
-        tx.update(replace(newest, variables=variables, project=project))
+        tx.update(
+            replace(newest, variables=variables, project=project, substitutions=substitutions)
+        )
         return newest.number
     description = f"rollback to {deployment.restores}" if deployment.restores else ""
     description = description or origin.description
     return _add(
-        tx, stack, state, before, description, origin=origin, variables=variables, project=project
+        tx,
+        stack,
+        state,
+        before,
+        description,
+        origin=origin,
+        variables=variables,
+        project=project,
+        substitutions=substitutions,
     )
 
 
@@ -111,6 +122,7 @@ def _add(
     origin: Origin,
     variables: tuple[str, ...] = (),
     project: StackProject | None = None,
+    substitutions: Mapping[str, str] = {},
 ) -> int:
     revisions = revisions_of(tx, stack)
     number = revisions[0].number + 1 if revisions else 1
@@ -129,6 +141,7 @@ def _add(
             images=state.images(),
             variables=variables,
             project=project,
+            substitutions=substitutions,
         )
     )
     return number

@@ -28,6 +28,7 @@ from proto.access.collections import ROOT, parse_collection
 from proto.deployments.gitwire import VariablesChange
 from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError
 from proto.objects import StackVariables, variables_id
+from proto.services.consequences import Consent
 from proto.text import printable
 
 VARIABLES_MAX = 500
@@ -93,6 +94,7 @@ def change_variables(
     *,
     for_previews: bool = False,
     is_repeat: bool = False,
+    consent: Consent = Consent(),  # noqa: B008 -- frozen
 ) -> None:
     """Set and remove variables. They decide what runs, so that takes all of the stack's rights.
 
@@ -113,11 +115,25 @@ def change_variables(
         if name not in row.values and name not in row.secrets:
             _check_name(name)
             raise NotFoundError("variable", name, f"stack {stack} has no variable {name}")
+    if not for_previews:
+        _refuse_new_passwords(tx, stack, change, consent)
     note_use(tx, collection)
     tx.allow_parts()
     store_variables(tx, _apply(row, change))
     for preview in list_previews(tx, stack) if for_previews else ():
         store_variables(tx, _apply(get_variables(tx, preview.collection, preview.id), change))
+
+
+def _refuse_new_passwords(
+    view: View, stack: str, change: VariablesChange, consent: Consent
+) -> None:
+    """Nobody can read a secret variable, so its value could not be set again afterwards."""
+    if secrets := {variable.name: variable.value for variable in change.set if variable.secret}:
+        from manager.control.consequences import check, passwords  # noqa: PLC0415 -- only then
+
+        found = passwords.find_replaced_secrets(view, stack, secrets)
+        if obstacles := [row for row in found if check.is_obstacle(view, consent, row)]:
+            raise check.describe_refusal(f"stack {stack}", obstacles)
 
 
 def _check_name(name: str) -> None:

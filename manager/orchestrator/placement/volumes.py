@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from math import inf
 
 from msgspec.structs import replace
 
@@ -14,15 +15,15 @@ from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import is_wanted, slot_of
 from manager.orchestrator.waits.dependencies import HEARD_SECONDS
 from manager.store import View
-from manager.store.replicated import find_volume, list_local_names, list_mounted
+from manager.store.replicated import find_volume, list_local_names, list_migrations, list_mounted
 from manager.store.volumes import rows
 from manager.store.volumes.legacy import forget_homes
 from manager.store.volumes.resolve import ServiceVolumes
 from manager.store.volumes.sharing import list_linked, list_nodes
 from proto.ids import NodeID
 from proto.levels import MISSING_LEVEL
-from proto.objects import Resources, Service, StopReason, Task, VolumeContent
-from proto.services.waits import Blocks
+from proto.objects import Resources, Service, StopReason, Task, VolumeContent, WaitKind
+from proto.services.waits import Blocks, await_volume, make_wait
 from proto.states import TaskState
 from scheduler import Refusal, TaskGroup, Usage, confirm, eligible, volumes_on_nodes
 from scheduler.filters import is_only_kept
@@ -40,6 +41,9 @@ def read_volumes(draft: Draft, view: View) -> None:
     assert service is not None
     volumes = draft.volumes = ServiceVolumes(view, service)
     _replace_misplaced(draft, view)
+
+    if service.homing is not None and service.homing.moves_along:
+        _await_move(draft, volumes)
     names = list_local_names(view, service.spec.task)
     if all(names <= volumes_on_nodes(spec.task) for spec in draft.state.specs.values()):
         return
@@ -59,6 +63,18 @@ def _replace_misplaced(draft: Draft, view: View) -> None:
         if any(not row.version or row.content is VolumeContent.MISSING for row in local):
             draft.open(slot_of(task))
             draft.recreate(task, StopReason.VOLUME_GONE)
+
+
+def _await_move(draft: Draft, volumes: ServiceVolumes) -> None:
+    """Hold an update until its volumes have followed it. A copy may take any time."""
+    from manager.store.volumes.following import list_due  # noqa: PLC0415 -- only then
+
+    for cargo in list_due(volumes)[:1]:
+        name = cargo.volumes[0].name
+        wait = make_wait(WaitKind.VOLUME_MOVE, Blocks.UPDATE, await_volume(name))
+        is_moving = any(name in operation.names for operation in list_migrations(volumes.view))
+        draft.waits.update = draft.waits.update or (replace(wait, since=inf) if is_moving else wait)
+        draft.wake(draft.now + HEARD_SECONDS)
 
 
 def locate_tasks(draft: Draft, view: View) -> None:

@@ -11,8 +11,8 @@ from manager.store.volumes import rows
 from proto.access.collections import is_within_any
 from proto.aliases import module_getattr
 from proto.objects import RetiringService, Service, ServiceSpec, ownership_of
-from proto.services.choices import VOLUME_WRITERS
 from proto.states import TaskState
+from proto.volumes.databases import has_single_writer
 
 
 def list_removed_holders(view: View, service: Service) -> Iterator[str]:
@@ -80,8 +80,8 @@ def _list_shared(view: View, service: Service, since: float) -> set[str]:
         if task.status.running_at
         and (task.status.state is TaskState.RUNNING or task.status.timestamp > since)
     }
-    mounts = (mount for spec in specs.values() if spec for mount in spec.task.container.mounts)
-    return {mount.source for mount in mounts if VOLUME_WRITERS.of(mount.volume_labels) != "one"}
+    containers = (spec.task.container for spec in specs.values() if spec)
+    return {m.source for c in containers for m in c.mounts if not has_single_writer(c, m)}
 
 
 if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.

@@ -198,11 +198,12 @@ async def test_a_constraint_that_leaves_data_says_so(world):
     spec = spec_of(mounts=DATA, task={"placement": Placement(constraints=("node.id==w2",))})
     services = world.as_("alice").services
     (warning,) = await services.update("web", service.version, spec)
+    assert "alice lacks the permission volume.migrate" in warning
     assert "exclude node w1, where the data of volume data stays" in warning
     await world.roll_back("alice")
     await services.remove("web")
     result = await services.submit(Creation(spec))
-    assert result.warnings == services.warn_of_creation(result.id) == [warning]
+    assert result.warnings == [warning]
 
 
 async def test_a_move_names_the_volume_that_stays(world):

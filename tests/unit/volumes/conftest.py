@@ -20,6 +20,7 @@ from manager.store.replicated import find_pin, is_up
 from manager.store.volumes.reports import store_report
 from manager.store.volumes.rows import get_volume
 from manager.store.volumes.usage import describe_use
+from proto.levels import REPLICATION_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import Mount, NodeStatus, Placement, ReplicatedMode, TaskStatus, VolumeContent
 from proto.sessions.assignments import StatusUpdate
@@ -67,6 +68,17 @@ class VolumeWorld(World):
         outcome = await control.stacks.deploy(wanted, Origin())
         await self.settle()
         return "\n".join(outcome.warnings)
+
+    async def leave(self, *specs):
+        """Deploy while the nodes are too old to move volumes, so that constraints leave them."""
+        descriptions = {node.id: node.description for node in self.view.nodes}
+        for name, description in descriptions.items():
+            engine = replace(description.engine, feature_level=REPLICATION_LEVEL - 1)
+            await self.change_node(name, description=replace(description, engine=engine))
+        said = await self.deploy(*specs)
+        for name, description in descriptions.items():
+            await self.change_node(name, description=description)
+        return said
 
     async def remove_stack(self):
         """Remove all services."""

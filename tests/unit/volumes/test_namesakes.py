@@ -57,7 +57,7 @@ async def leave_namesake(world):
     await back_up(world, "m1")
     between = world.view
     for node in ("w1", ""):
-        await world.deploy(service("db", "rows", on=node))
+        await world.leave(service("db", "rows", on=node))
     for node in ("w1", "m1"):
         await back_up(world, node)
     return between
@@ -101,7 +101,7 @@ async def test_service_waits_until_all_its_volumes_are_restored(world):
 async def test_restore_after_node_rm_goes_to_the_service(world):
     """Elsewhere it would succeed, and leave the service on its empty volume."""
     for node in ("w2", ""):
-        await world.deploy(service("db", "rows", on=node))
+        await world.leave(service("db", "rows", on=node))
     await back_up(world, "w2")
     await world.control.nodes.remove("w2", force=True)
     await world.settle()

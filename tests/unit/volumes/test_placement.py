@@ -77,7 +77,7 @@ async def test_constraint_and_stay_false_start_empty(world):
 async def test_node_rm_does_not_lead_back_to_an_outdated_volume(world):
     """Neither does a further replica go there."""
     for node in ("m1", "w1", ""):
-        await world.deploy(service("db", "rows", on=node))
+        await world.leave(service("db", "rows", on=node))
     assert world.read_use("m1", "rows") == ("left behind", "db")
     await world.control.nodes.remove("w1", force=True)
     await world.settle()
@@ -89,7 +89,7 @@ async def test_node_rm_does_not_lead_back_to_an_outdated_volume(world):
 async def test_constraint_to_an_outdated_volume_says_so(world):
     """It is the documented way back."""
     for node in ("m1", "w1"):
-        await world.deploy(service("db", "rows", on=node))
+        await world.leave(service("db", "rows", on=node))
     assert "has older data on node m1" in await world.deploy(service("db", "rows", on="m1"))
     assert world.locate("db") == ["m1"]
 
@@ -203,7 +203,7 @@ async def test_constraint_against_either_node_of_a_waiting_service_warns(world, 
     await world.fill("w1", "rows")
     await world.fill("w2", "wal")
     await world.deploy(service("db", "rows", "wal"))
-    said = await world.deploy(service("db", "rows", "wal", on=f"!{node}"))
+    said = await world.leave(service("db", "rows", "wal", on=f"!{node}"))
     assert f"the new constraints exclude node {node}" in said
 
 

@@ -1,6 +1,7 @@
 // Requests to the public API of the manager that served the page.
 
 import { signal } from "@preact/signals";
+import type { Consequence } from "@/api/wire";
 
 export type Query = Record<string, string | number | boolean | object | undefined>;
 
@@ -18,6 +19,7 @@ export class ApiError extends Error {
   constructor(
     readonly status: number,
     message: string,
+    readonly consequences: readonly Consequence[] = [],
   ) {
     super(message);
   }
@@ -71,14 +73,15 @@ export async function request(method: string, path: string, options: Options = {
     throw signal?.aborted ? error : new ApiError(0, "The manager cannot be reached.");
   }
   if (response.status === 401) rejections.value++;
-  if (response.status >= 400) throw new ApiError(response.status, await errorText(response));
+  if (response.status >= 400) throw await readError(response);
   return response;
 }
 
-async function errorText(response: Response): Promise<string> {
+async function readError(response: Response): Promise<ApiError> {
   const isJson = response.headers.get("Content-Type")?.includes("json");
-  const text = isJson ? (await response.json()).message : await response.text();
-  return text || `The request failed with status ${response.status}.`;
+  const body = isJson ? await response.json() : { message: await response.text() };
+  const text = body.message || `The request failed with status ${response.status}.`;
+  return new ApiError(response.status, text, body.Consequences);
 }
 
 async function json<T>(method: string, path: string, options: Options): Promise<T> {

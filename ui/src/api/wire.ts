@@ -286,6 +286,12 @@ export interface ConfigReference {
   File?: FileTarget;
 }
 
+export interface Consequence {
+  Harm: string;
+  Message: string;
+  IsQuestion: boolean;
+}
+
 export interface Container {
   Collection?: string;
   Id: string;
@@ -454,6 +460,7 @@ export interface Deployment {
   SecretVariables: Record<string, string>;
   Commit: CommitResult | null;
   Project: Project | null;
+  Substitutions: Record<string, "shell" | "dotenv" | "secret" | "empty" | "default">;
 }
 
 export interface DeploymentMark {
@@ -868,6 +875,7 @@ export interface Plan {
   Services: Deployed[];
   Warnings: string[];
   Question: string;
+  Consequences: Consequence[];
 }
 
 export interface Platform {
@@ -1512,6 +1520,7 @@ export interface Variables {
   Collection: string;
   Variables: Variable[];
   LastUsed: string[];
+  RefusesHarm: boolean;
 }
 
 export interface Volume {

@@ -2,6 +2,9 @@
 
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
+import { ApiError } from "@/api/client";
+import { withAccepted } from "@/api/consent";
+import type { Consequence } from "@/api/wire";
 import { grouped, messageOf } from "@/lib/format";
 import { reportChange } from "@/live/changes";
 import { Button } from "./Button";
@@ -48,7 +51,12 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
     error?: string;
     result?: ComponentChildren;
   }>({});
-  const set = (name: K, value: string) => setValues((old) => ({ ...old, [name]: value }));
+  // What the manager has found about these values. Submitting them again accepts it.
+  const [harms, setHarms] = useState<readonly Consequence[]>([]);
+  const set = (name: K, value: string) => {
+    setHarms([]);
+    setValues((old) => ({ ...old, [name]: value }));
+  };
   const isOpen = useRef(true);
   useEffect(
     () => () => {
@@ -63,12 +71,16 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
     setState({ isBusy: true });
     try {
       const number = opened;
-      const result = await action.run(values);
+      const result = await withAccepted(harms, () => action.run(values));
       if (typeof result === "string") toast(result);
       if (result && typeof result === "object") setState({ result });
       else if (isOpen.current && number === opened) closeDialog();
     } catch (error) {
-      if (isOpen.current) setState({ error: messageOf(error) });
+      const found = error instanceof ApiError ? error.consequences : [];
+      if (isOpen.current && found.length) {
+        setHarms([...harms, ...found]);
+        setState({});
+      } else if (isOpen.current) setState({ error: messageOf(error) });
       else toast(`${action.title}: ${messageOf(error)}`, "bad");
     }
     reportChange();
@@ -105,12 +117,20 @@ function ActionDialog<K extends string>({ action }: { action: Action<K> }) {
             <span class="caption">On the command line</span>
             <Command text={action.command(values)} />
           </div>
+          {harms.length > 0 && (
+            <Failure key={harms.length} text={harms.map(({ Message }) => Message).join("\n")} />
+          )}
           {state.error && <Failure text={state.error} />}
         </div>
         <footer>
           <Button onClick={closeDialog}>Cancel</Button>
-          <Button submit kind={action.danger ? "danger" : "primary"} busy={state.isBusy}>
+          <Button
+            submit
+            kind={action.danger || harms.length ? "danger" : "primary"}
+            busy={state.isBusy}
+          >
             {typeof action.verb === "string" ? action.verb : action.verb(values)}
+            {harms.length > 0 && " anyway"}
           </Button>
         </footer>
       </form>

@@ -1,6 +1,7 @@
 // Checks a new application, and opens the dialog that creates it.
 
 import { get, isAbsence, post } from "@/api/client";
+import { consent } from "@/api/consent";
 import type { Problem, Review, Variable } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Facts } from "@/components/Card";
@@ -152,7 +153,10 @@ async function prepareCompose(
     compose,
     warnings: found.Warnings,
     command: deployCommand(draft),
-    send: () => post(path`/stacks/v1/${name}/deploy`, found.Deployment, { query: { collection } }),
+    send: () =>
+      post(path`/stacks/v1/${name}/deploy`, found.Deployment, {
+        query: { collection, ...consent() },
+      }),
   };
 }
 

@@ -1,4 +1,5 @@
 import { del, get, post, type Query } from "@/api/client";
+import { consent } from "@/api/consent";
 import type { Service, ServiceRow, ServiceSpec, UpdateResult } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Diff } from "@/components/Diff";
@@ -22,7 +23,7 @@ export async function update(
 ) {
   const { Spec, Version } = await get<Service>(path`/services/${row.ID}`);
   const { Warnings } = await post<UpdateResult>(path`/services/${row.ID}/update`, change(Spec), {
-    query: { version: Version.Index, ...query },
+    query: { version: Version.Index, ...consent(), ...query },
   });
   for (const warning of Warnings ?? []) toast(warning, "warn");
 }

@@ -1,8 +1,9 @@
 import { ListChecks } from "lucide-preact";
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { ApiError, get, post } from "@/api/client";
+import { consent } from "@/api/consent";
 import { useResource } from "@/api/resource";
-import type { Converted, Plan, Revision, RevisionDetails } from "@/api/wire";
+import type { Consequence, Converted, Plan, Revision, RevisionDetails } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Button } from "@/components/Button";
 import { Facts } from "@/components/Card";
@@ -166,9 +167,9 @@ export async function newestRevision(name: string): Promise<Revision | undefined
 async function showPlan(draft: Draft, base: number, found: Converted, onDeployed: () => void) {
   const { name, collection } = draft;
   const scope = { stack: name, collection };
-  const send = (dryRun: boolean) =>
+  const send = (dryRun: boolean, shown?: Consequence[]) =>
     post<Plan>(path`/stacks/v1/${name}/deploy`, found.Deployment, {
-      query: { dryRun, collection },
+      query: { dryRun, collection, ...consent(shown) },
     });
   const plan = await send(true);
   const others = othersWork(name, base, await newestRevision(name));
@@ -176,9 +177,10 @@ async function showPlan(draft: Draft, base: number, found: Converted, onDeployed
   const mounts = describeMounts(found);
   openAction({
     title: `Deploy ${name}`,
-    verb: "Deploy",
+    verb: plan.Consequences?.length ? "Deploy anyway" : "Deploy",
     wide: true,
-    danger: plan.Changes.some((change) => change.Action === "remove"),
+    danger:
+      !!plan.Consequences?.length || plan.Changes.some((change) => change.Action === "remove"),
     description: "These changes are applied together, or not at all.",
     preview: () => (
       <>
@@ -192,7 +194,7 @@ async function showPlan(draft: Draft, base: number, found: Converted, onDeployed
       if (JSON.stringify((await send(true)).Changes) !== JSON.stringify(plan.Changes))
         throw new Error("The stack has changed since this plan. Close it, and review the new one.");
       await saveVariables(scope, found.Variables);
-      const { Revision } = await send(false);
+      const { Revision } = await send(false, plan.Consequences);
       onDeployed();
       navigate(href`/stacks/${name}`);
       return `Deployed revision ${Revision} of ${name}.`;

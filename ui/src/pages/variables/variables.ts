@@ -1,6 +1,7 @@
 // The variables that the cluster keeps with a stack.
 
 import { get, post } from "@/api/client";
+import { consent } from "@/api/consent";
 import { useResource } from "@/api/resource";
 import type { Variable, Variables } from "@/api/wire";
 import { path } from "@/router/match";
@@ -34,7 +35,11 @@ export async function saveVariables(
 ): Promise<void> {
   const { stack, collection, previews } = scope;
   if (set.length || remove.length)
-    await post(pathOf(stack), { Set: set, Remove: remove }, { query: { collection, previews } });
+    await post(
+      pathOf(stack),
+      { Set: set, Remove: remove },
+      { query: { collection, previews, ...consent() } },
+    );
 }
 
 /** Has the manager read the lines of a .env file, so that they mean the same everywhere. */

@@ -1,0 +1,129 @@
+"""Finds changes after which two tasks write to the files of one database. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from manager.control.consequences.change import Change
+from manager.control.volumes import judge_leftover
+from manager.proxy.overlap import starts_first
+from manager.store import View
+from manager.store.replicated import find_mounted, list_users
+from manager.store.volumes import rows
+from proto.objects import (
+    Mount,
+    ReplicatedMode,
+    ReplicatedVolume,
+    Service,
+    ServiceSpec,
+    is_job,
+    ownership_of,
+)
+from proto.services.choices import STOPPED, VOLUME_WRITERS
+from proto.services.consequences import Consequence, Grade, Harm
+from proto.volumes.databases import has_single_writer, is_database_mount, name_program
+from scheduler import suits
+
+
+def find_second_writers(change: Change) -> Iterator[Consequence]:
+    """Yield each new way in which a second task comes to write beside the first."""
+    grade = Grade.QUESTION if change.consent.is_dockers else Grade.REFUSAL
+    renamed = set[str]()
+    for name, text, is_renamed in _list_leftovers(change):
+        renamed.add(name)
+        own = Grade.PROHIBITION if is_renamed else Grade.NOTICE
+        yield Consequence(Harm.TWO_WRITERS, own, text, name)
+    for old, new in change.list_changed():
+        name = new.spec.name
+        had = dict(_list_writers(change.before, old)) if old else {}
+        for key, text in _list_writers(change.after, new) if name not in renamed else ():
+            if key not in had:
+                yield Consequence(Harm.TWO_WRITERS, grade, f"service {name}: {text}", name)
+        for source in sorted(
+            _list_overlapped(new.spec) - _list_overlapped(old.spec if old else None)
+        ):
+            text = (
+                f"service {name}: a start-first update runs two tasks on volume {source} at once; "
+                f"say whether that is safe with its label {VOLUME_WRITERS.label}=many or one"
+            )
+            if not change.after.table(ReplicatedVolume).count("name", source):
+                yield Consequence(Harm.TWO_WRITERS, Grade.NOTICE, text, name)
+
+
+def _list_leftovers(change: Change) -> Iterator[tuple[str, str, bool]]:
+    """Yield the new services that write beside one which the file no longer has."""
+    if change.deployment is None:
+        return
+    wanted = {row.spec.name.lower() for row in change.deployment.services}
+    omitted = [row for row in change.list_remaining() if row.spec.name.lower() not in wanted]
+    for row in (row for row in omitted if row.spec.task.container.mounts):
+        for old, new in change.list_changed() if change.after.shows(row) else ():
+            text, is_renamed = judge_leftover(row.spec, new.spec) if old is None else ("", False)
+            if text:
+                yield new.spec.name, text, is_renamed
+
+
+def _list_databases(view: View, spec: ServiceSpec) -> list[Mount]:
+    """Return the mounts that all tasks on a node share. A replicated volume has its own rules."""
+    container = spec.task.container
+    if is_job(spec.mode):
+        return []
+    return [
+        mount
+        for mount in container.mounts
+        if is_database_mount(container, mount) and has_single_writer(container, mount)
+        if not rows.is_template(mount.source) and not find_mounted(view, mount)
+    ]
+
+
+def _list_writers(view: View, service: Service) -> Iterator[tuple[tuple[str, str], str]]:
+    """Yield a volume with the name of a second writer, and a message about them."""
+    spec = service.spec
+    # A service that starts again has the replicas that it had.
+    replicas = spec.mode.replicas if isinstance(spec.mode, ReplicatedMode) else 1
+    for mount in _list_databases(view, spec):
+        if (
+            replicas or STOPPED.of(spec.labels)
+        ) > 1 and spec.task.placement.max_replicas_per_node != 1:
+            text = (
+                f"its replicas on one node would all write to the database in {mount.source}, and "
+                "those on others would each have their own: run one replica, or give each its "
+                "own volume with {{.Task.Slot}} in the name"
+            )
+            yield (mount.source, spec.name), text
+        for other in list_users(view, mount.source) if mount.type == "volume" else ():
+            if (
+                other.id != service.id
+                and view.shows(other)
+                and _is_twin(view, service, other, mount)
+            ):
+                text = f"service {other.spec.name} runs the same database on volume {mount.source}"
+                yield (mount.source, other.spec.name), f"{text}: give each its own volume"
+
+
+def _is_twin(view: View, service: Service, other: Service, mount: Mount) -> bool:
+    """Tell a second server from a sidecar, and from a server that is pinned to another node."""
+    first, second = service.spec.task, other.spec.task
+    is_alike = all(
+        read(first.container) == read(second.container)
+        for read in (name_program, lambda c: c.command, lambda c: c.args)
+    )
+    return (
+        is_alike
+        and not (service.is_one_off or other.is_one_off)
+        and ReplicatedMode(replicas=0) not in {service.spec.mode, other.spec.mode}
+        and ownership_of(first).collection == ownership_of(second).collection
+        and any(found.source == mount.source for found in _list_databases(view, other.spec))
+        and any(suits(first, node) and suits(second, node) for node in view.nodes)
+    )
+
+
+def _list_overlapped(spec: ServiceSpec | None) -> set[str]:
+    """Return the volumes without a label that the two tasks of a start-first update share."""
+    if spec is None or not starts_first(spec, spec.update):
+        return set()
+    container = spec.task.container
+    written = [m for m in container.mounts if m.type == "volume" and m.source and not m.read_only]
+    if any(has_single_writer(container, mount) for mount in written):
+        return set()  # The old task stops first.
+    return {mount.source for mount in written if VOLUME_WRITERS.label not in mount.volume_labels}

@@ -1,0 +1,81 @@
+"""The options that keep clients from a route, and the ports that lead around them. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from proto.objects import Service, ServiceSpec
+from proto.routing.routes import Route, option_words, parse_routes, read_routes, split_routes
+from proto.services.choices import PUBLISH_ADDRESS
+from proto.volumes.databases import DATABASE_PORTS
+
+LOGIN, ADDRESS = "requires a login (auth, forward-auth)", "checks the client's address (allow)"
+_OPTIONS = {"auth": LOGIN, "forward-auth": LOGIN, "allow": ADDRESS}
+
+
+def list_protections(route: Route) -> set[str]:
+    """Return which of `LOGIN` and `ADDRESS` a route has."""
+    options = route.options
+    present = {LOGIN: options.auth or options.forward_auth, ADDRESS: options.allowed}
+    return {text for text, value in present.items() if value}
+
+
+def keep_protections(labels: Mapping[str, str], added: Iterable[str]) -> dict[str, list[str]]:
+    """Return, for the text of each added route, the options to keep of the one that it replaces.
+
+    Raises:
+        InvalidError: an added route is invalid.
+    """
+    present = {route.name: route for route in read_routes(labels)[0]}
+    kept = {}
+    for text in (text for given in added for text in split_routes(given)):
+        (route,) = parse_routes(text)
+        old = present.get(route.name, route)
+        lost = list_protections(old) - list_protections(route)
+        kept[text] = [w for w in option_words(old) if _OPTIONS.get(w.partition("=")[0]) in lost]
+    return kept
+
+
+def list_exposed(service: Service) -> dict[int, str]:
+    """Return what a service publishes on all addresses and should not, by the container's port."""
+    spec = service.spec
+    if not service.endpoint.ports or PUBLISH_ADDRESS.of(spec.labels):
+        return {}
+    guarded = {r.port: r.name for r in read_routes(spec.labels)[0] if list_protections(r)}
+    found = {}
+    for port in (port for port in service.endpoint.ports if port.protocol == "tcp"):
+        number, target = port.published_port or port.target_port, port.target_port
+        if target in guarded:
+            found[target] = f"port {number} answers without the checks of route {guarded[target]}"
+        elif target in DATABASE_PORTS:
+            found[target] = f"port {number} opens {DATABASE_PORTS[target]} to everybody"
+    return found
+
+
+def list_opened(
+    before: Iterable[ServiceSpec], after: Iterable[ServiceSpec]
+) -> Iterator[tuple[str, str]]:
+    """Yield each service that gets the requests of a protected route unchecked, with a message.
+
+    A route may go to another service, or be removed so that one with a shorter path takes over.
+    """
+    protected = {
+        route.name: (spec.name, route)
+        for spec in before
+        for route in read_routes(spec.labels)[0]
+        if list_protections(route)
+    }
+    served: dict[str, list[tuple[str, Route]]] = {}
+    for spec in after if protected else ():
+        for route in read_routes(spec.labels)[0]:
+            served.setdefault(route.name, []).append((spec.name, route))
+    for owner, old in protected.values():
+        name = old.name
+        while name and name not in served:
+            name = name.rpartition("/")[0]
+        for service, new in served.get(name, ()):
+            is_same = name == old.name
+            lost = list_protections(old) - list_protections(new)
+            for text in sorted(lost) if is_same or service == owner else ():
+                why = "repeat the option to keep it" if is_same else f"route {name} takes its place"
+                yield service, f"route {old.name} no longer {text}: {why}"

@@ -1,0 +1,469 @@
+"""The check of consequences: what is refused, asked, or done right instead."""
+
+import pytest
+from msgspec.structs import replace
+
+from manager.control.stacks.request import Deployment, WantedService
+from manager.control.stacks.revisions import Origin
+from manager.control.stacks.variables import change_variables
+from manager.control.submission import Rollback, Update
+from manager.doctor.consequences import check_exposure
+from manager.replication.checks import end_check
+from manager.replication.following import move_along
+from manager.replication.local import end_migration
+from manager.store.replicated import list_migrations
+from proto.containers.variables import VARIABLES_LABEL, SecretVariables, format_variables
+from proto.deployments.gitwire import VariablesChange, WireVariable
+from proto.deployments.stacks import Substitution
+from proto.errors import ConsequencesError, InvalidError, PreconditionError
+from proto.names import NAMESPACE_LABEL
+from proto.objects import (
+    EndpointSpec,
+    FileSpec,
+    FileTarget,
+    Mount,
+    NodeState,
+    PortConfig,
+    PortMode,
+    SecretReference,
+    StackProject,
+    UpdateConfig,
+    UpdateState,
+    VolumeContent,
+    VolumeOperation,
+    contents_of,
+)
+from proto.routing.protections import keep_protections
+from proto.services.consequences import Consent, Harm
+from proto.states import TaskState
+from tests.unit.access.conftest import SHOP, with_container
+from tests.unit.volumes.conftest import VolumeWorld, service
+
+PGDATA = "/var/lib/postgresql/data"
+ASKING, DOCKER = Consent(asks=True), Consent(is_dockers=True)
+OWN = {NAMESPACE_LABEL: "shop"}
+
+
+async def set_refusals(world, is_on):
+    """Change the cluster's setting."""
+    cluster = world.view.cluster
+    spec = replace(cluster.spec, refuses_harm=is_on)
+    await world.store.update(lambda tx: tx.update(replace(cluster, spec=spec)))
+
+
+@pytest.fixture
+async def world():
+    """A new cluster, which refuses harm."""
+    world = await VolumeWorld().start()
+    await set_refusals(world, True)
+    return world
+
+
+def accepting(*harms):
+    """Return the consent of --accept."""
+    return Consent(frozenset(harms))
+
+
+def labelled(spec, **labels):
+    """Return a spec with further labels, whose names follow `swarm.`."""
+    return replace(spec, labels={**spec.labels, **{f"swarm.{k}": v for k, v in labels.items()}})
+
+
+def database(name="db", source="rows", replicas=1, **container):
+    """Return the spec of PostgreSQL."""
+    mounts = (Mount(source=source, target=PGDATA),)
+    return with_container(image="postgres:17", mounts=mounts, **container)(
+        service(name, replicas=replicas)
+    )
+
+
+async def deploy(world, *specs, is_dry_run=False, **fields):
+    """Deploy the stack, and return the outcome."""
+    world.now += 10
+    services = tuple(map(WantedService, specs))
+    wanted = Deployment(stack="shop", services=services, **{"prunes": True, **fields})
+    outcome = await world.control.stacks.deploy(wanted, Origin(), is_dry_run=is_dry_run)
+    await world.settle()
+    return outcome
+
+
+async def update(world, spec, consent=None):
+    """Update one service, and return the warnings."""
+    change = Update(spec.name, world.service(spec.name).version, spec)
+    result = await world.control.services.submit(change, consent=consent)
+    await world.settle()
+    return "\n".join(result.warnings)
+
+
+async def refused(change):
+    """Return the harms for which a change is refused, and the message."""
+    with pytest.raises(ConsequencesError) as caught:
+        await change
+    return {found.harm for found in caught.value.consequences}, caught.value.message
+
+
+async def start_on_w1(world, *specs, **options):
+    """Run services on w1, with data in the volume rows."""
+    await world.deploy(*(specs or [service("db", "rows", on="w1")]), **options)
+    await world.fill("w1", "rows", collection=SHOP if options else "/")
+
+
+async def follow(world, error=""):
+    """Do what the controllers and nodes do for a move; return how many there were."""
+    await world.store.update(lambda tx: move_along(tx, world.service("db").id))
+    operations = list(list_migrations(world.view))
+    for operation in operations:
+        await world.store.update(lambda tx, key=operation.id: end_check(tx, key, "", None))
+        await world.settle()
+        assert not any(t.status.state is TaskState.RUNNING for t in world.view.tasks)
+        await world.store.update(lambda tx, key=operation.id: end_migration(tx, key, error))
+        row = world.view.table(VolumeOperation).get(operation.id)
+        await world.store.update(lambda tx, row=row: tx.update(replace(row, is_tidy=True)))
+        if not error:
+            await world.fill(operation.source, "rows", VolumeContent.MISSING)
+    await world.store.update(lambda tx: move_along(tx, world.service("db").id))
+    await world.settle()
+    return len(operations)
+
+
+def find_running(world, name="db"):
+    """Return the nodes on which a service runs."""
+    return [t.node_id for t in world.list_tasks(name) if t.status.state is TaskState.RUNNING]
+
+
+@pytest.mark.parametrize("refuses", [True, False])
+async def test_volume_moves_along_with_a_constraint(world, refuses):
+    """The old task serves until the copy begins, and no task starts empty."""
+    await set_refusals(world, refuses)
+    await start_on_w1(world)
+    said = await world.deploy(service("db", "rows", on="w2"))
+    assert (
+        said
+        == "service db: volume rows moves along from node w1 to w2; its tasks stop for the copy"
+    )
+    assert find_running(world) == ["w1"]
+    assert await follow(world) == 1
+    assert find_running(world) == ["w2"]
+    assert world.read_use("w2", "rows") == ("in use", "db")
+    assert world.service("db").update_status.state is UpdateState.COMPLETED
+
+
+async def test_failed_move_rolls_the_update_back(world):
+    """The service runs on its data again."""
+    await start_on_w1(world)
+    await world.deploy(service("db", "rows", on="w2"))
+    assert await follow(world, "node w2: no space left") == 1
+    assert find_running(world) == ["w1"]
+    assert (
+        "could not be moved: node w2: no space left"
+        in world.service("db").update_status.rollback_cause
+    )
+    assert await follow(world) == 0
+
+
+async def test_automatic_rollback_takes_the_volume_back(world):
+    """The former constraint is new to the volume's present node."""
+    await start_on_w1(world)
+    world.rejecting = {"w2"}
+    moved = replace(service("db", "rows", on="w2"), update=UpdateConfig(failure_action="rollback"))
+    await world.deploy(moved)
+    await follow(world)
+    assert world.service("db").update_status.state.is_rollback
+    assert find_running(world) == []
+    await follow(world)
+    assert find_running(world) == ["w1"]
+    assert world.read_use("w1", "rows") == ("in use", "db")
+
+
+async def test_volume_of_a_stopped_or_removed_service_moves_along(world):
+    """Neither has a task that would say where its data is."""
+    await start_on_w1(world)
+    await world.deploy(service("db", "rows", on="w1", replicas=0))
+    assert "moves along" in await world.deploy(service("db", "rows", on="w2", replicas=0))
+    await follow(world)
+    await world.remove_stack()
+    assert "moves along from node w2 to m1" in await world.deploy(service("db", "rows", on="m1"))
+    assert find_running(world) == []
+    await follow(world)
+    assert find_running(world) == ["m1"]
+
+
+async def test_constraint_needs_no_move_for_an_empty_volume_or_a_namesake(world):
+    """A copy that the user has made is used."""
+    await world.deploy(service("db", "rows", on="m1"))
+    await world.fill("m1", "rows", VolumeContent.EMPTY)
+    assert await world.deploy(service("db", "rows", on="w1")) == ""
+    await world.fill("w1", "rows")
+    await world.fill("w2", "rows")
+    assert "it uses volume rows on node w2" in await world.deploy(service("db", "rows", on="w2"))
+    assert find_running(world) == ["w2"]
+
+
+@pytest.mark.parametrize(
+    ("case", "reason"),
+    [
+        ("shared", "service app mounts it too"),
+        ("down", "its node is down"),
+        ("taken", "node w2 has an empty volume rows"),
+        ("nowhere", "no available node meets them"),
+    ],
+)
+async def test_constraint_is_refused_if_the_volume_cannot_move(world, case, reason):
+    """The message names the flag and the label, and the flag starts the service empty."""
+    others = [service("app", "rows")] if case == "shared" else []
+    await start_on_w1(world, service("db", "rows", on="w1"), *others)
+    if case == "down":
+        await world.change_node("w1", NodeState.DOWN)
+    if case == "taken":
+        await world.fill("w2", "rows", VolumeContent.EMPTY)
+    moved = service("db", "rows", on="w9" if case == "nowhere" else "w2")
+    for change in (deploy(world, moved, *others), update(world, moved, DOCKER)):
+        harms, message = await refused(change)
+        assert harms == {Harm.LEAVE_DATA}
+        assert f"it cannot move along, since {reason}" in message
+        assert (
+            "--accept leave-data, or give service db the label swarm.accept=leave-data" in message
+        )
+    assert "empty volume" in await update(world, moved, accepting(Harm.LEAVE_DATA))
+    assert case == "nowhere" or "w2" in find_running(world)
+
+
+async def test_move_takes_the_permission(world):
+    """A restricted user who lacks it is refused."""
+    await world.user("alice")
+    await world.collection(SHOP)
+    await world.grant("alice", "restricted-control", SHOP)
+    await world.grant("alice", "scheduler", "/Shared")
+    wanted = Deployment(stack="shop", services=(WantedService(service("db", "rows", on="w1")),))
+    await world.as_("alice", SHOP).stacks.deploy(wanted, Origin())
+    await world.settle()
+    moved = replace(wanted, services=(WantedService(service("db", "rows", on="w2")),))
+    _, message = await refused(world.as_("alice", SHOP).stacks.deploy(moved, Origin()))
+    assert "alice lacks the permission volume.migrate" in message
+
+
+async def test_rename_with_a_new_constraint_is_refused(world):
+    """The new service would start empty."""
+    await start_on_w1(world)
+    harms, message = await refused(deploy(world, service("pg", "rows", on="w2")))
+    assert harms == {Harm.LEAVE_DATA}
+    assert "deploy the new name first" in message
+
+
+async def test_label_accepts_only_in_the_change_that_adds_it(world):
+    """The next refusal names a word that is new."""
+    closed = labelled(service("web"), route="a.test:80,allow=192.0.2.0/24")
+    opened = labelled(closed, route="a.test:80", accept="open-route")
+    await deploy(world, closed)
+    assert "no longer checks" in (await deploy(world, opened)).warnings[0]
+    await deploy(world, labelled(closed, accept="open-route"))
+    assert "swarm.accept=open-route:2 " in (await refused(deploy(world, opened)))[1]
+    await deploy(world, labelled(opened, accept="open-route:2"))
+    with pytest.raises(InvalidError, match="cannot accept"):
+        await deploy(world, labelled(opened, accept="everything"))
+
+
+async def test_route_keeps_its_protection_in_every_way(world):
+    """Also when it goes to another service, a shorter route takes over, or in a rollback."""
+    plain = labelled(service("web"), route="a.test:80")
+    closed = labelled(plain, route="a.test:80 a.test/admin:80,allow=192.0.2.0/24")
+    await deploy(world, plain)
+    await deploy(world, closed)
+    back = Rollback("web", world.service("web").version)
+    for change in (
+        deploy(world, plain),
+        deploy(world, labelled(service("other"), route="a.test/admin:80")),
+        deploy(world, plain, is_dry_run=True),
+        world.control.services.submit(back),
+        world.control.stacks.roll_back("shop", 0, {}, Origin()),
+    ):
+        assert (await refused(change))[0] == {Harm.OPEN_ROUTE}
+    listed = await deploy(world, plain, is_dry_run=True, consent=ASKING)
+    assert [found.harm for found in listed.obstacles] == [Harm.OPEN_ROUTE]
+    assert not (await deploy(world, labelled(plain, route="b.test:80"))).warnings
+
+
+def test_added_route_keeps_the_protections_that_it_does_not_name():
+    """A login of another kind replaces the former."""
+    labels = {"swarm.route": "a.test:80,auth=users,allow=192.0.2.0/24,sticky"}
+    assert keep_protections(labels, ["a.test:81,compress b.test:80"]) == {
+        "a.test:81,compress": ["allow=192.0.2.0/24", "auth=users"],
+        "b.test:80": [],
+    }
+    assert keep_protections(labels, ["a.test:80,allow=::1,auth=staff"]) == {
+        "a.test:80,allow=::1,auth=staff": []
+    }
+
+
+async def test_upgraded_cluster_only_warns(world):
+    """Its doctor advises to turn the refusals on."""
+    await set_refusals(world, False)
+    await deploy(world, labelled(service("web"), route="a.test:80,allow=192.0.2.0/24"))
+    assert "no longer checks" in await update(
+        world, labelled(service("web"), route="a.test:80"), ASKING
+    )
+    assert [check.remedy for check in check_exposure(world.view)] == [
+        "Run swarm update --refuse-harm=true."
+    ]
+
+
+@pytest.mark.parametrize(
+    ("port", "route", "text"),
+    [(5432, "", "opens PostgreSQL"), (80, "a.test:80,allow=192.0.2.0/24", "without the checks")],
+)
+async def test_open_port_is_asked_once_and_named_by_doctor(world, port, route, text):
+    """A script goes on."""
+    ports = (PortConfig(target_port=port, published_port=8080, publish_mode=PortMode.HOST),)
+    spec = labelled(replace(service("web"), endpoint=EndpointSpec(ports=ports)), route=route)
+    assert (await refused(deploy(world, spec, consent=ASKING)))[0] == {Harm.OPEN_PORT}
+    await deploy(world, labelled(spec, **{"publish.address": "127.0.0.1"}), consent=ASKING)
+    assert not list(check_exposure(world.view))
+    assert any(text in warning for warning in (await deploy(world, spec)).warnings)
+    await deploy(world, with_container(image="web:2")(spec), consent=ASKING)
+    assert [text in check.what for check in check_exposure(world.view)] == [True]
+
+
+async def test_database_never_has_two_tasks_in_an_update(world):
+    """Another volume gets a warning, and overlaps."""
+    first = UpdateConfig(order="start-first")
+    specs = [replace(spec, update=first) for spec in (database(), service("web", "files"))]
+    (warning,) = (await deploy(world, *specs)).warnings
+    assert warning.startswith("service web: a start-first update runs two tasks on volume files")
+    world.slow = {task.id for task in world.view.tasks}
+    await deploy(world, *map(with_container(env=("A=1",)), specs))
+    running = [t.service_id for t in world.view.tasks if t.status.state is TaskState.RUNNING]
+    assert [running.count(world.service(name).id) for name in ("db", "web")] == [1, 2]
+
+
+async def test_second_writer_is_refused_except_for_dockers_clients(world):
+    """A sidecar and a volume for each replica are no second writers."""
+    await deploy(world, database())
+    for change in (
+        update(world, database(replicas=2)),
+        deploy(world, database(), database("copy")),
+    ):
+        assert (await refused(change))[0] == {Harm.TWO_WRITERS}
+    await deploy(
+        world,
+        database(),
+        database("sidecar", args=("archive",)),
+        database("each", "r{{.Task.Slot}}", 2),
+    )
+    assert "would all write to the database" in await update(world, database(replicas=2), DOCKER)
+    await update(world, labelled(database(replicas=0), stopped="2"))
+    await update(world, database(replicas=2))
+
+
+async def test_mount_that_was_added_by_hand_survives_a_deployment(world):
+    """One that the file had and drops is only asked about."""
+    await deploy(world, service("db", on="w1"))
+    await update(world, service("db", "rows", on="w1"))
+    await world.fill("w1", "rows")
+    harms, message = await refused(deploy(world, service("db", on="w1", version=1)))
+    assert (harms, "was mounted by hand" in message) == ({Harm.LEAVE_DATA}, True)
+    await deploy(world, service("db", "rows", on="w1", version=1))
+    await refused(deploy(world, service("db", "other", on="w1"), consent=ASKING))
+    said = await world.deploy(service("db", "other", on="w1"))
+    assert "stays in volume rows, which it no longer mounts" in said
+
+
+async def test_dockers_deployment_cannot_turn_a_projects_volume_into_a_bind_mount(world):
+    """In another stack it can, as in Docker."""
+    bound = with_container(mounts=(Mount(type="bind", source="/home/me/data", target="/data0"),))
+    await deploy(world, service("db", "rows"), project=StackProject())
+    _, message = await refused(update(world, bound(service("db")), DOCKER))
+    assert "deployed with `swarm up`" in message
+    await world.remove_stack()
+    await deploy(world, service("db", "rows"))
+    await update(world, bound(service("db")), DOCKER)
+
+
+@pytest.mark.parametrize(
+    ("kind", "harm", "is_refused"),
+    [
+        (Substitution.SHELL, Harm.OVERRIDE_VARIABLE, False),
+        (Substitution.DOTENV, Harm.OVERRIDE_VARIABLE, True),
+        (Substitution.SECRET, Harm.OVERRIDE_VARIABLE, True),
+        (Substitution.EMPTY, Harm.UNSET_VARIABLE, True),
+        (Substitution.DEFAULT, Harm.UNSET_VARIABLE, False),
+    ],
+)
+async def test_substituted_variable_needs_consent_once(world, kind, harm, is_refused):
+    """Scripts may override a plain variable from the shell."""
+    spec, given = service("web"), {"substitutions": {"TAG": kind}}
+    assert (await refused(deploy(world, spec, consent=ASKING, **given)))[0] == {harm}
+    if is_refused:
+        await refused(deploy(world, spec, **given))
+    await deploy(world, spec, consent=accepting(harm) if is_refused else Consent(), **given)
+    await deploy(world, spec, consent=ASKING, **given)
+
+
+async def test_first_start_password_changes_only_while_the_volume_is_empty(world):
+    """No message has a password."""
+    await deploy(world, database(env=("POSTGRES_PASSWORD=first",)))
+    await world.fill(*world.locate("db"), "rows", VolumeContent.EMPTY)
+    await deploy(world, database(env=("POSTGRES_PASSWORD=second",)))
+    await world.fill(*world.locate("db"), "rows")
+    harms, message = await refused(deploy(world, database(env=("POSTGRES_PASSWORD=third",))))
+    assert harms == {Harm.CHANGE_PASSWORD}
+    assert "second" not in message
+    assert "third" not in message
+
+
+async def test_secret_variable_with_a_first_start_password_is_not_replaced(world):
+    """Nobody could set the former value again."""
+
+    def store(value, consent=Consent()):  # noqa: B008 -- frozen
+        change = VariablesChange(set=[WireVariable(name="PW", value=value, secret=True)])
+        return world.store.update(lambda tx: change_variables(tx, "shop", change, consent=consent))
+
+    placeholders = SecretVariables({"${secret:PW}": "pw"}, ("POSTGRES_PASSWORD",))
+    spec = database(
+        env=("POSTGRES_PASSWORD=${secret:PW}",),
+        labels={VARIABLES_LABEL: format_variables(placeholders)},
+        secrets=(SecretReference(secret_name="shop_pw", file=FileTarget(name="pw")),),
+    )
+    files = {
+        "secrets": (FileSpec(name="shop_pw", labels=OWN),),
+        "secret_variables": {"shop_pw": "PW"},
+    }
+    await store("first")
+    await deploy(world, spec, **files)
+    assert (await refused(store("second")))[0] == {Harm.CHANGE_PASSWORD}
+    await store("first")
+    await store("second", accepting(Harm.CHANGE_PASSWORD))
+    assert "POSTGRES_PASSWORD would change" in (await deploy(world, spec, **files)).warnings[0]
+
+
+async def test_updated_secret_survives_deployments_and_rollbacks(world):
+    """A new content of the file, or the flag, ends that."""
+    reference = SecretReference(secret_name="key", file=FileTarget(name="key"))
+    secrets = world.control.secrets
+
+    async def deploy_key(data, version=0, **fields):
+        spec = with_container(secrets=(reference,))(service("web", version=version))
+        await deploy(world, spec, secrets=(FileSpec(name="key", labels=OWN, data=data),), **fields)
+
+    async def rotate(data, **options):
+        row = secrets.get("key")
+        await secrets.update("key", row.version, replace(row.spec, data=data), **options)
+
+    def read():
+        row = secrets.get("key")
+        assert contents_of(world.service("web").spec) == {row.id: row.content}
+        return secrets.data(row)
+
+    await deploy_key(b"leaked")
+    await rotate(b"new")
+    for version in (1, 2):
+        await deploy_key(b"leaked", version)
+    await world.control.stacks.roll_back("shop", 1, {}, Origin())
+    with pytest.raises(PreconditionError, match="was updated by hand"):
+        await rotate(b"leaked", is_deployment=True)
+    assert read() == b"new"
+    await deploy_key(b"leaked", consent=accepting(Harm.REVERT_SECRET))
+    assert read() == b"leaked"
+    await rotate(b"new")
+    for data in (b"newer", b"leaked"):
+        await deploy_key(data)
+        assert read() == data
