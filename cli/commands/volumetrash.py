@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import contextlib
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from cli.commands import common
+from cli.connection.transport import quoted
 from cli.errors import CommandError, DaemonError
 from cli.output.views import Listing
 from cli.parsing.flags import Flag, Flags
@@ -96,6 +98,26 @@ def print_removal(console: Console, name: str, removal: Mapping[str, Any] | None
         return
     if any(found["Name"] == name and found["Backups"] for found in sets):
         console.warn(f"Backups of {name} are kept: see swarm volume backups {name}")
+
+
+def report_anonymous(console: Console, remove: Callable[[str], None]) -> Callable[[str], None]:
+    """Return a removal of containers that also says which of their volumes the trash has."""
+
+    def remove_and_report(container: str) -> None:
+        mounts, rows = list[Any](), list[Any]()
+        with contextlib.suppress(DaemonError):  # The removal reports what matters.
+            mounts = console.engine.get(f"/containers/{quoted(container)}/json")["Mounts"] or []
+        remove(container)
+        if names := {mount["Name"] for mount in mounts if mount["Type"] == "volume"}:
+            with contextlib.suppress(DaemonError):  # An earlier daemon has no trash.
+                rows = console.engine.get(TRASH_PATH)["Volumes"]
+        for row in (row for row in rows if row["Name"] in names and row["Reason"] == "container"):
+            console.warn(
+                f"The volume of {row['Origin'] or container} stays in the trash until "
+                f"{row['ExpiresAt']}. To take it back, run: swarm volume trash restore {row['ID']}"
+            )
+
+    return remove_and_report
 
 
 def print_prune(console: Console, removal: Mapping[str, Any]) -> None:

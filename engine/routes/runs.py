@@ -71,7 +71,7 @@ from proto.validation.containers import CONTAINER_FIELDS
 from proto.validation.fields import Field, check_fields
 from worker.standalone.admission import Admission
 from worker.standalone.containers import WaitCondition
-from worker.standalone.planning import bind_warnings_of
+from worker.standalone.planning import bind_warnings_of, mounts_of
 from worker.standalone.sharing import joined_by, warnings_of
 from worker.task.summary import ContainerSummary
 
@@ -141,6 +141,11 @@ async def create(request: web.Request) -> web.StreamResponse:
     found = warnings_of(spec.host, containers.runtime.missing_limits)
     if containers.runtime.has_user_ranges:
         found += bind_warnings_of(spec)
+    if image.config.volumes and not spec.host.volumes_from:
+        from proto.volumes.shadowing import describe_shadowing  # noqa: PLC0415 -- only then
+
+        shadowed = describe_shadowing(mounts_of(spec), image.config.volumes)
+        found += tuple(f"container {name}: {text}" for text in shadowed)
     return json_response({"Id": container_id, "Warnings": [*warnings, *found]}, 201)
 
 

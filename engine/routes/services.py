@@ -50,7 +50,7 @@ from engine.requests import (
     registry_auth,
     version_of,
 )
-from engine.routes.volumerefresh import refresh_volumes
+from engine.routes.volumerefresh import check_image_volumes, refresh_volumes
 from engine.trust.hooks import has_policies, with_review
 from gotext.timestamps import rfc3339
 from manager.access.places import collection_of_service
@@ -61,6 +61,7 @@ from proto.ids import NodeID
 from proto.levels import STACK_LEVEL
 from proto.objects import (
     Listener,
+    LocalVolume,
     RegistryAuth,
     ReplicatedMode,
     Service,
@@ -223,7 +224,9 @@ async def _submit(request: web.Request, change: Submission) -> ServiceResult:
     consent = read_consent(request.query, is_dockers_route=True)
     submit = partial(services.submit, change, read_listeners=read_listeners, consent=consent)
     result, _ = await with_review(request, submit)  # The result has the review's warnings too.
-    return result
+    specs = [] if isinstance(change, Rollback) else [change.spec]
+    warnings = [*result.warnings, *await check_image_volumes(request, specs, changed)]
+    return msgspec.structs.replace(result, warnings=warnings)
 
 
 def _parse_rollback(text: str) -> int | None:
@@ -288,12 +291,28 @@ def _new_registry_auth(request: web.Request) -> RegistryAuth | AuthSource | None
         ) from None
 
 
+def _describe_removal(control: Control, reference: str) -> list[str]:
+    """Say where the data of a service's anonymous volumes goes. Docker's answer has no body."""
+    try:
+        view, service = control.view(), control.services.get(reference)
+    except NotFoundError:  # The removal reports that, by the newest state.
+        return []
+    if not view.table(LocalVolume).count("service", service.spec.name):
+        return []
+    from manager.store.volumes.trash import describe_anonymous  # noqa: PLC0415 -- only then
+
+    return describe_anonymous(view, service)
+
+
 async def remove(request: web.Request) -> web.StreamResponse:
     """Remove a service."""
     control = backend_of(request).control()
     reference = request.match_info["id"]
     try:
+        notes = _describe_removal(control, reference) if flag(request, "report") else []
         await control.services.remove(reference)
+        if notes:
+            return json_response({"Warnings": notes})
     except NotFoundError:
         if not attempt_of(request).is_repeat:
             raise

@@ -33,7 +33,7 @@ from engine.requests import (
     once_per_request,
     registry_auth_in,
 )
-from engine.routes.volumerefresh import refresh_volumes
+from engine.routes.volumerefresh import check_image_volumes, refresh_volumes
 from engine.schema.write import to_json
 from engine.trust.hooks import with_review
 from gotext.timestamps import rfc3339
@@ -106,6 +106,7 @@ async def _planned(
 
         await look_up_volumes(request, services)
     outcome, warnings = await with_review(request, change)
+    warnings = [*warnings, *await check_image_volumes(request, specs, services)]
     return json_response(await plan_of(outcome._replace(warnings=(*outcome.warnings, *warnings))))
 
 

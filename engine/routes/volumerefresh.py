@@ -1,4 +1,4 @@
-"""Has the nodes asked for their volumes before a change of services that depends on them."""
+"""Has the nodes asked for their volumes before a change of services, and images for theirs."""
 
 from __future__ import annotations
 
@@ -26,3 +26,22 @@ async def refresh_volumes(
         from engine.reach.inventory import refresh_for_specs  # noqa: PLC0415 -- only then
 
         await refresh_for_specs(request, specs, changed)
+
+
+async def check_image_volumes(
+    request: web.Request, specs: Sequence[ServiceSpec], former: Sequence[Service] = ()
+) -> list[str]:
+    """Warn of a `VOLUME` below a named mount, for the specs with a new image or new mounts."""
+
+    def summarize(spec: ServiceSpec) -> tuple[object, ...]:
+        container = spec.task.container
+        written = (m for m in container.mounts if m.source and ORIGIN_LABEL not in m.volume_labels)
+        return spec.name, container.image.partition("@")[0], {m.target for m in written}
+
+    if not (named := [s for s in specs if any(mount.source for mount in s.task.container.mounts)]):
+        return []
+    from engine.images.imagevolumes import warn_of_image_volumes  # noqa: PLC0415 -- only then
+    from proto.volumes.anonymous import ORIGIN_LABEL  # noqa: PLC0415 -- only then
+
+    known = [summarize(service.spec) for service in former]
+    return await warn_of_image_volumes(request, [s for s in named if summarize(s) not in known])

@@ -12,11 +12,20 @@ from manager.store.volumes.bindings import bind_slot, mark_idle_slots
 from manager.store.volumes.candidates import find_hidden_volume
 from manager.store.volumes.resolve import ServiceVolumes, name_usable_node
 from manager.store.volumes.sharing import list_nodes, list_peers, list_shareable
+from manager.store.volumes.trash import describe_anonymous, describe_fate
 from manager.store.volumes.usage import format_last_use
 from proto.ids import NodeID
 from proto.levels import VOLUMES_LEVEL
 from proto.monitoring.checks import some_of
-from proto.objects import LocalVolume, ReplicatedMode, Service, ServiceSpec, VolumeContent, is_job
+from proto.objects import (
+    LocalVolume,
+    ReplicatedMode,
+    Service,
+    ServiceSpec,
+    VolumeContent,
+    is_job,
+    ownership_of,
+)
 from proto.states import TaskState
 from proto.volumes.databases import has_single_writer
 from scheduler import Difference, difference_of, must_be_replaced, suits
@@ -63,7 +72,7 @@ def note_scale_down(tx: Transaction, former: Service, service: Service) -> list[
     tasks = tx.tasks.find("service_id", service.id)
     waiting = sorted(t.slot for t in tasks if t.home and not t.node_id and t.slot <= new.replicas)
     if not waiting or not list_local_names(tx, service.spec.task):
-        return []
+        return describe_anonymous(tx, former)
     warning = (
         f"service {service.spec.name}: replicas that do not run are removed first, so it may go on "
         f"without the volumes of replica {waiting[0]}; these are kept, and return when you scale up"
@@ -241,11 +250,13 @@ def list_anonymous_losses(
                 if mount.type == "volume" and not mount.source:
                     node = name_usable_node(view, wanted, old.id)
                     places.setdefault(mount.target, []).append(f"on node {node}")
+    collection = ownership_of(former.spec.task).collection
+    ends = sorted({describe_fate(view, node_id, collection) for node_id in replaced})
     fate = "new tasks start without it, and it is" if service else "it is"
     texts = {
         target: f"service {former.spec.name}: the data at {target} is in an anonymous volume "
-        f"({some_of(found)}); {fate} removed with the old task's container: mount a named volume "
-        f"at {target} to keep such data"
+        f"({some_of(found)}); {fate} {' or '.join(ends)} when the old task's container goes: "
+        f"mount a named volume at {target} to keep such data"
         for target, found in places.items()
     }
     return sorted(texts.items())

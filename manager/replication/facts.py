@@ -15,9 +15,12 @@ from proto.objects.replication import REMOVED, TAKEN, WANTED
 from proto.replication import snapshots
 from proto.replication.leases import is_extension
 from proto.replication.reports import CopyReport
+from proto.storedtimes import has_elapsed
 
 UPDATE_SNAPSHOT_SECONDS_MAX = 30.0
 """How long an update waits for its snapshot."""
+LOST_ROLLBACK_SECONDS = 3600.0
+"""How long an alert says that the snapshot from before the last update is gone."""
 ROW_SNAPSHOTS_MAX = 4 * snapshots.SNAPSHOTS_MAX
 """How many snapshots a row lists, whatever nodes report."""
 
@@ -64,6 +67,26 @@ def record_reports(view: View, row: ReplicatedVolume, seen: Observations) -> Rep
     )
     row = replace(row, standbys=tuple(standbys), former=tuple(former))
     return _end_extension(replace(row, snapshots=tuple(_follow_snapshots(row, seen))), seen)
+
+
+def note_lost_rollback(
+    before: ReplicatedVolume, row: ReplicatedVolume, now: float
+) -> ReplicatedVolume:
+    """Return a row that remembers for a while that its newest snapshot of an update is gone."""
+    former, newest = _find_rollback_point(before), _find_rollback_point(row)
+    if (
+        former
+        and newest != former
+        and not any(s.id == former and s.state == TAKEN for s in row.snapshots)
+    ):
+        return row if row.is_removed else replace(row, rollback_lost_at=now)
+    is_over = newest != former or has_elapsed(row.rollback_lost_at, LOST_ROLLBACK_SECONDS, now)
+    return replace(row, rollback_lost_at=0.0) if is_over else row
+
+
+def _find_rollback_point(row: ReplicatedVolume) -> str:
+    taken = (s.id for s in reversed(row.snapshots) if s.state == TAKEN)
+    return next((key for key in taken if snapshots.get_kind(key) == snapshots.UPDATE), "")
 
 
 def _end_extension(row: ReplicatedVolume, seen: Observations) -> ReplicatedVolume:

@@ -22,6 +22,7 @@ from proto.replication.wire import REPLICATION_PORT
 
 UNAVAILABLE, DEGRADED = "volume-unavailable", "volume-degraded"
 BEHIND, FAILED, FULL = "volume-behind", "volume-failed", "volume-full"
+ROLLBACK_LOST = "volume-rollback-lost"
 FREE_SHARE_MIN = 0.1
 _LAG_SECONDS_MAX = 60.0
 _REASONS_MAX = 3
@@ -81,6 +82,17 @@ def find_problems(
         )
     elif row.origin is None:
         yield from _find_copy_problems(view, row, group, seen)
+    yield from _find_lost_rollback(row)
+
+
+def _find_lost_rollback(row: ReplicatedVolume) -> Iterator[VolumeProblem]:
+    if row.rollback_lost_at:
+        yield VolumeProblem(
+            ROLLBACK_LOST,
+            "the snapshot from before its last update is gone",
+            "It gives way when the volume is nearly full. Take a snapshot or a backup now, and "
+            f"run swarm volume update --opt size=SIZE {row.name}.",
+        )
 
 
 def _describe_refusals(view: View, row: ReplicatedVolume, seen: Observations) -> str:

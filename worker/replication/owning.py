@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import Counter
+from functools import partial
 
 import structlog
 
+from disk import jobthread
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
 from proto.ids import NodeID
 from proto.objects.replication import WANTED
@@ -24,7 +26,7 @@ from proto.replication.leases import (
 from proto.replication.reports import LinkReport
 from proto.replication.snapshots import SYNC, UPDATE, get_kind, get_time
 from proto.system.waiting import cancel_tasks
-from worker.replication import btrfs
+from worker.replication import btrfs, extents
 from worker.replication.copy import Copy, run_blocking
 from worker.replication.groups import Groups
 from worker.replication.image import BUILDING
@@ -34,6 +36,9 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 FREE_SHARE_MIN = 0.15
 """With less free space, automatic snapshots give way."""
+FREED_SHARE_MIN = 0.01
+"""The newest snapshot of an update gives way only if that frees this share of the volume."""
+_MEASURE_REST_FACTOR = 20
 RELIEF_SECONDS = 3.0
 """The pause between two such deletions, in which btrfs frees the space."""
 
@@ -58,6 +63,8 @@ class Owner:
         self._awaits_others = False
         copy.newest = ""
         self._relieved_at = -math.inf
+        self._measuring: asyncio.Task[None] | None = None
+        self._worth_deleting = ""
         self._is_granted = asyncio.Event()
         self._fencing = asyncio.Lock()
         self._enforcing = asyncio.create_task(self._enforce_lease())
@@ -68,6 +75,7 @@ class Owner:
             [self._enforcing, *(t for _, tasks in self._links.values() for t in tasks)]
         )
         self._links.clear()
+        await cancel_tasks(filter(None, [self._measuring]))
 
     @property
     def lease_seconds(self) -> float:
@@ -224,19 +232,38 @@ class Owner:
             for name in copy.snapshots - needed
             if get_kind(name) in {UPDATE, SYNC} and not copy.pins[name]
         ]
+        listed = [snapshot.id for snapshot in copy.row.snapshots]
+        updates = [name for name in copy.snapshots if get_kind(name) == UPDATE]
+        newest = max(updates, key=partial(_rank_spare, listed=listed), default="")
+        if newest in spare and newest != self._worth_deleting:
+            spare.remove(newest)
+            if self._measuring is None or self._measuring.done():
+                least = int(FREED_SHARE_MIN * (used_bytes + free_bytes))
+                self._measuring = asyncio.create_task(self._measure(newest, least))
         if spare:
-            name = _choose_spare(spare, [snapshot.id for snapshot in copy.row.snapshots])
+            name = min(spare, key=partial(_rank_spare, listed=listed))
             log.info("snapshot_gave_way", volume=copy.row.name, snapshot=name)
             async with copy.lock:
                 await copy.delete_snapshots([name])
             await run_blocking(btrfs.free_deleted, copy.image.root)
             self._relieved_at = self._host.clock.monotonic()
 
+    async def _measure(self, name: str, least_bytes: int) -> None:
+        """Find out whether a snapshot holds real space. With many files, that takes a while."""
+        began, path = self._host.clock.monotonic(), self._copy.image.root / name
+        try:
+            if await jobthread.begin(partial(extents.holds_exclusively, path, least_bytes)):
+                self._worth_deleting = name
+        except OSError as error:
+            log.warning("snapshot_not_measured", snapshot=name, reason=reason_of(error))
+        await asyncio.sleep(_MEASURE_REST_FACTOR * (self._host.clock.monotonic() - began))
 
-def _choose_spare(spare: list[str], listed: list[str]) -> str:
-    """Return the snapshot to delete first. The row's order holds even if a clock was wrong."""
-    ranks = {name: rank for rank, name in enumerate(listed)}
-    return min(
-        spare,
-        key=lambda name: (get_kind(name) != UPDATE, ranks.get(name, -1), get_time(name), name),
+
+def _rank_spare(name: str, listed: list[str]) -> tuple[bool, int, float, str]:
+    """Order snapshots as they are deleted. The row's order holds even if a clock was wrong."""
+    return (
+        get_kind(name) != UPDATE,
+        listed.index(name) if name in listed else -1,
+        get_time(name),
+        name,
     )

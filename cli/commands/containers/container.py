@@ -136,7 +136,12 @@ def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
         console.engine.delete(f"/containers/{quoted(name)}", query)
         console.line(name)
 
-    common.each(arguments, remove)
+    if flags.is_on("volumes"):
+        from cli.commands.volumetrash import report_anonymous  # noqa: PLC0415 -- only here
+
+        common.each(arguments, report_anonymous(console, remove))
+    else:
+        common.each(arguments, remove)
 
 
 def _prune(console: Console, flags: Flags, _arguments: list[str]) -> None:

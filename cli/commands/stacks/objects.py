@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from cli.commands.common import print_warnings
 from cli.connection.transport import filters
 from cli.errors import CommandError, DaemonError
 from cli.program import Console
@@ -35,7 +36,8 @@ def remove_one(console: Console, noun: str, name: str, identifier: str) -> None:
     console.line(f"Removing {noun} {name}")
     console.flush()
     try:
-        console.engine.delete(f"/{noun}s/{identifier}")
+        query = {"report": "1"} if noun == "service" else {}
+        print_warnings(console, console.engine.delete(f"/{noun}s/{identifier}", query))
     except DaemonError as error:
         if not error.is_not_found:
             raise

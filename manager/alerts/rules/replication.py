@@ -22,6 +22,7 @@ _AFFECTS = {
     problems.BEHIND: "A promotion of that copy would lose more writes, or need a person.",
     problems.FAILED: "That node does not follow the volume's changes.",
     problems.FULL: "Its tasks cannot write once it is full.",
+    problems.ROLLBACK_LOST: "swarm stack rollback --volumes cannot undo that update.",
 }
 
 

@@ -18,6 +18,7 @@ from tests.integration.replication.images import (
 )
 from worker.replication import btrfs
 from worker.replication.chunks import Step
+from worker.replication.extents import holds_exclusively
 from worker.replication.image import LIVE, Image
 from worker.replication.space import Space
 from worker.runtime import syscalls
@@ -220,3 +221,18 @@ def test_kernel_without_small_sectors_is_named(tmp_path, monkeypatch):
     monkeypatch.setattr("worker.replication.image._SECTOR_SIZES", sizes)
     with pytest.raises(PreconditionError, match="sectors of 4 KiB"):
         Image(tmp_path).open(SIZE_BYTES, ())
+
+
+@with_own_mounts
+def test_snapshot_holds_only_what_the_volume_has_replaced(tmp_path):
+    """New files beside the old ones make it no larger."""
+    with open_owner(tmp_path) as image:
+        write_files(image, "table", MIB, 8)
+        image.take_snapshot(FIRST)
+        write_files(image, "new", MIB, 8)
+        btrfs.sync(image.root)
+        assert not holds_exclusively(image.root / FIRST, 1)
+        write_files(image, "table", MIB, 4)
+        btrfs.sync(image.root)
+        assert holds_exclusively(image.root / FIRST, 4 * MIB)
+        assert not holds_exclusively(image.root / FIRST, 4 * MIB + 1)

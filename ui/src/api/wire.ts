@@ -1018,6 +1018,13 @@ export interface Quota {
   VolumeBytes?: number;
 }
 
+export interface Removal {
+  IDs: string[];
+  KeptSeconds: number;
+  IsDiskShort: boolean;
+  Unconfirmed: number;
+}
+
 export interface ReplicatedJobMode {
   MaxConcurrent: number;
   TotalCompletions: number;

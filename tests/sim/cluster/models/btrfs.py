@@ -15,7 +15,7 @@ from unittest import mock
 
 import msgspec
 
-from worker.replication import btrfs, space
+from worker.replication import btrfs, extents, space
 from worker.replication.chunks import Allocation
 from worker.replication.image import Image
 
@@ -39,6 +39,10 @@ def _ignore(*_arguments):
 
 def _allocate(descriptor, offset, length):
     os.ftruncate(descriptor, offset + length)
+
+
+def _differs_from_live(snapshot, _size_bytes):
+    return read_tree(snapshot) != read_tree(snapshot.with_name("live"))
 
 
 def _measure_allocation(root):
@@ -82,6 +86,7 @@ class Btrfs:
             mock.patch.object(
                 space, "os", SimpleNamespace(**vars(os) | {"posix_fallocate": _allocate})
             ),
+            mock.patch.object(extents, "holds_exclusively", _differs_from_live),
             mock.patch.object(space.Space, "_measure_holes", _ignore),
             mock.patch.object(Image, "measure", lambda image: self._measure(image.root)),
             mock.patch("worker.replication.image.syscalls", SimpleNamespace(unmount_all=_ignore)),

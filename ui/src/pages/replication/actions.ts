@@ -1,4 +1,4 @@
-import { del, post } from "@/api/client";
+import { post } from "@/api/client";
 import type { Operation, ReplicatedVolume, Snapshot } from "@/api/wire";
 import { openAction } from "@/components/action";
 import type { FieldSpec } from "@/components/Field";
@@ -7,8 +7,9 @@ import { reportFailure } from "@/components/Toasts";
 import { cli, flag } from "@/lib/command";
 import { changedValues } from "@/lib/edits";
 import { capitalize } from "@/lib/format";
+import { removeVolume, TRASH_NOTE } from "@/pages/volumes/removal";
 import { navigate } from "@/router/location";
-import { href, path } from "@/router/match";
+import { href } from "@/router/match";
 import { leaveTo, nodeReference } from "../common";
 import { nodeField } from "../local";
 import { DRIVER, VOLUMES } from "./api";
@@ -115,17 +116,16 @@ export function remove({ Name, Copies, Snapshots }: ReplicatedVolume): void {
     title: `Remove ${Name}`,
     verb: "Remove",
     danger: true,
-    description:
-      "Its data can be restored only from a backup. A volume cannot be removed while a service mounts it.",
+    description: `${TRASH_NOTE} A volume cannot be removed while a service mounts it.`,
     affects: [
       ...Copies.map(({ Node }) => `The copy on ${Node}, with all its files`),
       ...Snapshots.map((snapshot) => `Snapshot ${snapshot.Name}`),
     ],
     command: () => cli("volume rm", Name),
     run: async () => {
-      await del(path`/volumes/${Name}`);
+      const message = await removeVolume(Name);
       leaveTo("/volumes");
-      return `Removed ${Name}.`;
+      return message;
     },
   });
 }

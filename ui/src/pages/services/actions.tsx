@@ -181,7 +181,8 @@ export function remove(service: ServiceRow): void {
     title: `Remove ${service.Name}`,
     verb: "Remove",
     danger: true,
-    description: "The service is removed with its containers, logs and history. Volumes stay.",
+    description:
+      "The service is removed with its containers, logs and history. Named volumes stay, and anonymous ones go to the trash if their node has one.",
     affects: [`Service ${service.Name}`, ...ports, ...activeTasks(service)],
     command: () => cli("service rm", service.Name),
     run: async () => {

@@ -1,4 +1,4 @@
-import { del, post } from "@/api/client";
+import { post } from "@/api/client";
 import { useResource } from "@/api/resource";
 import type { ClusterVolumeList, Volume } from "@/api/wire";
 import { openAction } from "@/components/action";
@@ -6,7 +6,7 @@ import type { FieldSpec } from "@/components/Field";
 import { cli, flag } from "@/lib/command";
 import { lines, parsePairs } from "@/lib/pairs";
 import { nodeName } from "@/live/store";
-import { path } from "@/router/match";
+import { removeVolume, TRASH_NOTE } from "@/pages/volumes/removal";
 import { LABELS_FIELD, leaveTo, nodeReference } from "../common";
 import { nodeField, POLL_MS } from "../local";
 
@@ -52,14 +52,13 @@ export function remove(node: string, { Name }: Volume): void {
     title: `Remove ${Name}`,
     verb: "Remove",
     danger: true,
-    description:
-      "Its data can be restored only from a backup. A volume cannot be removed while a container uses it.",
+    description: `${TRASH_NOTE} A volume cannot be removed while a container uses it.`,
     affects: [`Volume ${Name} on ${nodeName(node)}, with all its files`],
     command: () => cli("volume rm", flag("node", nodeReference(node)), Name),
     run: async () => {
-      await del(path`/volumes/${Name}`, { query: { node } });
+      const message = await removeVolume(Name, node);
       leaveTo("/volumes");
-      return `Removed ${Name}.`;
+      return message;
     },
   });
 }
