@@ -613,8 +613,10 @@ class Agent:
         for volume in self.volumes.all():
             if volume.owner == NOBODY or volume.owner in existing:
                 continue
+            from worker.trash.store import discard_anonymous  # noqa: PLC0415 -- only then
+
             try:
-                await jobthread.begin(partial(self.volumes.discard, volume.name))
+                await jobthread.begin(partial(discard_anonymous, self.volumes, volume.name))
             except SwarmError as error:
                 log.warning("volume_not_removed", volume=volume.name, error=error.message)
             else:

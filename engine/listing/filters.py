@@ -407,6 +407,11 @@ def select_images(images: Iterable[Image], filters: Filters, bounds: ImageBounds
     return sorted(chosen, key=lambda image: (-image.created, image.id))
 
 
+def prunes_named(filters: Filters, api_version: tuple[int, int]) -> bool:
+    """Tell whether a prune takes named volumes too; before version 1.42 it does by default."""
+    return flag_of(filters, "all", default=api_version < (1, 42))
+
+
 def until_of(filters: Filters, now: float) -> float | None:
     """Read the filter `until`: only what is older than that is meant. None if there is none.
 

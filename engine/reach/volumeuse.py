@@ -12,9 +12,14 @@ from aiohttp import web
 from engine.convert.common import Json
 from engine.convert.volume import volume_to_json
 from engine.gate.rights import rights_of
-from engine.listing.filters import VOLUME_FILTERS, parse_filters, select_volumes
-from engine.requests import BACKEND, backend_of
-from engine.routes.volumes import prunes_named
+from engine.listing.filters import (
+    VOLUME_FILTERS,
+    VOLUME_PRUNE_FILTERS,
+    parse_filters,
+    prunes_named,
+    select_volumes,
+)
+from engine.requests import BACKEND, api_version_of, backend_of
 from manager.store import View
 from manager.store.replicated import find_volume
 from manager.store.volumes.rows import get_volume, list_volume_users
@@ -61,7 +66,8 @@ async def add_use(request: web.Request, listed: list[Json], silent: Sequence[str
 
 def refuse_blind_prune(request: web.Request, node: Node) -> None:
     """Refuse a prune by which a node of an earlier version would delete a service's volume."""
-    if has_trash(node) or not prunes_named(request):
+    filters = parse_filters(request.query.get("filters", ""), VOLUME_PRUNE_FILTERS)
+    if has_trash(node) or not prunes_named(filters, api_version_of(request)):
         return
     view, rights = request.app[BACKEND].control().view(), rights_of(request)
     tasks = view.tasks.find("node_id", node.id)

@@ -29,8 +29,8 @@ from engine.gate.visibility import visibility_of
 from engine.listing.filters import (
     VOLUME_FILTERS,
     VOLUME_PRUNE_FILTERS,
-    flag_of,
     parse_filters,
+    prunes_named,
     select_volumes,
 )
 from engine.listing.journal import JOURNAL
@@ -70,8 +70,6 @@ from worker.volume.record import LOCAL_DRIVER, Volume
 
 # ruff: noqa: PLC0415 -- A cluster without users or replicated volumes loads none of their code.
 
-# From this version on, a prune only removes anonymous volumes, unless the client asks for all.
-_PRUNES_ANONYMOUS = (1, 42)
 _FIELDS = (
     Field("Driver", "Driver", check_volume_driver),
     Field("DriverOpts", "DriverOpts"),
@@ -314,19 +312,13 @@ async def remove(request: web.Request) -> web.StreamResponse:
     return await remove_volume(request, volume)
 
 
-def prunes_named(request: web.Request) -> bool:
-    """Tell whether a prune asks for named volumes too."""
-    filters = parse_filters(request.query.get("filters", ""), VOLUME_PRUNE_FILTERS)
-    return flag_of(filters, "all", default=api_version_of(request) < _PRUNES_ANONYMOUS)
-
-
 async def prune(request: web.Request) -> web.StreamResponse:
     """Remove the volumes that no container or service uses: only anonymous ones, or all of them.
 
     As in Docker, volumes of plugins and those with options stay: their content is not the node's.
     """
     filters = parse_filters(request.query.get("filters", ""), VOLUME_PRUNE_FILTERS)
-    takes_all = prunes_named(request)
+    takes_all = prunes_named(filters, api_version_of(request))
     from engine.trash.removal import prune_volumes
 
     return await with_report(

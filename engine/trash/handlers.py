@@ -40,7 +40,7 @@ from proto.volumes.trash import create_taken_error
 from proto.volumes.trashwire import (
     TrashPurge,
     TrashRestore,
-    WireRestored,
+    WireRestoredVolume,
     WireTrash,
     WireTrashedVolume,
 )
@@ -122,7 +122,7 @@ async def restore(request: web.Request) -> web.StreamResponse:
     if view is not None and find_volume(view, name) is not None:
         raise create_taken_error(name, entry.id)
     await send_order(request, chosen.node_id, RestoreTrashed(entry.id, name, entry.collection))
-    return json_response(WireRestored(name=name, node=chosen.node_name))
+    return json_response(WireRestoredVolume(name=name, node=chosen.node_name))
 
 
 async def _restore_replicated(
@@ -160,7 +160,7 @@ async def _restore_replicated(
             await _purge_copies(request, choice.list_redundant(copies, chosen))
         except SwarmError as error:  # They expire.
             log.info("trashed_copies_kept", volume=name, reason=reason_of(error))
-        return json_response(WireRestored(name=name, node=chosen.node_name))
+        return json_response(WireRestoredVolume(name=name, node=chosen.node_name))
 
     if state_of(request) is None:
         raise InvalidError("a replicated volume belongs to the cluster: restore it on a manager")

@@ -11,7 +11,13 @@ from engine.gate.route import Body, Consistency, Doc, Route
 from engine.gate.targets import listed, whole
 from engine.requests import body_decoder
 from proto.late import LateName, call_late
-from proto.volumes.trashwire import TRASH_PATH, TrashPurge, TrashRestore, WireRestored, WireTrash
+from proto.volumes.trashwire import (
+    TRASH_PATH,
+    TrashPurge,
+    TrashRestore,
+    WireRestoredVolume,
+    WireTrash,
+)
 
 if TYPE_CHECKING:
     import engine.trash.handlers
@@ -46,7 +52,7 @@ ROUTES = (
         *("volume.create", whole("volume")),
         body=Body(body_decoder(TrashRestore), _BODY_BYTES_MAX),
         audit_details=_describe_restore,
-        doc=Doc("Restore a removed volume.", request=TrashRestore, response=WireRestored),
+        doc=Doc("Restore a removed volume.", request=TrashRestore, response=WireRestoredVolume),
     ),
     Route(
         *("POST", f"{TRASH_PATH}/purge", call_late(engine.trash.handlers.purge)),

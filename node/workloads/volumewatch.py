@@ -92,11 +92,14 @@ class VolumeWatch:
         names = (name for root in roots for name in os.listdir(root))  # noqa: PTH208 -- names
         if self._keeper is None and any(map(is_in_trash, names)):
             from worker.trash.keeper import TrashKeeper  # noqa: PLC0415 -- see above
+            from worker.trash.store import TrashedCopies  # noqa: PLC0415 -- see above
 
             def announce(action: str, entry: TrashEntry, cause: str) -> None:
                 self.announce(action, entry, cause)  # It may be set after this.
 
-            self._keeper = TrashKeeper(volumes, replicas, self._clock, announce)
+            self._keeper = TrashKeeper(
+                volumes, TrashedCopies(replicas, _describe_copy), self._clock, announce
+            )
         return self._keeper
 
     async def _keep_trash(self) -> None:
@@ -179,3 +182,9 @@ class VolumeWatch:
             # A new volume is looked at twice, since its container comes after it.
             pause = max(PROBE_SECONDS, took * _PROBE_REST_FACTOR) if changed_at == seen else 0.0
             seen, probe_at = changed_at, began + pause
+
+
+def _describe_copy(entry: TrashEntry, directory: Path) -> TrashEntry:
+    from worker.replication.trashing import describe_copy  # noqa: PLC0415 -- only with copies
+
+    return describe_copy(entry, directory)

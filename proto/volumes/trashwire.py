@@ -48,7 +48,7 @@ class TrashRestore(_Wire, frozen=True, kw_only=True):
     node: str = ""
 
 
-class WireRestored(_Wire, frozen=True, kw_only=True):
+class WireRestoredVolume(_Wire, frozen=True, kw_only=True):
     """A volume that is back, and its node."""
 
     name: str

@@ -246,9 +246,11 @@ class Runner:
             await self._network.detach(container_id)
             if self._volumes.has_mounts(container_id):
                 await jobthread.begin(partial(self._volumes.release, container_id))
-            if self._volumes.owned_by(container_id):
+            for volume in self._volumes.owned_by(container_id):
+                from worker.trash.store import discard_anonymous  # noqa: PLC0415 -- only then
+
                 # A plugin, or the deletion of files, may take long.
-                await jobthread.begin(partial(self._volumes.remove_owned, container_id))
+                await jobthread.begin(partial(discard_anonymous, self._volumes, volume.name))
 
     def release_volumes(self, container_id: ContainerID) -> None:
         """Begin to give back the volumes that were mounted for a container without processes.

@@ -27,7 +27,7 @@ from proto.world import draw_name
 from worker.copying.volumes import find_volume
 from worker.replication.cutparts import read_parts
 from worker.replication.image import CopyRecord, Image
-from worker.trash.copies import find_trashed_copy
+from worker.replication.trashing import find_trashed_copy
 from worker.volume.record import Volume
 from worker.volume.store import VolumeStore
 

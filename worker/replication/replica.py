@@ -27,9 +27,9 @@ from worker.replication.groups import Groups
 from worker.replication.image import BUILDING, LIVE, READING
 from worker.replication.owning import Owner
 from worker.replication.receiving import Standby
+from worker.replication.trashing import trash_copy
 from worker.replication.trees import copy_tree
 from worker.replication.upkeep import Upkeep
-from worker.trash.copies import trash_copy
 from worker.volume.record import Volume
 from worker.volume.store import DATA
 

@@ -45,9 +45,9 @@ from worker.replication.migrating import Migrations
 from worker.replication.peers import Peer, Port
 from worker.replication.records import add_spare, replace_record
 from worker.replication.replica import LOOK_SECONDS, Replica
+from worker.replication.trashing import trash_copy
 from worker.replication.trees import copy_tree
 from worker.runtime.api import NEW_NAMESPACE
-from worker.trash.copies import trash_copy
 from worker.volume.holds import REPLICAS_DIRECTORY
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

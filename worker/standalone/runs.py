@@ -714,7 +714,9 @@ class ContainerRuns:
             stored = self._volumes.inspect(name)
             if stored.collection != record.collection or ANONYMOUS_LABEL not in stored.labels:
                 return
-        self._volumes.discard(name, is_purged=record.spec.host.auto_remove)
+        from worker.trash.store import discard_anonymous  # noqa: PLC0415 -- only then
+
+        discard_anonymous(self._volumes, name, is_purged=record.spec.host.auto_remove)
 
 
 def _device_files() -> dict[str, bytes]:

@@ -17,7 +17,7 @@ from proto.volumes.trash import UNKNOWN_SIZE, TrashEntry, create_gone_error
 from worker.diskspace import measure_shortage, spare_bytes
 from worker.files import tree
 from worker.trash import choices
-from worker.trash.store import Trash
+from worker.trash.store import Trash, TrashedCopies
 from worker.volume.orders import read_orders
 from worker.volume.store import VolumeStore
 
@@ -40,10 +40,10 @@ class TrashKeeper:
     """The trash of a node."""
 
     def __init__(
-        self, volumes: VolumeStore, replicas: Path, clock: Clock, announce: Announce
+        self, volumes: VolumeStore, copies: TrashedCopies | None, clock: Clock, announce: Announce
     ) -> None:
         """Do nothing until `keep` is called."""
-        self.trash = Trash(volumes, replicas)
+        self.trash = Trash(volumes, copies)
         self._volumes = volumes
         self._clock = clock
         self._announce = announce

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import os
+from collections.abc import Callable
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 import structlog
@@ -29,13 +31,28 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 _ID_BYTES = 6
 
 
-class Trash:
-    """The removed volumes of a store, and the removed copies in the directory `replicas`."""
+class TrashedCopies(NamedTuple):
+    """The directory with the copies of replicated volumes, and what reads a removed one."""
 
-    def __init__(self, volumes: VolumeStore, replicas: Path | None = None) -> None:
+    root: Path
+    describe: Callable[[TrashEntry, Path], TrashEntry]
+
+
+def discard_anonymous(volumes: VolumeStore, name: str, *, is_purged: bool = False) -> None:
+    """Remove a volume with its container. This blocks, and raises as `VolumeStore.remove`."""
+    volumes.remove_by_plugin(name)
+    trash = Trash(volumes)
+    trash.finish(trash.put(name, RemovalReason.CONTAINER, is_purged=is_purged))
+
+
+class Trash:
+    """The removed volumes of a store, and the removed copies of replicated ones."""
+
+    def __init__(self, volumes: VolumeStore, copies: TrashedCopies | None = None) -> None:
         """Read nothing yet."""
         self._volumes = volumes
-        self._replicas = replicas
+        self._copies = copies
+        self._replicas = None if copies is None else copies.root
         self._read: dict[str, TrashEntry] = {}
 
     def locate(self, entry: TrashEntry) -> Path:
@@ -107,10 +124,8 @@ class Trash:
         return sorted(found.values(), key=lambda entry: (entry.removed_at, entry.id))
 
     def _describe(self, entry: TrashEntry, directory: Path) -> TrashEntry:
-        if directory.parent == self._replicas:
-            from worker.trash.copies import describe_copy  # noqa: PLC0415 -- only with copies
-
-            entry = describe_copy(entry, directory)
+        if self._copies is not None and directory.parent == self._copies.root:
+            entry = self._copies.describe(entry, directory)
         else:
             entry = _add_record(entry, _read_record(entry, directory))
         directory.stat()

@@ -36,7 +36,7 @@ from proto.errors import (
 )
 from proto.ids import ContainerID
 from proto.names import NAMESPACE_LABEL, check_volume_name, is_volume_name
-from proto.objects import Ownership, RemovalReason
+from proto.objects import Ownership
 from proto.services.choices import backup_labels_in
 from proto.system.paths import is_directory, path_exists
 from proto.world import draw_name
@@ -463,14 +463,6 @@ class VolumeStore:
         self.remove_by_plugin(name)
         self.delete(self.set_aside(name))
 
-    def discard(self, name: str, *, is_purged: bool = False) -> None:
-        """Remove the anonymous volume of a container as `remove` does, but into the trash."""
-        from worker.trash.store import Trash  # noqa: PLC0415 -- only with volumes
-
-        self.remove_by_plugin(name)
-        trash = Trash(self)
-        trash.finish(trash.put(name, RemovalReason.CONTAINER, is_purged=is_purged))
-
     def remove_by_plugin(self, name: str, *, is_forced: bool = False) -> None:
         """Have the plugin of a volume remove its content, before `set_aside`. This may block.
 
@@ -552,9 +544,9 @@ class VolumeStore:
         return [volume for volume in self.all() if volume.owner == owner]
 
     def remove_owned(self, owner: ContainerID) -> None:
-        """Remove the anonymous volumes of a container."""
+        """Delete the anonymous volumes of a container, without the trash."""
         for volume in self.owned_by(owner):
-            self.discard(volume.name)
+            self.remove(volume.name)
 
     def has_rests(self) -> bool:
         """Tell whether `sweep` has something to remove."""

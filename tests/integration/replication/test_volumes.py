@@ -134,6 +134,7 @@ def test_stack_is_converted_rolled_back_with_its_data_and_restored(cluster, tmp_
     cluster.swarm("m1", "backup-target", "rm")
     cluster.swarm("m1", "stack", "rm", "--wait", "shop")
     cluster.docker("m1", "volume", "rm", "shop_data")
+    cluster.swarm("m1", "volume", "trash", "purge", "--force", "shop_data")
     states = [cluster.host(name).state / "replicas" for name in (owner, standby)]
     wait_for(lambda: not [path for state in states for path in state.glob("*/")], "copies are gone")
 

@@ -39,7 +39,7 @@ from proto.objects.certificates import AcmeAccount, AcmeRetry, ManagedCertificat
 from tests.unit.backups.conftest import DAY, HOUR
 from tests.unit.backups.test_decisions import list_due
 from tests.unit.backups.test_retention import NEW_YEAR, take
-from worker.replication.owning import _choose_spare
+from worker.replication.owning import _rank_spare
 
 AHEAD = 20 * DAY
 
@@ -192,4 +192,4 @@ def test_backup_to_a_file_is_late(story):
 def test_full_volume_keeps_the_snapshot_of_its_last_update():
     """The one before has a later time."""
     listed = ["update.900.a", "update.100.b"]
-    assert _choose_spare(["sync.1.c", *listed], listed) == listed[0]
+    assert min("sync.1.c", *listed, key=lambda name: _rank_spare(name, listed)) == listed[0]

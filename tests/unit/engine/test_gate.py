@@ -222,7 +222,7 @@ def test_a_voucher_carries_any_name_and_rejects_what_it_cannot_read():
 
 
 NEWER = (
-    *("/openapi/", "/stacks/", "/imagestore", "/access/", "/disk/"),
+    *("/openapi/", "/stacks/", "/imagestore", "/access/", "/disk/", "/volumes/v1/trash"),
     *("/signin/", "/tokens/", "/providers/", "/web/"),
     *("/v2/", "/registry/", "/scans/", "/trust/", "/watch/", "/proxy/", "/alerts/"),
     *("/backups/", "/git/", "/replication/"),

@@ -107,4 +107,4 @@ async def test_data_in_an_anonymous_volume_is_named(world):
     assert await world.deploy(service("db", on="m1")) == ""
     said = await world.deploy(service("db", version=1))
     assert f"the data at /var/lib/db is in an anonymous volume ({'a' * 64} on node m1)" in said
-    assert "it is removed" in await world.deploy(service("db", version=1, replicas=0))
+    assert "it is put into the trash" in await world.deploy(service("db", version=1, replicas=0))

@@ -127,9 +127,7 @@ async def test_room_is_made_by_measured_sizes_with_an_event(volumes, tmp_path, m
         fill(volumes, name, 1 << 20, collection=collection)
         remove(volumes, name)
     events = []
-    own = keeper.TrashKeeper(
-        volumes, tmp_path / "replicas", SystemClock(), lambda *event: events.append(event)
-    )
+    own = keeper.TrashKeeper(volumes, None, SystemClock(), lambda *event: events.append(event))
     await own.make_room(tmp_path, 3 << 20, "/Shared/shop")
     await own.make_room(tmp_path, 1 << 20, "/Shared/shop")
     assert [(action, entry.name, cause) for action, entry, cause in events] == [
