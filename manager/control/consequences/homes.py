@@ -19,6 +19,7 @@ from manager.store.replicated import is_up, list_local_names
 from manager.store.volume_homes import follow_constraints, homing_for, is_excluded
 from manager.store.volume_places import has_volumes
 from manager.store.volumes import following, rows
+from manager.store.volumes.missing import is_awaited
 from manager.store.volumes.resolve import ServiceVolumes, name_usable_node
 from proto.ids import NodeID, ServiceID
 from proto.levels import CONSEQUENCES_LEVEL
@@ -122,7 +123,7 @@ def _may_have_data(view: View, service: Service, row: LocalVolume) -> bool:
     sources = list_local_names(view, service.spec.task)
     is_kept = row.name in sources or any(b.template in sources for b in row.bindings)
     is_silent = row.content is VolumeContent.EMPTY and not is_up(view, row.node_id)
-    return is_kept and (row.content not in NO_DATA or is_silent)
+    return is_kept and (row.content not in NO_DATA or is_silent or is_awaited(view, row))
 
 
 def _has_namesakes(

@@ -13,6 +13,7 @@ from manager.store.replicated import is_up, list_migrations, list_mounted, suppo
 from manager.store.tables import View
 from manager.store.volume_homes import is_excluded
 from manager.store.volumes import rows
+from manager.store.volumes.missing import is_awaited
 from manager.store.volumes.resolve import ServiceVolumes, name_usable_node
 from manager.store.volumes.slots import BoundVolume, list_implied
 from proto.ids import NodeID
@@ -45,8 +46,8 @@ def list_cargos(view: View, service: Service) -> dict[NodeID, Cargo]:
         for slot in (() if row.target else rows.list_active_slots(view, row, binding))
     )
     for slot, source, row in (*stored, *list_implied(view, service, has_waiting=True)):
-        is_there = row.node_id in view.nodes and row.content is not VolumeContent.MISSING
-        if is_there and source in sources:
+        is_there = row.content is not VolumeContent.MISSING or is_awaited(view, row)
+        if is_there and row.node_id in view.nodes and source in sources:
             _, volumes, slots = found.get(row.node_id, Cargo(row.node_id, (), ()))
             volumes += () if row in volumes else (row,)
             found[row.node_id] = Cargo(row.node_id, volumes, tuple(sorted({*slots, slot})))
@@ -100,6 +101,8 @@ def _find_obstacle(view: View, service: Service, cargo: Cargo) -> str:
     if not supports_replication(source):
         return "its node needs an upgrade of swarmd"
     for row in cargo.volumes:
+        if row.content is VolumeContent.MISSING:
+            return "it is missing there: first end that wait, as swarm doctor says"
         for other in rows.list_volume_users(view, row):
             if other.spec.name != service.spec.name:
                 who = f"service {other.spec.name}" if view.shows(other) else "another service"

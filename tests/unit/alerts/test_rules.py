@@ -94,7 +94,7 @@ def test_dead_node_gives_one_message_that_names_its_effects(story):
     [("w1", "swarm node rm w1"), ("m2", "swarm node demote m2 and swarm node rm m2")],
 )
 def test_advice_for_a_dead_node_restores_its_volumes_before_it_is_removed(story, name, commands):
-    """After the removal, its services would start on empty volumes."""
+    """After the removal, its services without a backup would start on empty volumes."""
     story.set_node(name, NodeState.DOWN)
     story.wait(60)
     (alert,) = story.alerts

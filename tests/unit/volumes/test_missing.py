@@ -144,6 +144,13 @@ async def test_wait_for_a_pruned_volume_outlasts_the_trash(world):
     assert world.locate("db") == ["w1"]
 
 
+async def test_constraint_that_leaves_an_awaited_volume_is_a_harm(world):
+    """Otherwise it would be a fresh start that nobody has asked for."""
+    await run_on_w1(world)
+    await lose(world)
+    assert "it is missing there" in await world.deploy(service("db", "rows", on="w2"))
+
+
 async def test_removal_by_name_asks_for_a_fresh_start(world):
     """Although the trash and a backup have the data."""
     await run_on_w1(world)
