@@ -10,7 +10,7 @@ from .feature import add_needs, load_feature
 
 _SHAPES = ((1, 1), (1, 2), (3, 0), (1, 2), (3, 1))
 _SUBJECTS = (
-    *("crowd", "site data", "team secret", "crowd upgrade", "tune", "site place"),
+    *("keep", "site data", "team secret", "crowd upgrade", "tune", "site place"),
     *("crowd small", "app policy", "site team", "cron wiring", "crowd nat"),
     *("backup", "replica"),
 )

@@ -62,7 +62,7 @@ class Stability:
     def _may_be_down(self, node):
         cluster, host = self._cluster, self._cluster.hosts.get(node.name)
         faults = [f for f in cluster.list_recent_faults() if f.kind not in _HARMLESS]
-        if "member" in cluster.features or cluster.was_locked():
+        if cluster.features.keys() & {"member", "keep"} or cluster.was_locked():
             return True
         if all(map(_is_blip, faults)) and _are_apart(faults):
             return False
