@@ -73,7 +73,7 @@ async def _survey(request: web.Request, kind: str = "") -> web.StreamResponse:
     view = store.view()
     # A node that cannot be asked matters only if it runs a service with a volume.
     concerned = {node.id for _, node in coverage.find_unlisted(view)}
-    concerned |= {row.node_id for row in view.table(BackupSet) if row.is_present}
+    concerned |= coverage.list_expected_nodes(view)
     return json_response(
         Coverage(
             included=tuple(coverage.list_included(view)),

@@ -9,6 +9,7 @@ from manager.backups.binds import expand_source, list_service_binds
 from manager.backups.sets import find_schedule, list_services, read_policy
 from manager.store import View
 from manager.store.volumes.usage import describe_anonymous_data
+from proto.ids import NodeID
 from proto.monitoring.checks import some_of
 from proto.objects import BackupJob, BackupSet, Mount, Node, Service, Task, ownership_of
 from proto.objects.backups import CLUSTER_SET_ID
@@ -69,6 +70,15 @@ def list_omitted(view: View) -> Iterator[Omitted]:
         is_wanted = row.is_present and read_policy(row).is_enabled is not False
         if is_standalone and is_wanted and not row.is_awaited and not find_schedule(view, row):
             yield Omitted(_describe_omitted(row), row.collection, is_bind=row.is_bind)
+
+
+def list_expected_nodes(view: View) -> set[NodeID]:
+    """Return the nodes with sets, apart from sets that only name a standalone container's data."""
+    return {
+        row.node_id
+        for row in view.table(BackupSet)
+        if row.is_present and (row.users or not row.containers or find_schedule(view, row))
+    }
 
 
 def _describe_omitted(row: BackupSet) -> str:

@@ -114,7 +114,8 @@ def _back_up(console: Console, flags: Flags, arguments: list[str]) -> None:
         _cancel(console, flags, "backup/cancel", arguments[0])
         return
     _start(console, flags, "backup", {"Name": arguments[0]})
-    warn_of_omitted(console)
+    if not flags.is_on(DETACH.name):
+        warn_of_omitted(console)
 
 
 def _parse_moment(text: str, now: float) -> float:

@@ -4,7 +4,10 @@ import asyncio
 
 import pytest
 
+from proto.objects import BackupKeys
 from proto.services.choices import DRAIN_TIMEOUT
+from proto.world import enter_world
+from tests.sim.seeded import SeededWorld
 
 from .cluster import open_cluster
 from .oracles.visitors import SITE
@@ -47,6 +50,27 @@ def test_version_that_never_answers_is_rolled_back(cluster):
     cluster.wait(170)
     assert _read_update(cluster)["State"] == "rollback_completed"
     assert _list_tasks(cluster) == before
+
+
+def test_version_that_never_answers_loses_its_share(cluster):
+    """The leader still fails it."""
+    requests = _visit(cluster, 150)
+    cluster.require("n1", f"{_UPDATE} --env-add MUTE=1 route-site")
+    cluster.wait(30)
+    states = {row["State"] for row in cluster.list("n1", "route stats --tasks route-site")}
+    assert states == {"", "avoided"}
+    cluster.wait(20)
+    assert sum(not request.done() for request in requests[60:90]) <= 1
+    cluster.wait(160)
+    assert _read_update(cluster)["State"] == "rollback_completed"
+
+
+def test_command_fails_with_an_update_that_is_rolled_back(cluster):
+    """The next update does not fail for that."""
+    update, _requests = "service update --no-resolve-image --env-add", _visit(cluster, 40)
+    outcome = cluster.run("n1", f"{update} BROKEN=1 route-site")
+    assert (outcome.code, "was rolled back" in outcome.errors) == (1, True)
+    assert cluster.run("n1", f"{update} V=2 route-site").code == 0
 
 
 def test_failure_after_the_update_is_rolled_back(cluster):
@@ -119,3 +143,22 @@ def test_running_task_gets_a_new_drain_timeout(cluster):
     cluster.wait(5)
     machine = container.host.node.agent._table.machines[container.task]
     assert DRAIN_TIMEOUT.of(machine.assignment.spec.labels) == 40
+
+
+def test_isolated_trial_orders_no_certificate(cluster):
+    """The order follows when the isolation ends."""
+    leader, authority = cluster.find_leader(), cluster.features["route"]._authority
+
+    def count_orders(change):
+        world = SeededWorld("trial", leader.clock, {})
+        world.host = leader
+        with enter_world(world):
+            cluster.loop.call_soon(leader.store.update, change)
+        cluster.wait(1)
+        cluster.require("n1", f"{_UPDATE} --route-add trial.test:80 route-site")
+        cluster.wait(120)
+        return len(authority.orders)
+
+    before = len(authority.orders)
+    assert count_orders(lambda tx: tx.create(BackupKeys(is_isolated=True))) == before
+    assert count_orders(lambda tx: tx.delete(BackupKeys, BackupKeys().id)) == before + 1

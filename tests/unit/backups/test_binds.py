@@ -7,7 +7,7 @@ from manager.access.allowlist import label_violations
 from manager.access.rights import Rights
 from manager.backups import requests
 from manager.backups.binds import collect_binds
-from manager.backups.coverage import find_unlisted, list_excluded
+from manager.backups.coverage import find_unlisted, list_excluded, list_expected_nodes
 from manager.backups.recovery import plan_recovery
 from manager.backups.sets import find_schedule, record_volume
 from manager.orchestrator.waits.dependencies import find_start_wait
@@ -95,6 +95,18 @@ def test_labels_that_cannot_be_followed_are_rejected(labels):
     """The user would otherwise count on a backup."""
     with pytest.raises(InvalidError):
         check_bind_labels(_spec(labels))
+
+
+@pytest.mark.parametrize(
+    ("value", "is_named", "is_expected"),
+    [("", True, False), ("false", False, False), ("true", False, True)],
+)
+def test_volume_of_a_standalone_container(story, value, is_named, is_expected):
+    """Its node fails no run of all backups, as for lack of restic, unless it is to be backed up."""
+    labels = {"swarm.backup": value} if value else {}
+    story.report_volume("pages", "w1", containers=("wiki",), labels=labels)
+    assert bool(list_excluded(story.view)) == is_named
+    assert ("w1" in list_expected_nodes(story.view)) == is_expected
 
 
 def test_label_needs_host_access_and_current_managers():
