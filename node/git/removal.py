@@ -47,7 +47,8 @@ def remove_stack(console: Console, stack: str) -> None:
 
 def _remove_volume(console: Console, name: str, node_id: str) -> bool:
     try:
-        console.engine.delete(f"/volumes/{quoted(name)}", {"node": node_id} if node_id else {})
+        query = {"node": node_id or None, "purge": "true"}
+        console.engine.delete(f"/volumes/{quoted(name)}", query)
     except DaemonError as error:
         if error.status == HTTPStatus.CONFLICT:
             return False

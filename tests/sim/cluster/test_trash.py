@@ -258,3 +258,50 @@ def test_purged_replicated_volume_leaves_no_copy(replicated):
     assert replicated.run("n1", "volume rm --purge big").errors == ""
     replicated.wait(10)
     assert list_names(replicated) == []
+
+
+@pytest.mark.parametrize("holds_space", [False, True])
+def test_newest_rollback_point_gives_way_only_for_space_and_with_an_alert(replicated, holds_space):
+    """The older snapshot goes in any case. The next update ends the alert."""
+    replicated.require("n1", f"{_CREATE} app --mount source=big,target=/rows web:1")
+    for version in (1, 2):
+        replicated.wait(20)
+        replicated.require("n1", f"service update -d --env-add VERSION={version} app")
+    replicated.wait(20)
+    if holds_space:
+        find_live(replicated, "n2").write_text("migrated")
+    full = replicated.features["replica"]._btrfs.full
+    full.append(find_live(replicated, "n2").parents[2])
+    replicated.wait(20)
+    full.clear()
+    replicated.wait(60)
+
+    def list_rules():
+        return [row["Rule"] for row in replicated.list("n1", "alert ls") if "big" in row["Summary"]]
+
+    kinds = [row["Kind"] for row in replicated.list("n1", "volume snapshot ls big")]
+    assert kinds.count("update") == int(not holds_space)
+    assert list_rules() == ["volume-rollback-lost"] * holds_space
+    replicated.require("n1", "service update -d --env-add VERSION=3 app")
+    replicated.wait(180)
+    assert list_rules() == []
+
+
+def test_removal_names_the_backups_which_go_on_after_a_restore():
+    """The volume has one list of backups, from before and after."""
+    with open_cluster(1) as cluster:
+        Player(cluster).perform("cluster 1 1 backup")
+        cluster.require("n1", f"{_CREATE} db --mount source=rows,target=/rows web:1")
+        cluster.wait(5)
+        locate(cluster, "rows").write_text("orders")
+        cluster.require("n1", "volume backup rows")
+        stop(cluster)
+        assert "swarm volume backups rows" in cluster.run("n1", "volume rm --node n2 rows").errors
+        cluster.wait(120)
+        cluster.require("n1", "volume trash restore rows")
+        cluster.require("n1", "service scale -d db=1")
+        cluster.wait(30)
+        cluster.require("n1", "volume backup rows")
+        (row,) = (row for row in cluster.list("n1", "volume backups") if "rows" in row.values())
+        assert "removed" not in row.values()
+        assert len(cluster.list("n1", "volume backups rows")) >= 2

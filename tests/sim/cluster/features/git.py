@@ -4,6 +4,7 @@ import base64
 import hmac
 import json
 from http import HTTPStatus
+from pathlib import Path
 from typing import ClassVar, NamedTuple
 from unittest import mock
 
@@ -289,6 +290,9 @@ class Git(Feature):
                 self._held = self._read_deployed(host)
 
     def _check_start(self, config):
+        for mount in config.mounts if config.name.startswith("git-feature") else ():
+            if mount.target == "/scratch":  # An empty volume would skip the trash anyway.
+                Path(mount.source, "rows").touch()
         stack, is_web, _ = config.name.partition("_web.")
         if not (is_web and stack.startswith("git")):
             return
@@ -374,7 +378,8 @@ class Git(Feature):
 
     def _check_gone(self, manager, previews):
         kinds = ("service", "network", "secret", "collection", "service-account", "grant", "domain")
-        for line in ("stack source", "volume ls --all-nodes", *(f"{kind} ls" for kind in kinds)):
+        volumes = ("volume ls --all-nodes", "volume trash ls")
+        for line in ("stack source", *volumes, *(f"{kind} ls" for kind in kinds)):
             for row in self.cluster.require(manager, line).splitlines():
                 if "git-feature" in row and not any(stack in row for stack in previews):
                     yield f"a preview has left something behind: {line}: {row}"

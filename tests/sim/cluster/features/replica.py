@@ -361,6 +361,9 @@ class Replica(VolumeUser):
         if "paused" in state:
             self.insist(self.do_deploy())
             yield "the update of a service with replicated volumes has paused"
+        elif any("last update is gone" in str(self._inspect(name)) for name in self._names):
+            self.insist(self.do_deploy())
+            yield "a volume has no snapshot from before its last update"
         if "completed" not in state:
             yield "an update does not end: replica_db"
         for name in self._names:
