@@ -8,6 +8,7 @@ global services, whose tasks are told apart by their nodes, nor for a node that 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
@@ -30,6 +31,17 @@ def omit_hidden_nodes(tasks: Iterable[Task], hidden: Iterable[Node]) -> list[Tas
         else task
         for task in tasks
     ]
+
+
+def replace_hidden_names(text: str, hidden: Iterable[Node]) -> str:
+    """Return a manager's message with the IDs of hidden nodes for their names.
+
+    The commands in it still work. A user who could choose the text could guess names with this.
+    """
+    ids = {node.name: node.id for node in hidden}
+    return re.sub(
+        r"(?:(?<=node )|(?<=--from )|(?<= on ))[\w.-]*\w", lambda m: ids.get(m[0], m[0]), text
+    )
 
 
 def outline_nodes(

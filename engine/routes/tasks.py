@@ -29,14 +29,14 @@ from engine.listing.filters import (
 )
 from engine.listing.lists import list_response
 from engine.requests import backend_of, json_response
-from engine.routes.hidden_nodes import omit_hidden_nodes
+from engine.routes.hidden_nodes import omit_hidden_nodes, replace_hidden_names
 from engine.routes.nodes import hidden_nodes
 from engine.routes.services import SERVICE
 from manager.allocator.collisions import TaskCollisions
 from manager.allocator.kept_ports import KeptPorts
 from proto.errors import NotFoundError
 from proto.ids import ServiceID
-from proto.objects import ReplicatedJobMode, Service, ServiceSpec, Task, is_job, ownership_of
+from proto.objects import Node, ReplicatedJobMode, Service, ServiceSpec, Task, is_job, ownership_of
 from proto.states import TaskState
 
 if TYPE_CHECKING:
@@ -103,7 +103,8 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     if "_up-to-date" in filters:
         tasks = [_as_awaited(task, control.tasks.spec_of(task)) for task in tasks]
         tasks = omit_hidden_nodes(tasks, hidden_nodes(request))
-    convert, explained = create_task_converter(control.networks.all()), task_explainer(control)
+    convert = create_task_converter(control.networks.all())
+    explained = task_explainer(control, hidden_nodes(request))
     # Now, since a version may be deleted while a long list is written.
     examples = {(task.service_id, task.spec_version): task for task in tasks}
     specs = {key: control.tasks.spec_of(task) for key, task in examples.items()}
@@ -116,11 +117,24 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     return await list_response(request, tasks, to_json)
 
 
-def task_explainer(control: Control) -> Callable[[Task], Task]:
-    """Return a function that adds the errors to a task which are not stored with it."""
+def task_explainer(control: Control, hidden: Sequence[Node] = ()) -> Callable[[Task], Task]:
+    """Return a function that adds the errors to a task which are not stored with it.
+
+    The managers' errors then name none of the `hidden` nodes.
+    """
     collisions = TaskCollisions(control.nodes.all(), control.networks.all())
     kept = _kept_ports(control)
-    return lambda task: kept.shown(collisions.shown(control.tasks.explained(task)))
+
+    def explain(task: Task) -> Task:
+        shown = kept.shown(collisions.shown(control.tasks.explained(task)))
+        status = shown.status
+        is_of_managers = status.state < TaskState.ASSIGNED or status.err != task.status.err
+        if not (hidden and status.err and is_of_managers):
+            return shown
+        status = msgspec.structs.replace(status, err=replace_hidden_names(status.err, hidden))
+        return msgspec.structs.replace(shown, status=status)
+
+    return explain
 
 
 def _kept_ports(control: Control) -> KeptPorts:
@@ -150,7 +164,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     control = backend_of(request).control()
     task = control.tasks.get(request.match_info["id"])
     networks = control.networks.all()
-    shown = task_explainer(control)(task)
+    shown = task_explainer(control, hidden_nodes(request))(task)
     return json_response(task_to_json(shown, control.tasks.spec_of(task), networks))
 
 

@@ -25,6 +25,7 @@ from engine.gate.rights import rights_of
 from engine.gate.targets import resource_of
 from engine.gate.visibility import visibility_of
 from engine.requests import BACKEND, CLOCK, PEERS, STREAMS, backend_of
+from engine.routes.nodes import hidden_nodes
 from engine.routes.tasks import task_explainer, task_resource
 from engine.transport.frames import JSON_LINES_TYPE, json_line
 from engine.ui.rows import reservations_of, service_row, task_row
@@ -196,7 +197,7 @@ class _Feed:
         view = self._view()
         tasks = filter(None, map(view.tasks.get, ids)) if ids else view.tasks
         control = backend_of(self._request).control()
-        explained = task_explainer(control)
+        explained = task_explainer(control, hidden_nodes(self._request))
 
         def convert(task: Task) -> object:
             version = view.spec_versions.get(spec_version_id(task.service_id, task.spec_version))

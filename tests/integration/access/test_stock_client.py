@@ -165,6 +165,9 @@ def test_waits_name_only_what_the_reader_may_see(cluster, alice):
     assert waits["node"]["Reason"] == ""
     assert [found["ID"] for found in waits["successor"]["Objects"]] == waits["node"]["Tasks"]
     auditor = user(cluster, "auditor", "view-only", "/")
+    errors = ("service", "ps", "--no-trunc", "--format", "{{.Error}}", "held")
+    assert "is on node m1" in auditor(*errors)
+    assert f"is on node {cluster.nodes('m1')['m1']['ID']}" in alice(*errors)
     (wait,) = (wait for wait in auditor.api("GET", path) if wait["Kind"] == "node")
     assert [found["Name"] for found in wait["Objects"]] == ["held", "m1"]
     assert "is on node m1" in wait["Reason"]
