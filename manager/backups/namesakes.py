@@ -93,12 +93,13 @@ def _has_replaced(view: View, new: BackupSet, old: BackupSet) -> bool:
 
 def list_predecessors(sets: Sequence[BackupSet], new: BackupSet) -> list[BackupSet]:
     """Return the sets of volumes that are gone, and in whose place a set's volume began empty."""
+    slots = {user.slot for user in new.users} - {0}
     return [
         row
         for row in sets
         if not row.is_present and row.collection == new.collection and row.id != new.id
         if row.volume_created_at < new.volume_created_at and row.restored_at < new.volume_created_at
-        if row.node_id == new.node_id or any(user.slot for user in row.users)
+        if row.node_id == new.node_id or any(user.slot in slots for user in row.users)
     ]
 
 

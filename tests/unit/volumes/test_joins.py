@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from manager.store.interruptions.successors import find_unrestartable
 from manager.store.volume_places import move_homes
 from proto.errors import DeniedError
 from proto.objects import AccessSettings, Node, VolumeUser
@@ -42,6 +43,7 @@ async def test_only_tasks_with_data_stay_and_doctor_names_them(alone):
     await join(alone)
     assert alone.locate("db", "export", "web") == ["m1", "m1", "w1"]
     assert [task.id for task in alone.list_tasks("db")] == before
+    assert not find_unrestartable(alone.view, [alone.service("db")])  # Backups may stop it.
     assert "stay on the manager with their volumes: db" in alone.check()
 
 

@@ -39,7 +39,7 @@ class Journal:
 
     def __init__(self, cluster):
         self._cluster, self._count, self._writers, self._identities = cluster, 0, {}, {}
-        self._names = {}
+        self._names, self._checked_at = {}, 0.0
         self.acknowledged, self.expected = set(), defaultdict(frozenset)
         self.excused, self.backed_up = set(), set()
         self.joined_at = dict.fromkeys(cluster.hosts, -_REPORT_SECONDS)
@@ -75,8 +75,16 @@ class Journal:
         kept = frozenset().union(*(read_rows(p) for p in others if p not in paths))
         self.acknowledged -= frozenset().union(*map(read_rows, paths)) - kept
 
+    def give_up_trash(self):
+        """Expect no more of what the trash has had, and no longer has."""
+        self.accept_loss()
+        self.excused.update(name for name in list(self.expected) if not self.find_holders(name))
+
     def check(self):
         """Each write is in a service's volume, the trash or a named copy."""
+        since, self._checked_at = self._checked_at, self._cluster.loop.time()
+        if any(f.kind == "fill-disk" and f.ended >= since for f in self._cluster.faults):
+            self.give_up_trash()  # It gives way before a disk is full.
         if lost := self.acknowledged - self._list_kept():
             self._cluster.violate(f"an acknowledged write is lost: {sorted(lost)}")
             self._cluster.raise_violations()
