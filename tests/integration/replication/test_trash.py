@@ -3,6 +3,7 @@
 import fcntl
 import os
 import random
+import re
 import struct
 import threading
 import time
@@ -17,7 +18,13 @@ from tests.integration.backups.conftest import (
     run_cluster,
     wait_for,
 )
-from tests.integration.replication.conftest import OPTIONS, run_in_task, wait_for_copies
+from tests.integration.cluster.test_full_disk import MOUNTS, MOVE
+from tests.integration.replication.conftest import (
+    OPTIONS,
+    inspect_volume,
+    run_in_task,
+    wait_for_copies,
+)
 from tests.integration.replication.images import run, with_own_mounts
 from tests.support import needs
 from tests.support.repetitions import choose_cases
@@ -152,6 +159,43 @@ def test_power_cut_during_removals_and_restores_loses_no_volume(cluster, seed):
         if row["Name"] in names:
             cluster.api("w1", "POST", "/volumes/v1/trash/restore", {"Volume": row["ID"]})
     assert [(find_content(cluster, "w1", name) / "rows").read_text() for name in names] == names
+
+
+@pytest.mark.long
+def test_trash_gives_way_on_a_small_disk():
+    """First to a replicated volume, but not to one that is too large, and then to a full disk."""
+    needs.root()
+    needs.program("btrfs")
+    with run_cluster("small", 1, 0) as cluster:
+
+        def run_script(script):
+            done = cluster.host("m1").exec("sh", "-c", script, "sh", str(cluster.host("m1").state))
+            return done.stdout
+
+        def list_names():
+            return [row["Name"] for row in list_trash(cluster)]
+
+        cluster.lab.kill_daemon("m1", "TERM")
+        run_script(MOVE.format(mount=MOUNTS["ext4"].format(bytes=1500 << 20)))
+        cluster.lab.start("m1")
+        for name, size in (("older", "800M"), ("newer", "50M")):
+            cluster.swarm("m1", "volume", "create", name)
+            run_script(f'fallocate -l {size} "$1/worker/volumes/{name}/_data/file"')
+            cluster.swarm("m1", "volume", "rm", name)
+        create = ("m1", "volume", "create", "-d", "replicated", "-o", "copies=1", "-o")
+        cluster.swarm(*create, "size=2G", "huge")
+        wait_for(lambda: "too little" in str(inspect_volume(cluster, "huge")), "a refusal")
+        assert list_names() == ["newer", "older"]
+        cluster.swarm("m1", "volume", "rm", "huge")
+        cluster.swarm(*create, "size=600M", "fitting")
+        wait_for_copies(cluster, "fitting")
+        assert list_names() == ["newer"]
+        run_script('fallocate -l 550M "$1/filler"')
+        wait_for(lambda: not list_names(), "the trash gives way")
+        events = cluster.swarm(
+            "m1", "events", "--since=1", "--until=0s", "-f", "event=purge"
+        ).stdout
+        assert re.findall(r"cause=(\w+)", events) == ["request", "disk"]
 
 
 @pytest.mark.long
