@@ -46,7 +46,7 @@ async def test_a_silent_node_does_not_delay_the_volumes_of_others(monkeypatch):
     world, asked = await World().start(), []
     silent, other, *_ = world.view.nodes
 
-    async def ask(_links, nodes, _names, seconds_max):
+    async def ask(_links, nodes, _names, seconds_max, _orders):
         asked.append((now(), nodes[0].id))
         await asyncio.sleep(seconds_max if nodes[0].id == silent.id else 0)
         return {nodes[0].id} - {silent.id}
