@@ -219,7 +219,9 @@ class Backend:
             tx.create(
                 Cluster(
                     id=ClusterID(new_id(self.rng)),
-                    spec=msgspec.structs.replace(request.spec, auto_lock_managers=False),
+                    spec=msgspec.structs.replace(
+                        request.spec, auto_lock_managers=False, refuses_harm=False
+                    ),
                     root_ca_certificate_pem=CERTIFICATE,
                     root_ca_key_pem=ROOT.key_pem,
                     join_tokens=tokens,

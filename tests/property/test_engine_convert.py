@@ -259,6 +259,7 @@ CLUSTER = st.builds(
     auto_lock_managers=st.booleans(),
     task_log_driver=st.none() | DRIVER,
     allowed=_some(WORD),
+    refuses_harm=st.booleans(),
 )
 
 
@@ -333,7 +334,7 @@ def test_the_strategies_name_every_field() -> None:
         PortConfig: 5,
         NodeSpec: 4,
         # One of them, how many heartbeats may be missed, is not in the Engine's JSON.
-        ClusterSpec: 16,
+        ClusterSpec: 17,
     }
     assert covered == {kind: len(msgspec.structs.fields(kind)) for kind in covered}
 

@@ -300,8 +300,10 @@ def world(tmp_path_factory):
 
 def is_empty(status, text):
     """Tell whether a response is an empty list. The referrers API may not return a 404."""
-    no_project = '{"Meaning":"","Origin":"","Mounts":[],"Volumes":[],"Binds":{}}'
-    endings = ("[]", '"manifests":[]}', '[],"LastUsed":[]}', no_project)
+    no_project = (
+        '{"Meaning":"","Origin":"","Mounts":[],"Volumes":[],"Binds":{},"RemovedVolumes":[]}'
+    )
+    endings = ("[]", '"manifests":[]}', '[],"LastUsed":[],"RefusesHarm":true}', no_project)
     return status == 200 and text.endswith(endings)
 
 

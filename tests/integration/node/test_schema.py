@@ -20,6 +20,7 @@ EXPECTED = {
     "HostConfig.MemorySwappiness": "the Engine writes null if it is not set",
     ".Volumes is unknown": "the Engine writes a task's cluster volumes, as null without any",
     "ContentVersion": "ours: the versions of a secret's or config's content",
+    "Orchestration.RefuseHarm": "ours: whether a change that does harm needs consent",
     "Resources.SwapBytes": "ours: the swap of a node that has some",
     "SecretVersions": "ours: which version a task has",
     "ConfigVersions": "ours: which version a task has",

@@ -76,6 +76,8 @@ def all_kinds(kind=SwarmError):
 def test_every_error_has_a_sample_and_a_code():
     """A new class of error is not forgotten."""
     kinds = {kind for kind in all_kinds() if kind.__module__ == errors.__name__}
+    # Only the leader's Engine API raises it, and managers forward that as HTTP.
+    kinds.remove(errors.ConsequencesError)
     assert kinds == set(module._CODES)
     assert kinds == {type(sample) for sample in SAMPLES}
 

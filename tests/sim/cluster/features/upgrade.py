@@ -5,6 +5,7 @@ from unittest import mock
 
 from node.host import machine
 from proto.levels import FEATURE_LEVEL
+from proto.objects.spec import ClusterSpec
 from proto.world import get_world
 from tests.sim.cluster.feature import Feature
 
@@ -39,6 +40,8 @@ class Upgrade(Feature):
 
         with (
             mock.patch("node.managers.membership.FEATURE_LEVEL", _RELEASED_LEVEL),
+            # That release founded its clusters without today's settings.
+            mock.patch("engine.routes.swarm.ClusterSpec", return_value=ClusterSpec()),
             mock.patch.object(machine, "EngineDescription", describe_engine),
         ):
             yield
