@@ -34,12 +34,13 @@ class Journal:
         expected: by volume, those that its next task must find.
         excused: the volumes for which a person has accepted other content, or an empty one.
         backed_up: the volumes whose present content has a backup.
+        writer_names: by volume and by directory, the service that has written last.
         joined_at: by host, since when it is a member; it lacks the hosts that were removed.
     """
 
     def __init__(self, cluster):
         self._cluster, self._count, self._writers, self._identities = cluster, 0, {}, {}
-        self._names, self._checked_at = {}, 0.0
+        self.writer_names, self._checked_at = {}, 0.0
         self.acknowledged, self.expected = set(), defaultdict(frozenset)
         self.excused, self.backed_up = set(), set()
         self.joined_at = dict.fromkeys(cluster.hosts, -_REPORT_SECONDS)
@@ -106,7 +107,9 @@ class Journal:
         found, service = read_rows(directory), config.name.partition(".")[0]
         if not self.expected[name] <= found:
             # A service goes back to its own volume, also if one of another name had a later one.
-            is_own = found and self._names.get(directory) == service != self._names.get(name)
+            is_own = found and self.writer_names.get(directory) == service != self.writer_names.get(
+                name
+            )
             if name not in self.excused and not is_own and (where := self._find_former(name)):
                 cluster.violate(f"a task starts without its data: {name} on {host.name}; {where}")
             cluster.reach("a task starts without the former data")
@@ -114,7 +117,7 @@ class Journal:
         if left == _WRITES_PER_TASK:
             self.excused.discard(name)
         self._count += 1
-        self._names[directory] = self._names[name] = service
+        self.writer_names[directory] = self.writer_names[name] = service
         self.acknowledged.add(write := f"{name}:{self._count}")
         self.expected[name] = found | {write}
         self._writers[name], self._identities[name] = task.service_id, _read_identity(directory)

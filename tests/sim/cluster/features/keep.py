@@ -162,18 +162,21 @@ class Keep(Member):
         line = "stack deploy -d --prune --resolve-image never -c keep.yml keep"
         if accepts:
             outcome = self._run_accepting(_DATA, f"{line} --accept leave-data", self._bundle)
-        elif (
-            node
-            and self._journal.list_directories(node, _DATA)
-            and node != self._find_holder(_DATA)
-        ):
-            # A constraint chooses the volume that its node has.
+        elif node and self._chooses_volume(service, node):
             outcome = self._run_accepting(_DATA, line, self._bundle)
         else:
             outcome = self._run(line, bundle=self._bundle)
         if not outcome.code:
             self._service = service
         return outcome
+
+    def _chooses_volume(self, service, node):
+        """Tell whether a constraint asks for its node's volume, or a new stack's for a new one."""
+        journal = self._journal
+        has_stack = self.cluster.committed.services.count("stack", "keep")
+        is_new = not has_stack and journal.writer_names.get(_DATA) != f"keep_{service}"
+        is_there = journal.list_directories(node, _DATA)
+        return node != self._find_holder(_DATA) and (is_new or bool(is_there))
 
     def do_unstack(self):
         self._run("stack rm --detach=false keep")
