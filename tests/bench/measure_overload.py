@@ -40,7 +40,6 @@ from simcluster import Api, RefusedError, sim_cluster
 TRIGGERS = ("pause", "start", "api", "readers", "double")
 # The wait in a suspected outage would hide nodes that the leader has given up on.
 LABELS = {"swarm.outage.wait": "0s"}
-LABELS = {"swarm.volume.trash": "0s"}
 SHARE, SERVICES = 0.8, 500
 TRIGGER_SECONDS, STEADY_SECONDS, WATCH_SECONDS = 10.0, 5.0, 60.0
 WRITE_SECONDS_MAX, LIST_SECONDS_MAX, POLL_SECONDS = 1.0, 2.0, 0.5

@@ -75,7 +75,6 @@ class Story:
         def create(tx):
             # The wait in an outage would hide it if all nodes were blamed for a manager's fault.
             settings = replace(tx.cluster.spec, labels={"swarm.outage.wait": "0s"})
-            settings = replace(tx.cluster.spec, labels={"swarm.volume.trash": "0s"})
             tx.update(replace(tx.cluster, feature_level=FEATURE_LEVEL, spec=settings))
             tx.create(Network(id="net", spec=NetworkSpec(is_ingress=True)))  # Every node has it.
             spec = ServiceSpec(name="web")

@@ -58,7 +58,6 @@ def list_nodes(driver):
 def set_wait(driver, text):
     """Change the cluster's setting."""
     replace(driver, "clusters", "c", spec=ClusterSpec(labels={"swarm.outage.wait": text}))
-    replace(driver, "clusters", "c", spec=ClusterSpec(labels={"swarm.volume.trash": text}))
 
 
 @pytest.mark.parametrize(
