@@ -48,7 +48,7 @@ _UPDATE_CAUSES = (
     (UpdateCause.PORT_TAKEN, "port "),
     (UpdateCause.ROLLBACK_REFUSED, ""),
     (UpdateCause.SERVICE_FAILED, ""),
-    (UpdateCause.TASK_STUCK, r"task \S+ did not start"),
+    (UpdateCause.TASK_STUCK, r"task \S+ did not start|volume \S+ could not be moved"),
     (UpdateCause.LEFT_PENDING, ""),
     *((cause, "") for cause in UpdateCause if cause is not UpdateCause.TASK_STUCK),
 )
