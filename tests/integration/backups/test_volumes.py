@@ -216,7 +216,8 @@ def test_member_backs_up_and_restores_only_volumes_of_their_collection(site):
     forced = cluster.swarm("m1", "volume", "restore", "own", "--to", "own-copy", "--force")
     assert "the former content is in volume own-copy-before-" in forced.stdout
     shown = Bundle(folder).ask(cluster.host("m1"), "GET", "/backups/v1/status")[1]
-    assert json.loads(shown) == {"HasTarget": True, "IsRestored": False}
+    expected = {"HasTarget": True, "IsRestored": False, "IsIsolated": False, "Omitted": []}
+    assert json.loads(shown) == expected
     listed = Bundle(folder).ask(cluster.host("m1"), "GET", "/backups/v1/volumes")[1]
     assert [row["Name"] for row in json.loads(listed)] == ["own"]
 
