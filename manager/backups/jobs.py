@@ -10,9 +10,10 @@ from msgspec.structs import replace
 from manager.backups.drills.plans import list_companions
 from manager.backups.drills.schedule import list_due_drills, record_drill
 from manager.backups.moments import has_same_schedule, list_together
-from manager.backups.sets import find_schedule
+from manager.backups.sets import find_schedule, read_policy
 from manager.store import Transaction, View
 from manager.store.backups import awaits_takeover, get_target
+from manager.store.interruptions.lifecycle import is_awaited
 from proto.backoff import compute_pause
 from proto.errors import PreconditionError, ResourceExhaustedError
 from proto.ids import new_id
@@ -30,6 +31,7 @@ from proto.objects.backups import (
 )
 from proto.services.schedules import Schedule
 from proto.storedtimes import discard_future, has_elapsed
+from proto.volumes.backuplabels import DUMP
 
 RUNNING_MAX = 4
 """How many restores run at a time, and how many other jobs."""
@@ -136,7 +138,8 @@ def _choose_kind(row: BackupSet, due_at: float | None, now: float) -> str:
 def choose_runnable(view: View, running: Collection[BackupJob]) -> list[BackupJob]:
     """Return the jobs that may start: one for each set and volume, and one backup on each node."""
     started, taken = list(running), {key for job in running for key in _list_claims(view, job)}
-    for job in sorted(list_open(view), key=_rank_job):
+    ready = (job for job in list_open(view) if not awaits_tasks(view, job))
+    for job in sorted(ready, key=_rank_job):
         claims = _list_claims(view, job)
         if _count_alike(view, started, job) < RUNNING_MAX and taken.isdisjoint(claims):
             claims = list_needs(view, job)
@@ -146,6 +149,15 @@ def choose_runnable(view: View, running: Collection[BackupJob]) -> list[BackupJo
         elif job.kind == RESTORE:
             taken |= claims  # Nothing overtakes it.
     return started[len(running) :]
+
+
+def awaits_tasks(view: View, job: BackupJob) -> bool:
+    """Tell whether a job is a dump, and another has stopped the task that it needs for a while."""
+    row = view.table(BackupSet).get(job.set_id) if job.kind == BACKUP else None
+    if row is None or read_policy(row).method != DUMP:
+        return False
+    earlier = view.table(BackupJob).find("set_id", row.id)
+    return any(is_awaited(other.interruption, other.state) for other in earlier)
 
 
 def _rank_job(job: BackupJob) -> tuple[bool, ...]:

@@ -4,6 +4,7 @@ import asyncio
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from cli.commands.backups.progress import JobFollower
 from manager.backups import jobs, placement, requests, waits
@@ -13,6 +14,7 @@ from manager.controllers.backups.backends import rest
 from proto.channel.messages import Progress, Text
 from proto.errors import DeniedError, InvalidError, NotFoundError, PreconditionError
 from proto.objects import BackupJob, BackupSet
+from proto.objects.backups import Interruption
 from proto.volumes.backupwire import VolumeChoice
 from tests.unit.access.conftest import BANK, SHOP
 from tests.unit.backups.conftest import DAY, HOUR
@@ -25,6 +27,19 @@ def queue(story, set_id, kind="backup", **fields):
     """Add a job."""
     job = BackupJob(id=story.rng.randbytes(8).hex(), kind=kind, **fields)
     return story.run(lambda tx: jobs.queue_job(tx, story.get(set_id), job))
+
+
+def test_dump_waits_for_the_task_that_a_restore_has_stopped(story):
+    """It runs in that task."""
+    labels = {"swarm.backup.dump": "dump", "swarm.backup.restore": "load"}
+    db = story.deploy_volume("db", labels=labels)
+    ended = BackupJob(id="ended", kind="restore", set_id=db, state="done")
+    story.put(replace(ended, interruption=Interruption()))
+    job = queue(story, db)
+    assert jobs.choose_runnable(story.view, []) == []
+    assert "tasks to run again" in waits.explain_waits(story.view, bool)[job.id]
+    story.put(replace(ended, interruption=Interruption(is_over=True)))
+    assert [found.id for found in jobs.choose_runnable(story.view, [])] == [job.id]
 
 
 @pytest.mark.parametrize("kind", ["backup", "verify", "prune", "drill"])
