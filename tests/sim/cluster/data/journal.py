@@ -122,7 +122,8 @@ class Journal:
         self.expected[name] = found | {write}
         self._writers[name], self._identities[name] = task.service_id, _read_identity(directory)
         (file := directory / "_data" / _FILE).write_text("\n".join(sorted(self.expected[name])))
-        os.utime(file, (host.clock.wall(),) * 2)
+        for path in (file, file.parent):
+            os.utime(path, (host.clock.wall(),) * 2)
         if left > 1:
             cluster.loop.after(_WRITE_SECONDS, self._write, host, config, directory, left - 1)
 

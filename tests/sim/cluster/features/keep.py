@@ -11,6 +11,7 @@ from unittest import mock
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
 from tests.sim.cluster.client import run_command
+from tests.sim.cluster.data.database import get_databases
 from tests.sim.cluster.data.journal import TARGET, Journal
 from tests.sim.cluster.data.kernels import Kernels
 from tests.sim.cluster.data.targets import Target
@@ -85,8 +86,14 @@ class Keep(Member):
     def list_models(self, host):
         return self._kernels.list_models(host)
 
-    def list_programs(self, _host):
-        return self._restic.programs | self._target.programs | {"tar": run_tar}
+    def list_programs(self, host):
+        """Scheduled backups freeze the tasks of other services."""
+        return (
+            get_databases(self.cluster).equip(host)
+            | self._restic.programs
+            | self._target.programs
+            | {"tar": run_tar}
+        )
 
     def set_up(self):
         super().set_up()
