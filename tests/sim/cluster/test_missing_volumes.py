@@ -14,6 +14,7 @@ from worker.volume.store import VolumeStore
 
 from .cluster import open_cluster
 from .data.journal import read_rows
+from .kernel import DATA_FILE
 from .play import Player, play
 
 _DATA = "keep_data"
@@ -99,7 +100,7 @@ def lose_replicated(cluster, loss, copies):
     options = "--constraint node.role==worker --mount source=rows,target=/keep"
     cluster.require("n1", f"service create -d --no-resolve-image --name keep_db {options} web:1")
     cluster.wait(10)
-    (find_directory(cluster) / "_data/rows").write_text("orders")
+    (find_directory(cluster) / "_data" / DATA_FILE).write_text("orders")
     cluster.require("n1", "volume backup rows")
     cluster.wait(40)
     assert "is not missing" in cluster.run("n1", "volume recover --empty rows").errors

@@ -7,9 +7,10 @@ from functools import partial
 from pathlib import Path
 
 from proto.states import TaskState
+from tests.sim.cluster.kernel import DATA_FILE
 from tests.sim.node.machine import TASK_LABEL
 
-TARGET, _FILE = "/keep", "rows"
+TARGET = "/keep"
 _WRITE_SECONDS, _WRITES_PER_TASK = 2.0, 3
 _REPORT_SECONDS = 15.0
 """The leader knows the volumes of a node that has been a member for so long."""
@@ -17,7 +18,7 @@ _REPORT_SECONDS = 15.0
 
 def read_rows(directory):
     """Return the writes in the directory of a volume, or of one in the trash."""
-    file = directory / "_data" / _FILE
+    file = directory / "_data" / DATA_FILE
     return frozenset(file.read_text().split() if file.exists() else ())
 
 
@@ -121,9 +122,8 @@ class Journal:
         self.acknowledged.add(write := f"{name}:{self._count}")
         self.expected[name] = found | {write}
         self._writers[name], self._identities[name] = task.service_id, _read_identity(directory)
-        (file := directory / "_data" / _FILE).write_text("\n".join(sorted(self.expected[name])))
-        for path in (file, file.parent):
-            os.utime(path, (host.clock.wall(),) * 2)
+        (file := directory / "_data" / DATA_FILE).write_text("\n".join(sorted(self.expected[name])))
+        os.utime(file, (host.clock.wall(),) * 2)
         if left > 1:
             cluster.loop.after(_WRITE_SECONDS, self._write, host, config, directory, left - 1)
 

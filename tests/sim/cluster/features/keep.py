@@ -152,6 +152,8 @@ class Keep(Member):
         outcome = self._run(line, bundle=bundle)
         if outcome.code and not was_excused and not self.cluster.faults:
             journal.excused.discard(name)
+        elif line.startswith("stack deploy"):
+            journal.excused.add(name)  # A task of the former version may have started meanwhile.
         return outcome
 
     def _find_holder(self, name):
