@@ -207,7 +207,9 @@ class Player:
             cluster.violate(finding)
         for name in cluster.hosts:
             if facts[name, "availability"] != "active":
-                self.perform(f"{manager}$ node update --availability active {name}")
+                # A paused node keeps tasks that new constraints exclude.
+                force = "--force " * ("keep" in cluster.features)
+                self.perform(f"{manager}$ node update {force}--availability active {name}")
         for feature in cluster.features.values():
             feature.repair_services(manager)
         cluster.wait(2)
