@@ -35,7 +35,7 @@ class Journal:
         expected: by volume, those that its next task must find.
         excused: the volumes for which a person has accepted other content, or an empty one.
         backed_up: the volumes whose present content has a backup.
-        writer_names: by volume and by directory, the service that has written last.
+        writer_names: by name and by identity, the service that has written last.
         joined_at: by host, since when it is a member; it lacks the hosts that were removed.
     """
 
@@ -106,9 +106,10 @@ class Journal:
             cluster.loop.after(0.05, self._write, host, config, directory, left)
             return
         found, service = read_rows(directory), config.name.partition(".")[0]
+        identity = name, _read_identity(directory)
         if not self.expected[name] <= found:
             # A service goes back to its own volume, also if one of another name had a later one.
-            is_own = found and self.writer_names.get(directory) == service != self.writer_names.get(
+            is_own = found and self.writer_names.get(identity) == service != self.writer_names.get(
                 name
             )
             if name not in self.excused and not is_own and (where := self._find_former(name)):
@@ -118,7 +119,7 @@ class Journal:
         if left == _WRITES_PER_TASK:
             self.excused.discard(name)
         self._count += 1
-        self.writer_names[directory] = self.writer_names[name] = service
+        self.writer_names[identity] = self.writer_names[name] = service
         self.acknowledged.add(write := f"{name}:{self._count}")
         self.expected[name] = found | {write}
         self._writers[name], self._identities[name] = task.service_id, _read_identity(directory)
