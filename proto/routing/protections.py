@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from proto.objects import Service, ServiceSpec
 from proto.routing.routes import Route, option_words, parse_routes, read_routes, split_routes
@@ -57,7 +57,7 @@ def list_opened(
 ) -> Iterator[tuple[str, str]]:
     """Yield each service that gets the requests of a protected route unchecked, with a message.
 
-    A route may go to another service, or be removed so that one with a shorter path takes over.
+    A route may go to another service, or be removed so that a wider one takes over.
     """
     protected = {
         route.name: (spec.name, route)
@@ -70,12 +70,30 @@ def list_opened(
         for route in read_routes(spec.labels)[0]:
             served.setdefault(route.name, []).append((spec.name, route))
     for owner, old in protected.values():
-        name = old.name
-        while name and name not in served:
-            name = name.rpartition("/")[0]
+        name = _find_successor(old.name, served)
         for service, new in served.get(name, ()):
             is_same = name == old.name
             lost = list_protections(old) - list_protections(new)
             for text in sorted(lost) if is_same or service == owner else ():
                 why = "repeat the option to keep it" if is_same else f"route {name} takes its place"
                 yield service, f"route {old.name} no longer {text}: {why}"
+
+
+def _find_successor(name: str, served: Collection[str]) -> str:
+    """Return the route that gets the requests of another; a wildcard only if the host has none."""
+    host, slash, path = name.partition("/")
+    if not any(other.partition("/")[0] == host for other in served):
+        name = f"*.{host.partition('.')[2]}{slash}{path}"
+    while name and name not in served:
+        name = name.rpartition("/")[0]
+    return name
+
+
+def list_bypasses(old: ServiceSpec, new: ServiceSpec) -> Iterator[str]:
+    """Yield a message for each new route of a service that opens a part of a protected one."""
+    former = {route.name: route for route in read_routes(old.labels)[0]}
+    for route in read_routes(new.labels)[0]:
+        outer = former.get(_find_successor(route.name, former))
+        if outer is not None and outer.name != route.name and outer.port == route.port:
+            for text in sorted(list_protections(outer) - list_protections(route)):
+                yield f"route {outer.name} {text}, and its new part {route.name} does not"

@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from manager.control.consequences.change import Change
-from proto.routing.protections import list_exposed, list_opened
+from manager.store import View
+from proto.objects import Service
+from proto.routing.protections import list_bypasses, list_exposed, list_opened, list_protections
+from proto.routing.routes import read_routes
 from proto.services.consequences import Consequence, Grade, Harm
 
 
@@ -14,6 +17,28 @@ def find_opened_routes(change: Change) -> Iterator[Consequence]:
     former = [old.spec for old, _ in change.pairs if old is not None]
     for name, message in list_opened(former, [new.spec for new in change.list_remaining()]):
         yield Consequence(Harm.OPEN_ROUTE, Grade.REFUSAL, message, name)
+    for old, new in change.list_changed():
+        name = new.spec.name
+        had = set(_list_borrowed(change.before, old)) if old else set()
+        for route, text in sorted(set(_list_borrowed(change.after, new)) - had):
+            message = (
+                f"route {route} {text} only while the service that shares it exists: repeat the "
+                f"option for service {name}"
+            )
+            yield Consequence(Harm.OPEN_ROUTE, Grade.REFUSAL, message, name)
+        # The user has named such a path, as for a webhook.
+        for message in list_bypasses(old.spec, new.spec) if old else ():
+            yield Consequence(Harm.OPEN_ROUTE, Grade.QUESTION, message, name)
+
+
+def _list_borrowed(view: View, service: Service) -> Iterator[tuple[str, str]]:
+    """Yield the protections that a service's routes have only from others that share them."""
+    for route in read_routes(service.spec.labels)[0]:
+        for other in view.services.find("route", route.name):
+            for shared in read_routes(other.spec.labels)[0] if other.id != service.id else ():
+                if shared.name == route.name and {shared.weight, route.weight} != {None}:
+                    lacking = list_protections(shared) - list_protections(route)
+                    yield from ((route.name, text) for text in lacking)
 
 
 def find_opened_ports(change: Change) -> Iterator[Consequence]:

@@ -58,7 +58,8 @@ def plan_homes(change: Change, old: Service | None, new: Service) -> HomesPlan:
     homing, left = _find_left(before, old, new, cargos)
     if not left:
         return HomesPlan(new.id)
-    found, notes, released, taken = [], [], set(homing.released), set[NodeID]()
+    found, notes, released = [], [], set(homing.released)
+    arrivals: dict[str, set[NodeID]] = {}
     for source in left:
         volumes = cargos[source].volumes
         filled = [row for row in volumes if _may_have_data(before, new, row)]
@@ -71,6 +72,7 @@ def plan_homes(change: Change, old: Service | None, new: Service) -> HomesPlan:
             text = f"{opening}, where volume {names} stays; tasks get that of their new node"
             found.append(_leave(text, name, Grade.QUESTION))
             continue
+        taken = set[NodeID]().union(*(arrivals.get(row.name, ()) for row in volumes))
         move = following.plan_move(change.after, new, cargos[source], taken)
         obstacle = _find_obstacle(change, new, cargos[source]) or move.obstacle
         if obstacle:
@@ -81,7 +83,8 @@ def plan_homes(change: Change, old: Service | None, new: Service) -> HomesPlan:
             found.append(_leave(text, name, Grade.REFUSAL))
         else:
             released.remove(source)
-            taken.add(move.destination)
+            for row in volumes:
+                arrivals.setdefault(row.name, set()).add(move.destination)
             notes.append(
                 f"service {name}: volume {names} moves along from node {place} to "
                 f"{name_usable_node(before, task, move.destination)}; its tasks stop for the copy"

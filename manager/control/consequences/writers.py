@@ -16,7 +16,6 @@ from proto.objects import (
     ReplicatedVolume,
     Service,
     ServiceSpec,
-    is_job,
     ownership_of,
 )
 from proto.services.choices import STOPPED, VOLUME_WRITERS
@@ -66,8 +65,6 @@ def _list_leftovers(change: Change) -> Iterator[tuple[str, str, bool]]:
 def _list_databases(view: View, spec: ServiceSpec) -> list[Mount]:
     """Return the mounts that all tasks on a node share. A replicated volume has its own rules."""
     container = spec.task.container
-    if is_job(spec.mode):
-        return []
     return [
         mount
         for mount in container.mounts

@@ -91,6 +91,8 @@ def plan_move(
         if not (reason := _find_misfit(view, service, cargo, node)):
             return PlannedMove(node.id)
         reasons.append(f"node {name_usable_node(view, task, node.id)} {reason}")
+    if taken and not reasons:
+        return PlannedMove(obstacle="each node that meets them gets another volume of that name")
     return PlannedMove(obstacle=reasons[0] if reasons else "no available node meets them")
 
 

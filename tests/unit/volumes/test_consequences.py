@@ -25,6 +25,7 @@ from proto.objects import (
     NodeState,
     PortConfig,
     PortMode,
+    ReplicatedJobMode,
     SecretReference,
     StackProject,
     UpdateConfig,
@@ -115,12 +116,14 @@ async def follow(world, error=""):
     for operation in operations:
         await world.store.update(lambda tx, key=operation.id: end_check(tx, key, "", None))
         await world.settle()
-        assert not any(t.status.state is TaskState.RUNNING for t in world.view.tasks)
+        slots = {user.slot for user in operation.users}
+        running = (t for t in world.view.tasks if t.status.state is TaskState.RUNNING)
+        assert slots.isdisjoint(task.slot for task in running)
         await world.store.update(lambda tx, key=operation.id: end_migration(tx, key, error))
         row = world.view.table(VolumeOperation).get(operation.id)
         await world.store.update(lambda tx, row=row: tx.update(replace(row, is_tidy=True)))
         if not error:
-            await world.fill(operation.source, "rows", VolumeContent.MISSING)
+            await world.fill(operation.source, operation.names[0], VolumeContent.MISSING)
     await world.store.update(lambda tx: move_along(tx, world.service("db").id))
     await world.settle()
     return len(operations)
@@ -146,6 +149,16 @@ async def test_volume_moves_along_with_a_constraint(world, refuses):
     assert find_running(world) == ["w2"]
     assert world.read_use("w2", "rows") == ("in use", "db")
     assert world.service("db").update_status.state is UpdateState.COMPLETED
+
+
+async def test_volumes_of_several_nodes_move_to_one(world):
+    """Each replica has a name of its own."""
+    await world.deploy(service("db", "rows-{{.Task.Slot}}", replicas=3))
+    for task in world.list_tasks("db"):
+        await world.fill(task.node_id, f"rows-{task.slot}")
+    said = await world.deploy(service("db", "rows-{{.Task.Slot}}", replicas=3, on="w1"))
+    assert (said.count("moves along"), await follow(world) + await follow(world)) == (2, 2)
+    assert find_running(world) == ["w1"] * 3
 
 
 async def test_failed_move_rolls_the_update_back(world):
@@ -283,6 +296,20 @@ async def test_route_keeps_its_protection_in_every_way(world):
     assert not (await deploy(world, labelled(plain, route="b.test:80"))).warnings
 
 
+async def test_no_wildcard_path_or_sharer_opens_a_route_unnoticed(world):
+    """A service that shares the route would have it alone after a `service rm`."""
+    closed = "adm.a.test:80,allow=192.0.2.0/24"
+    await deploy(world, web := labelled(service("web"), route=f"*.a.test:80 {closed}"))
+    for change in (
+        deploy(world, labelled(web, route="*.a.test:80")),
+        deploy(world, web, labelled(service("next"), route="adm.a.test:80,weight=1")),
+    ):
+        assert (await refused(change))[0] == {Harm.OPEN_ROUTE}
+    await deploy(world, web, labelled(service("next"), route=f"{closed},weight=1"))
+    hooked = await deploy(world, labelled(web, route=f"{closed} adm.a.test/hook:80"))
+    assert "its new part adm.a.test/hook does not" in hooked.warnings[0]
+
+
 def test_added_route_keeps_the_protections_that_it_does_not_name():
     """A login of another kind replaces the former."""
     labels = {"swarm.route": "a.test:80,auth=users,allow=192.0.2.0/24,sticky"}
@@ -341,6 +368,7 @@ async def test_second_writer_is_refused_except_for_dockers_clients(world):
     for change in (
         update(world, database(replicas=2)),
         deploy(world, database(), database("copy")),
+        deploy(world, database(), replace(database("job"), mode=ReplicatedJobMode())),
     ):
         assert (await refused(change))[0] == {Harm.TWO_WRITERS}
     await deploy(

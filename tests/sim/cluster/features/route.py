@@ -69,6 +69,7 @@ _WRONG = (
         )
     ),
     f"{_UPDATE} --route-add {SITE}:80 route-a",
+    f"{_UPDATE} --route-add {_OWN}:80,weight=1 route-a",
     *("secret rm route-users", "secret rm route-tls", "config rm route-page"),
     *("secret update route-users FILES/eab", "secret update route-tls FILES/eab"),
     *(f"certificate renew {_OWN}", "certificate renew wrong.example.com"),
@@ -325,6 +326,8 @@ class Route(Feature):
             self._visitors.visit(12)
         if "disable" in words or "--node-label" in words:
             self._visitors.changed_at = began
+        if line not in _WRONG and {"--route", "--route-add", "--route-rm", "deploy"} & set(words):
+            line = " ".join([*line.split()[:2], "--accept open-route", *line.split()[2:]])
         outcome = cluster.run(host, line.replace("FILES", str(self._files)))
         cluster.note(f"exit {outcome.code}", errors=outcome.errors.strip())
         if is_valid == bool(outcome.code) and (line in _WRONG or faults == len(cluster.faults)):

@@ -3,9 +3,11 @@
 import contextlib
 from unittest import mock
 
+from msgspec.structs import replace
+
 from node.host import machine
+from node.managers import membership
 from proto.levels import FEATURE_LEVEL
-from proto.objects.spec import ClusterSpec
 from proto.world import get_world
 from tests.sim.cluster.feature import Feature
 
@@ -38,10 +40,14 @@ class Upgrade(Feature):
         def describe_engine(**fields):
             return describe(**fields | {"feature_level": self._levels[get_world().host.name]})
 
+        def found_cluster(*arguments, create=membership._first_cluster, **options):
+            cluster = create(*arguments, **options)
+            return replace(cluster, spec=replace(cluster.spec, refuses_harm=False))
+
         with (
             mock.patch("node.managers.membership.FEATURE_LEVEL", _RELEASED_LEVEL),
             # That release founded its clusters without today's settings.
-            mock.patch("engine.routes.swarm.ClusterSpec", return_value=ClusterSpec()),
+            mock.patch.object(membership, "_first_cluster", found_cluster),
             mock.patch.object(machine, "EngineDescription", describe_engine),
         ):
             yield
