@@ -41,6 +41,7 @@ from proto.objects import (
     is_job,
 )
 from proto.services.consequencewire import convert_consequences
+from proto.services.dependencies import ENDS_ON_EXIT
 from proto.text import printable
 from scheduler import Difference, difference_of
 from stack.difference import changes_of, lines_of
@@ -110,7 +111,9 @@ def _add_project(deployment: Deployment, wire: WireProject) -> Deployment:
 
 def _wanted_service(wire: WireService) -> WantedService:
     auth = registry_auth_in(wire.registry_auth) if wire.registry_auth else AuthSource.SPEC
-    return WantedService(service_spec_of(wire.spec), auth, wire.keep_image, wire.unbuilt)
+    return WantedService(
+        service_spec_of(wire.spec), auth, wire.keep_image, wire.unbuilt, wire.hold_image
+    )
 
 
 async def plan_of(outcome: Outcome) -> WirePlan:
@@ -145,7 +148,7 @@ async def plan_of(outcome: Outcome) -> WirePlan:
 
 
 def _has_new_run(old: Service, new: Service) -> bool:
-    runs_once = is_job(new.spec.mode) or new.is_one_off
+    runs_once = is_job(new.spec.mode) or new.is_one_off or ENDS_ON_EXIT in new.spec.labels
     return runs_once and old.spec_version != new.spec_version and not new.is_skipped
 
 

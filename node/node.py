@@ -704,6 +704,8 @@ class SwarmNode:
             InvalidError: there is no such signal.
         """
         is_killed = signal_number(signal) == signal_number("SIGKILL")
+        if self.agent is not None:
+            self.agent.note_signal(container_id)
         await self._runtime.kill(container_id, signal)
         if is_killed:
             await self._has_task_ended(container_id, KILL_SECONDS)

@@ -130,6 +130,8 @@ CAUSES_LEVEL = 20
 """From this level on rows have typed causes beside their messages."""
 BIND_BACKUPS_LEVEL = 20
 """From this level on bind mounts are backed up, and the tasks of a trial restore are isolated."""
+PROJECTS_LEVEL = 20
+"""From this level on, a project's mounts are writable, and its services behave as under Compose."""
 CONSEQUENCES_LEVEL = 20
 """From this level on, volumes follow new constraints, and a cluster can refuse harmful changes."""
 STAND_IN_LEVEL = 20

@@ -25,7 +25,8 @@ class Asker(msgspec.Struct, frozen=True, kw_only=True):
         search_domains: the search domains of the container. If empty, those of the host apply;
             a single "." stands for no search domain at all.
         links: names that only this container uses, each with the name that it stands for. They
-            count before all others.
+            count before all others. The name `*` stands for a prefix: of the services with one
+            alias, the one whose name is the prefix and that alias wins.
         has_own_servers: whether its user has chosen `servers`. They are then asked from the
             container's network namespace, also if its networks are internal.
     """

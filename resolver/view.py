@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 _NO_LINKS: Mapping[bytes, bytes] = {}
+_OWN_STACK = message.name_of("*")
 
 # A query for any type may be answered with one type. Source: RFC 8482.
 _ADDRESS_BYTES = {message.A: IPV4_BYTES, message.AAAA: IPV6_BYTES, message.ANY: IPV4_BYTES}
@@ -90,6 +91,7 @@ class NameView:
     ) -> None:
         self._zone = zone
         self._links = links
+        self._prefix = b".".join(message.labels_of(links.get(_OWN_STACK, b"\0")))
         self._networks = networks
         self._search = search
         self._is_forwarded = is_forwarded
@@ -152,7 +154,7 @@ class NameView:
 
     def _records(self, name: bytes, kind: int) -> list[bytes] | None:
         """Return the records for a name; None if the copy does not have the name."""
-        name = self._links.get(name, name)
+        name = self._links.get(name) or self._find_own(name)
         is_known = False
         for network_id in self._networks:
             network = self._zone.networks.get(network_id)
@@ -176,6 +178,16 @@ class NameView:
             return []
         address = message.reversed_address(name)
         return None if address is None else self._pointers(address, kind)
+
+    def _find_own(self, name: bytes) -> bytes:
+        """Return the full name of the own stack's service with a short name; or else the name."""
+        labels = message.labels_of(name) if self._prefix else []
+        if len(labels) == 1:
+            full = message.name_of((self._prefix + labels[0]).decode("latin-1"))
+            for network in filter(None, map(self._zone.networks.get, self._networks)):
+                if full and network.find(full) is not None and network.find(name) is not None:
+                    return full
+        return name
 
     def _pointers(self, address: bytes, kind: int) -> list[bytes] | None:
         for network_id in self._networks:

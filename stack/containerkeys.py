@@ -88,6 +88,7 @@ IGNORED: Mapping[str, Reader] = {
 
 _REFUSED = {
     "models": "run the model as a service of its own",
+    "pre_start": "run it as a service that this one awaits with service_completed_successfully",
     "provider": "run it as a service with an image",
     "use_api_socket": "mount /var/run/docker.sock",
     "volume_driver": "use the driver key of a top-level volume",

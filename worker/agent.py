@@ -407,6 +407,12 @@ class Agent:
         """Tell whether a task is on this node."""
         return task_id in self._table.machines
 
+    def note_signal(self, container_id: ContainerID) -> None:
+        """Record that a user signals a task's container, whose exit is then not its own choice."""
+        for task_id, machine in self._table.machines.items():
+            if container_id_of(task_id) == container_id:
+                machine.may_be_signalled = True
+
     def task_changed(self, task_id: TaskID) -> asyncio.Future[None]:
         """Return a future that is done at the task's next change after this call."""
         return self._changes.next(task_id)

@@ -60,19 +60,24 @@ def service_rows(services: Iterable[Mapping[str, Any]], now: float = 0.0) -> lis
             "Replicas": replicas(service),
             "_Replicas": replicas(service) + _next_try(service, now),
             "Image": shown_image(_container(service).get("Image", "")),
-            "Ports": published(_list(service.get("Endpoint"), "Ports"), _publish_address(service)),
+            "Ports": _format_ports(service),
         }
         for service in ordered
     ]
 
 
-def _publish_address(service: Mapping[str, Any]) -> str:
-    labels = service["Spec"].get("Labels")
-    if not labels or not _list(service.get("Endpoint"), "Ports"):
-        return ""
-    from proto.services.choices import PUBLISH_ADDRESS  # noqa: PLC0415 -- most commands start without it
+def _format_ports(service: Mapping[str, Any]) -> str:
+    labels, ports = service["Spec"].get("Labels"), _list(service.get("Endpoint"), "Ports")
+    if not labels or not ports:
+        return published(ports)
+    from proto.services.portaddresses import read_addresses  # noqa: PLC0415 -- most commands start without it
 
-    return PUBLISH_ADDRESS.of(labels)
+    address_of, groups = read_addresses(labels), dict[str, list[Any]]()
+    for port in ports:
+        groups.setdefault(address_of(port["Protocol"], port.get("PublishedPort", 0)), []).append(
+            port
+        )
+    return ", ".join(filter(None, (published(groups[key], key) for key in sorted(groups))))
 
 
 def _container(service: Mapping[str, Any]) -> Mapping[str, Any]:

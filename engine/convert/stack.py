@@ -20,6 +20,7 @@ class WireService(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_f
 
     `RegistryAuth` is a value of the header X-Registry-Auth; without it the stored credentials stay.
     With `KeepImage` a service keeps its digest if its label com.docker.stack.image is unchanged.
+    With `HoldImage` it does so only if it has data.
     In a dry run, image policies skip a service that is `Unbuilt`.
     """
 
@@ -27,6 +28,7 @@ class WireService(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_f
     registry_auth: str = ""
     keep_image: bool = False
     unbuilt: bool = False
+    hold_image: bool = False
 
     @override
     def __repr__(self) -> str:

@@ -17,7 +17,7 @@ import msgspec
 from proto.ids import NodeID, ServiceID
 from proto.monitoring.checks import Check, some_of
 from proto.objects import Listener, Node, PortMode, Service, Task, are_addresses_apart
-from proto.services.choices import PUBLISH_ADDRESS
+from proto.services.portaddresses import read_addresses
 from proto.states import TaskState
 
 if TYPE_CHECKING:
@@ -94,8 +94,9 @@ class KeptPorts:
     def _kept(self, service: Service) -> dict[tuple[Listener, PortMode], set[NodeID]]:
         if service.id not in self._known:
             found = self._known[service.id] = {}
-            address = {PUBLISH_ADDRESS.of(service.spec.labels)}
+            address_of = read_addresses(service.spec.labels)
             for port in service.endpoint.ports:
+                address = {address_of(port.protocol, port.published_port)}
                 for node_id, other in self._listeners.get((port.protocol, port.published_port), ()):
                     if not are_addresses_apart(address, {other.address}):
                         found.setdefault((other, port.publish_mode), set()).add(node_id)

@@ -52,6 +52,7 @@ from proto.services.choices import (
     check_choices,
     is_stopped,
 )
+from proto.services.portaddresses import check_addresses
 from proto.services.schedules import schedule_of
 from scheduler import parse_constraint
 
@@ -85,6 +86,7 @@ def check_service_spec(spec: ServiceSpec, former: ServiceSpec | None = None) -> 
     check_storable(spec, f"the specification of service {spec.name[:100]!r}")
     check_name("service", spec.name)
     check_choices(spec.labels)
+    check_addresses(spec.labels)
     _check_mode(spec.mode)
     _check_job(spec)
     _check_schedule(spec)

@@ -23,7 +23,8 @@ from proto.ids import NodeID, ServiceID, TaskID
 from proto.levels import PORT_RANGES_LEVEL
 from proto.networking.networks import RANGE_PORTS_MIN, MeshPort, NetworkUpdate, Shortening
 from proto.objects import Node, NodeState, PortMode, Service, Task
-from proto.services.choices import PUBLISH_ADDRESS, client_source
+from proto.services.choices import client_source
+from proto.services.portaddresses import read_addresses
 from proto.states import TaskState
 
 PortKey = tuple[int, str]
@@ -205,12 +206,16 @@ def _ports_of(service: Service, *, as_ranges: bool) -> dict[PortKey, MeshPort]:
         return {}
     ports.sort(key=attrgetter("published_port"))
     ports.sort(key=attrgetter("protocol"))
+    address_of = read_addresses(service.spec.labels)
     starts = [
         position
         for position, (before, port) in enumerate(itertools.pairwise(ports), 1)
-        if port.published_port != before.published_port + 1 or port.protocol != before.protocol
+        if port.published_port != before.published_port + 1
+        or port.protocol != before.protocol
+        or address_of(port.protocol, port.published_port)
+        != address_of(before.protocol, before.published_port)
     ]
-    source, address = client_source(service.spec.labels), PUBLISH_ADDRESS.of(service.spec.labels)
+    source = client_source(service.spec.labels)
     found: dict[PortKey, MeshPort] = {}
     for start, stop in itertools.pairwise((0, *starts, len(ports))):
         count = stop - start if as_ranges and stop - start >= RANGE_PORTS_MIN else 1
@@ -221,7 +226,7 @@ def _ports_of(service: Service, *, as_ranges: bool) -> dict[PortKey, MeshPort]:
                 target_port=port.target_port,
                 service_id=service.id,
                 source=source,
-                address=address,
+                address=address_of(port.protocol, port.published_port),
                 count=count,
             )
     return found

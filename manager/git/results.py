@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from proto.objects import GitDeployment, Service
-from proto.services.choices import PUBLISH_ADDRESS
+from proto.services.portaddresses import read_addresses
 
 _ENTRIES_MAX = 50
 _ENTRY_CHARACTERS_MAX = 500
@@ -40,8 +40,9 @@ def _list_volumes(services: Iterable[Service]) -> set[str]:
 
 def _list_ports(services: Iterable[Service]) -> set[str]:
     return {
-        f"{PUBLISH_ADDRESS.of(service.spec.labels) or '*'}:{port.published_port or 'any'}"
+        f"{address_of(port.protocol, port.published_port) or '*'}:{port.published_port or 'any'}"
         f"->{port.target_port}/{port.protocol} ({service.spec.name})"
         for service in services
+        for address_of in [read_addresses(service.spec.labels)]
         for port in service.endpoint.ports
     }

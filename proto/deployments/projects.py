@@ -58,6 +58,7 @@ class WireStoredProject(msgspec.Struct, frozen=True, rename="pascal"):
 
     `Volumes` are those with the stack's prefix. `Binds` has the paths to which tasks may have
     written, by service and target. `RemovedVolumes` are those of `Mounts` that do not exist.
+    `FeatureLevel` is the cluster's; 0 from a leader of 0.3.
     """
 
     meaning: Literal["", "stack", "compose"] = ""
@@ -66,6 +67,7 @@ class WireStoredProject(msgspec.Struct, frozen=True, rename="pascal"):
     volumes: list[str] = []
     binds: dict[str, dict[str, str]] = {}
     removed_volumes: list[str] = []
+    feature_level: int = 0
 
 
 def name_repository(url: str, directory: str = "") -> str:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 
 from proto.objects import Service, ServiceSpec
 from proto.routing.routes import Route, option_words, parse_routes, read_routes, split_routes
-from proto.services.choices import PUBLISH_ADDRESS
+from proto.services.portaddresses import read_addresses
 from proto.volumes.databases import DATABASE_PORTS
 
 LOGIN, ADDRESS = "requires a login (auth, forward-auth)", "checks the client's address (allow)"
@@ -39,11 +39,14 @@ def keep_protections(labels: Mapping[str, str], added: Iterable[str]) -> dict[st
 def list_exposed(service: Service) -> dict[int, str]:
     """Return what a service publishes on all addresses and should not, by the container's port."""
     spec = service.spec
-    if not service.endpoint.ports or PUBLISH_ADDRESS.of(spec.labels):
+    if not service.endpoint.ports:
         return {}
     guarded = {r.port: r.name for r in read_routes(spec.labels)[0] if list_protections(r)}
     found = {}
-    for port in (port for port in service.endpoint.ports if port.protocol == "tcp"):
+    address_of = read_addresses(spec.labels)
+    for port in service.endpoint.ports:
+        if port.protocol != "tcp" or address_of(port.protocol, port.published_port):
+            continue
         number, target = port.published_port or port.target_port, port.target_port
         if target in guarded:
             found[target] = f"port {number} answers without the checks of route {guarded[target]}"

@@ -16,6 +16,8 @@ from proto.errors import InvalidError
 DEPENDS_ON = "swarm.depends.on"
 RUNS_ONCE = "swarm.job.once"
 """With `true`, a service is one-off, and each deployment runs it unless it is still running."""
+ENDS_ON_EXIT = "swarm.restart.default"
+"""The leader's mark on a project's service that has `on-failure` since its file names none."""
 ORDER_SECONDS_MAX = 30.0
 
 

@@ -9,7 +9,7 @@ from proto.services.dependencies import RUNS_ONCE
 from proto.volumes.anonymous import FROM_LABEL, PER_REPLICA, SHARED
 from stack.compose.keys import convert_security_options, is_harmless
 from stack.compose.meaning import IS_COMPOSE
-from stack.compose.networking import MODE_NETWORKS, attach_with_aliases, list_ports
+from stack.compose.networking import MODE_NETWORKS, attach_with_aliases, label_addresses, list_ports
 from stack.compose.restarts import list_one_offs, list_servers
 from stack.compose.sharing import list_lenders
 from stack.compose.tmpfs import add_tmpfs_mounts
@@ -20,6 +20,8 @@ _REWRITTEN = frozenset(
     | {"shm_size", "tmpfs", "volumes_from"}
 )
 _CPU_PERIOD_MICROSECONDS = 100_000
+_CONDITIONS = {"always": "any", "unless-stopped": "any", "no": "none"}
+"""The words of `restart` that Compose also takes under `deploy.restart_policy`."""
 
 
 def lower_manifest(stack: str, manifest: dict[str, Any]) -> dict[str, Any]:
@@ -42,6 +44,9 @@ def lower_manifest(stack: str, manifest: dict[str, Any]) -> dict[str, Any]:
             "security_opt": ["no-new-privileges"] if has_no_new_privileges(service) else [],
             "volumes": add_tmpfs_mounts(service),
         }
+        if addresses := label_addresses(found["ports"]):
+            found["deploy"]["labels"] = addresses | found["deploy"].get("labels", {})
+            found["ports"] = [port | {"host_ip": ""} for port in found["ports"]]
         _set_restart(found, is_one_off=name in one_offs, is_server=name in servers)
         lowered[name] = found
     networks = {name: _drop_bridge(network) for name, network in networks.items()}
@@ -80,6 +85,8 @@ def _limit_cpus(service: dict[str, Any]) -> dict[str, Any]:
 
 def _set_restart(service: dict[str, Any], *, is_one_off: bool, is_server: bool) -> None:
     deploy = service["deploy"]
+    if condition := _CONDITIONS.get(deploy.get("restart_policy", {}).get("condition")):
+        deploy["restart_policy"] = deploy["restart_policy"] | {"condition": condition}
     if service.get("restart") == "no" and not is_server:
         deploy["restart_policy"] = {"condition": "none"} | deploy.get("restart_policy", {})
     if is_server or "restart_policy" in deploy:

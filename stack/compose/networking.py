@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from proto.services.choices import PUBLISH_ADDRESS
+from proto.services.portaddresses import ADDRESSES_LABEL, format_addresses
 from stack.dependencies import Services
 from stack.names import DEFAULT_NETWORK
 
@@ -16,6 +17,7 @@ MODE_NETWORKS: Mapping[str, dict[str, Any]] = {
 }
 """The networks that stand for the values of `network_mode`."""
 _ANY_ADDRESS = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 -- only compared
+_LOOPBACK = "127.0.0.1"
 _DEFAULT_ADDRESS = "com.docker.network.bridge.host_binding_ipv4"
 
 
@@ -87,10 +89,38 @@ def find_port_problem(service: Mapping[str, Any], networks: Mapping[str, Any]) -
     for address in filter(None, addresses):
         if not PUBLISH_ADDRESS.of({PUBLISH_ADDRESS.label: address}):
             return f"has the address {address!r}: use an IPv4 address, such as 127.0.0.1"
-    if len(addresses) > 1:
-        shown = " and ".join(address or "all addresses" for address in addresses)
+    others = _list_others(list_ports(service, networks))
+    numbers = [
+        (port.get("protocol", "tcp"), port["published"]) for port in others if port.get("published")
+    ]
+    if len(numbers) < len(others) or any(port.get("mode") == "host" for port in others):
         return (
-            f"are published on {shown}, but a service has one address for all its ports: give "
-            "them the same one, or remove the ports that are not for everyone"
+            "are published on several addresses, so each that is not on 127.0.0.1 needs a number, "
+            "and cannot have the mode host"
         )
+    owners: dict[tuple[str, object], str] = {}
+    for port in (port for port in list_ports(service, networks) if port.get("published")):
+        key = port.get("protocol", "tcp"), port["published"]
+        if owners.setdefault(key, port["host_ip"]) != port["host_ip"]:
+            return f"have {port['published']} on two addresses: keep one of them"
     return ""
+
+
+def _list_others(ports: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the ports that are not on the loopback address, if they have several addresses."""
+    has_several = len({port["host_ip"] for port in ports}) > 1
+    return [port for port in ports if has_several and port["host_ip"] != _LOOPBACK]
+
+
+def label_addresses(ports: list[dict[str, Any]]) -> dict[str, str]:
+    """Return the service's labels for the result of `list_ports`, if it has several addresses."""
+    others = {
+        (port.get("protocol", "tcp").lower(), int(port["published"])): port["host_ip"]
+        for port in _list_others(ports)
+        if port.get("published")
+    }
+    return (
+        {PUBLISH_ADDRESS.label: _LOOPBACK, ADDRESSES_LABEL: format_addresses(others)}
+        if others
+        else {}
+    )

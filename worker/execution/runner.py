@@ -100,6 +100,7 @@ from worker.task.events import (
     Waiting,
 )
 from worker.task.files import drop_covered_mounts, file_ids_of, files_of, list_archive_targets
+from worker.task.ownnames import list_own_links
 from worker.task.ports import ports_of
 from worker.volume.holds import VolumeGate, VolumeHolds, lack_gate
 from worker.volume.store import VolumeStore
@@ -471,7 +472,7 @@ class Runner:
             return
         dns = assignment.spec.task.container.dns_config
         with self.waits.on(assignment.task.id, "its networks to be created"):
-            names = NameSettings(dns.nameservers, dns.search)
+            names = NameSettings(dns.nameservers, dns.search, list_own_links(assignment.spec))
             await self._network.attach(container_id, places, names)
 
     def _api_mounts(self, assignment: Assignment) -> tuple[ContainerMount, ...]:

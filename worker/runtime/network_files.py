@@ -29,15 +29,16 @@ def hosts(config: ContainerConfig, hostname: str, host_text: str) -> str:
     A container in the host's network has the host's lines (`host_text`) in place of the usual ones.
     """
     lines = [*_HOSTS] if config.netns_path else host_text.splitlines()
+    own, aliases = config.address.partition("/")[0], list[str]()
     for line in config.hosts:
         address, _, names = line.partition(" ")
-        lines.append(f"{address}\t{names.strip()}")
+        # A reverse lookup takes the first line with an address, which has to be the host name's.
+        (aliases if address == own else lines).append(f"{address}\t{names.strip()}")
     if config.address:
-        address = config.address.partition("/")[0]
         short = hostname.partition(".")[0]
         names = hostname if short == hostname else f"{hostname} {short}"
-        lines.append(f"{address}\t{names}")
-    return "\n".join(lines) + "\n"
+        lines.append(f"{own}\t{names}")
+    return "\n".join([*lines, *aliases]) + "\n"
 
 
 def resolv_conf(

@@ -81,6 +81,7 @@ from worker.runtime.api import (
     UserNamespace,
 )
 from worker.task.genericresources import gpu_requests, resource_devices, resource_variables
+from worker.task.ownnames import list_own_hosts
 
 __all__ = [
     "ANONYMOUS_LABEL",
@@ -423,7 +424,7 @@ def container_config(
             apparmor="unconfined" if privileges.apparmor_mode == "disabled" else "default",
             no_new_privileges=privileges.no_new_privileges,
         ),
-        hosts=hosts_of(container.hosts, node_address),
+        hosts=(*hosts_of(container.hosts, node_address), *list_own_hosts(assignment.spec, places)),
         mounts=mounts,
         # The container's own name leads to the address at which others reach it.
         address=places[0].addresses[0] if places else prepared.address,

@@ -29,6 +29,7 @@ from proto.ids import ImageID, container_id_of
 from proto.objects import FailureCause, PortConfig, TaskStatus
 from proto.routing.routes import route_labels, with_closed_ports
 from proto.services.causes import read_closed_ports
+from proto.services.dependencies import ENDS_ON_EXIT
 from proto.states import (
     MEMORY_LIMIT_REACHED,
     NODE_OUT_OF_MEMORY,
@@ -121,6 +122,8 @@ _MESSAGES = {
 
 Instructions = list[MachineInstruction]
 
+_INTERRUPTED = "task: exited after a signal, or while its node was not watching"
+
 
 class Listening(NamedTuple):
     """A task's process, and the routed ports on which it did not listen at the last check."""
@@ -167,6 +170,7 @@ class TaskMachine:
         # A port that the service has just lost may still lead to the container.
         self._has_had_ports = self.has_ports
         self._desired = assignment.task.desired_state
+        self.may_be_signalled = False  # By anybody but this machine.
         self._failure = ""  # The reason why this node stops the task by itself.
         self._failure_cause: FailureCause | None = None
         self._pid = self.status.pid
@@ -337,6 +341,7 @@ class TaskMachine:
                 assert container.exit is not None
                 if container.exit.is_lost and self.status.state < TaskState.STARTING:
                     return self._again()  # The container was created, but never started.
+                self.may_be_signalled = True  # As by a host that went down without this daemon.
                 return self._end_of_process(container.exit, Phase.DETACHING)
             case "running":
                 return self._found_running(container, now)
@@ -446,6 +451,8 @@ class TaskMachine:
             out = self._end(TaskState.SHUTDOWN, exit_status=exit_status)
         elif exit_status.is_lost:
             out = self._fail(UNSEEN, FailureCause.UNMONITORED, exit_status)
+        elif exit_status.exit_code == 0 and self._is_interrupted():
+            out = self._fail(_INTERRUPTED, FailureCause.UNMONITORED, exit_status)
         elif exit_status.exit_code == 0:
             out = self._end(TaskState.COMPLETE, exit_status=exit_status)
         else:
@@ -454,6 +461,10 @@ class TaskMachine:
         if phase is Phase.DETACHING:
             out.append(Detach(self.task_id))
         return out
+
+    def _is_interrupted(self) -> bool:
+        """Tell whether a service must go on that would end for good with a successful exit."""
+        return self.may_be_signalled and ENDS_ON_EXIT in self.assignment.spec.labels
 
     def _lost(self, error: str) -> Instructions:
         """Stop a process that cannot be watched any more; the task fails with the reason."""

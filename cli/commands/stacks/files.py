@@ -48,7 +48,7 @@ class LoadedStack(NamedTuple):
     """What the files amount to; `texts` has the compose files as they are written, by name.
 
     With Compose's meaning, `project` is the JSON of a `WireProject`, and `problems` are collected
-    so that they can be reported together with the leader's.
+    so that they can be reported together with the leader's. `feature_level` is the cluster's.
     """
 
     manifest: Manifest
@@ -58,6 +58,7 @@ class LoadedStack(NamedTuple):
     stored: ClusterVariables | None = None
     project: dict[str, Any] | None = None
     problems: tuple[str, ...] = ()
+    feature_level: int = 0
 
 
 def _variables(

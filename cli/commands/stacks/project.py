@@ -12,7 +12,9 @@ from cli.commands.stacks.plan import fetch_project
 from cli.errors import CommandError
 from cli.program import Console
 from proto.deployments.projects import WireProject, WireStoredProject
+from proto.levels import PROJECTS_LEVEL
 from proto.text import printable
+from stack.compose.networking import label_addresses, list_ports
 
 
 def with_project(
@@ -46,8 +48,16 @@ def with_project(
     return loaded._replace(
         manifest=plan.manifest,
         project=msgspec.to_builtins(project),
-        problems=(*loaded.problems, *plan.problems),
+        problems=(*loaded.problems, *plan.problems, *_find_upgrades(loaded, stored.feature_level)),
+        feature_level=stored.feature_level,
     )
+
+
+def _find_upgrades(loaded: LoadedStack, level: int) -> Iterator[str]:
+    """Yield what an older cluster would take, and do wrong."""
+    for name, service in loaded.manifest["services"].items() if level < PROJECTS_LEVEL else ():
+        if label_addresses(list_ports(service, loaded.manifest.get("networks", {}))):
+            yield f"service {name}: ports on several addresses need an upgrade of all managers"
 
 
 def describe_mounts(loaded: LoadedStack) -> Iterator[str]:

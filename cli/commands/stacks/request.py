@@ -15,12 +15,14 @@ from cli.program import Console
 from proto.deployments.stacks import IMAGE_LABEL
 from proto.errors import InvalidError
 from proto.images.storenames import store_name
+from proto.levels import PROJECTS_LEVEL
 from stack.conversion import Body, Conversion
 from stack.deployment import SECTIONS as SECTIONS  # noqa: PLC0414 -- exported
 from stack.deployment import check_size, objects_of
 from stack.stored import describe_lacking, describe_overridden
 
 ALWAYS, CHANGED, NEVER = "always", "changed", "never"
+_NO_PULL = frozenset({"missing", "if_not_present", "never"})
 KEPT_VERSION_WARNING = """\
 image {image} could not be accessed on a registry to look for
 a newer version. Service {name} keeps its current version.
@@ -76,12 +78,25 @@ def deployment_request(
             lacking = describe_lacking(variables, loaded.stored.answer["LastUsed"])
             for line in (*lacking, *describe_overridden(variables, loaded.stored)):
                 console.warn(f"warning: {line}")
-    body["Services"], unresolved = _services(console, flags, stack, specs, build())
+    built = build()
+    body["Services"], unresolved = _services(console, flags, stack, specs, built)
+    if loaded.feature_level >= PROJECTS_LEVEL and not flags.has_any("pull", "resolve-image"):
+        _hold_images(stack, loaded, body["Services"], built)
     try:
         check_size(stack, body)
     except InvalidError as error:
         raise CommandError(error.message) from None
     return body, unresolved
+
+
+def _hold_images(
+    stack: str, loaded: LoadedStack, services: list[Body], built: Mapping[str, str]
+) -> None:
+    """Let a project's services with data keep their images, unless the file asks for a pull."""
+    for service in services:
+        keys = loaded.manifest["services"][service["Spec"]["Name"].removeprefix(f"{stack}_")]
+        if keys["image"] not in built and keys.get("pull_policy", "missing") in _NO_PULL:
+            service["HoldImage"] = True
 
 
 def _services(

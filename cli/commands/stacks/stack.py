@@ -15,12 +15,15 @@ from cli.commands.stacks.objects import checked_name, remove_one, stack_filter
 from cli.connection.transport import filters, quoted
 from cli.consent import with_consent
 from cli.errors import CommandError, DaemonError
-from cli.parsing.flags import Flag, Flags
+from cli.parsing.flags import Flag, Flags, boolean
 from cli.program import Console, Spec
 from proto.errors import SwarmError
 from proto.names import NAMESPACE_LABEL
 
 _NOT_FOLLOWED = frozenset({HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED})
+
+
+_PULLS = {"always": True, "missing": False, "never": False, "policy": False}
 
 
 class _EmptyStackError(CommandError):
@@ -30,7 +33,15 @@ class _EmptyStackError(CommandError):
 def _deploy(console: Console, flags: Flags, arguments: list[str]) -> None:
     from cli.commands.stacks.deploy import deploy  # noqa: PLC0415 -- see the top
 
+    if flags.get("pull") is True and arguments[:1] and arguments[0] in _PULLS:
+        flags["pull"] = _PULLS[arguments.pop(0)]  # Compose's flag takes a word.
+    if not flags.get("pull", True):
+        del flags["pull"]
     deploy(console, flags, checked_name(arguments[0]) if arguments else "")
+
+
+def _parse_pull(text: str) -> bool:
+    return _PULLS[text] if text in _PULLS else boolean(text)
 
 
 def _up(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -202,6 +213,9 @@ _FROM_FILES = (
     _PROFILE,
     Flag("build", "", "Also build the services that have both build and image"),
     Flag("watch", "", "Build and deploy again whenever a source file changes"),
+    Flag(
+        "pull", "", "Also give services with data the newest image of their tag", parse=_parse_pull
+    ),
     Flag("prune", "", "Prune services that are no longer referenced"),
     Flag("resolve-image", "string", 'Resolve digests: "always", "changed" or "never"'),
     Flag("yes", "", "Ask no questions, not even before taking over another project's stack", "y"),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator, Mapping
+from functools import cache, partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
@@ -17,7 +18,7 @@ from cli.errors import CommandError, DaemonError
 from cli.formats.stack import plan_lines
 from cli.parsing.flags import Flags
 from cli.program import Console
-from proto.services.choices import PUBLISH_ADDRESS
+from proto.services.portaddresses import read_addresses
 from proto.text import printable
 from stack.conversion import Conversion
 from stack.report import LoadError
@@ -86,9 +87,13 @@ def _describe_ports(console: Console, service: Mapping[str, Any]) -> Iterator[st
     ports = [port for port in service["Endpoint"].get("Ports") or () if port.get("PublishedPort")]
     if not ports:
         return
-    address = service["Spec"]["Labels"].get(PUBLISH_ADDRESS.label) or _find_address(console)
-    host = f"[{address}]" if ":" in address else address
+    address_of, node = (
+        read_addresses(service["Spec"]["Labels"]),
+        cache(partial(_find_address, console)),
+    )
     for port in ports:
+        address = address_of(port["Protocol"], port["PublishedPort"]) or node()
+        host = f"[{address}]" if ":" in address else address
         number = f"{port['PublishedPort']}/{port['Protocol']}".removesuffix("/tcp")
         is_local = port.get("PublishMode") == "host"
         yield f"port {number} of its node" if is_local else f"{host}:{number}"

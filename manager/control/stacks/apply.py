@@ -39,7 +39,7 @@ from manager.control.services import (
     write_creation,
     write_update,
 )
-from manager.control.stacks import obstacles
+from manager.control.stacks import defaults, obstacles
 from manager.control.stacks.projects import find_stranded_volumes, judge_project
 from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.specs import SpecChecks, merged_spec, with_files
@@ -142,6 +142,8 @@ class _Application:
         self._changed_files: list[File] = []
         self._routed: list[tuple[ServiceSpec, ServiceSpec | None]] = []
         self._is_denied = False
+        self._has_defaults = deployment.project is not None and not deployment.restores
+        self._servers = defaults.list_servers(deployment) if self._has_defaults else set()
         # The services that await each one-off service, and the names of all that have changed.
         self._one_offs: dict[str, set[str]] = {}
         self._changed: set[str] = set()
@@ -352,7 +354,12 @@ class _Application:
             return problem
         if self._failed and not self._failed.isdisjoint(_references(wanted.spec)):
             return ""
+        if service is not None and wanted.holds_image:
+            wanted, note = defaults.hold_image(tx, wanted, service)
+            self._warnings += filter(None, [note])
         spec = with_files(tx, merged_spec(wanted, former), self._contents)
+        if self._has_defaults and spec.name not in self._servers:
+            spec = defaults.end_on_exit(tx, spec, former)
         spec = with_contents(spec, self._kept) if self._kept else spec
         if not self._deployment.restores:
             spec = pinned(tx, spec, former, is_deployment=not wanted.keeps_image)
@@ -426,6 +433,8 @@ class _Application:
             service = tx.update(marked)
         if spec.name in self._one_offs:
             self._one_off_updates.append((service, spec, wanted))
+        elif self._has_defaults and defaults.has_ended(tx, service):
+            self._write_service(service, oneoffs.force_run(spec), wanted)
         elif not is_same or self._runs_again(spec):
             self._write_service(service, spec, wanted)
 

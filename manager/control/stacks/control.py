@@ -125,7 +125,7 @@ class StackControl:
         if view.feature_level < COMPOSE_LEVEL:
             raise NotImplementedYetError(LEVEL_PROBLEM)
         if not knows_stack(view, stack):
-            return WireStoredProject()
+            return WireStoredProject(feature_level=view.feature_level)
         require_on_stack(view, stack, "stack.inspect")
         return describe_project(view, stack)
 

@@ -72,6 +72,7 @@ def describe_project(view: View, stack: str) -> WireStoredProject:
     }
     remembered = [m.place for m in project.mounts if m.kind == VOLUME] if project else []
     return WireStoredProject(
+        feature_level=view.feature_level,
         meaning="compose" if project else "stack" if services else "",
         origin=project.origin if project else "",
         mounts=[_describe_mount(view, mount) for mount in project.mounts] if project else [],

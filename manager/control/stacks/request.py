@@ -28,12 +28,14 @@ class WantedService(msgspec.Struct, frozen=True):
         registry_auth: the credentials for its image, or that the stored ones stay.
         keeps_image: whether it keeps its digest if the compose file names the same image as before.
         is_unbuilt: whether its image is still to be built, so that a dry run does not check it.
+        holds_image: whether `keeps_image` applies if the service has data.
     """
 
     spec: ServiceSpec
     registry_auth: RegistryAuth | AuthSource | None = AuthSource.SPEC
     keeps_image: bool = False
     is_unbuilt: bool = False
+    holds_image: bool = False
 
 
 class Deployment(msgspec.Struct, frozen=True, kw_only=True):

@@ -13,7 +13,7 @@ from manager.store.history import file_versions_of
 from proto.images.imagestore import stored_digest
 from proto.objects import Config, NetworkSpec, Secret, ServiceSpec, file_version_id
 from proto.objects.spec import Stored
-from proto.services.dependencies import runs_once
+from proto.services.dependencies import ENDS_ON_EXIT, runs_once
 
 Kind = Literal["network", "secret", "config", "service"]
 Member = NetworkSpec | Secret | Config | ServiceSpec
@@ -108,7 +108,9 @@ def _essence(member: Member | None) -> object:
         return member.id, member.spec, member.content
     if isinstance(member, ServiceSpec):
         task = member.task
-        if runs_once(member.labels):  # Another run is no new revision.
+        if (
+            runs_once(member.labels) or ENDS_ON_EXIT in member.labels
+        ):  # Another run is no new revision.
             task = msgspec.structs.replace(task, force_update=0)
         return msgspec.structs.replace(member, left_out=None, task=task)
     return member

@@ -68,6 +68,7 @@ class _Follower:
                 if not row.parent
             }
         )
+        await asyncio.to_thread(work.remove_caches, self._context, list(view.table(StackSource)))
         return IDLE
 
     async def _poll(self, stack: str) -> Result:

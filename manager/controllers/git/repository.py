@@ -29,6 +29,7 @@ from proto.errors import (
 from proto.text import printable
 from worker.build.git.fetch import check_out_submodules, clone_ref, follow_redirects
 from worker.build.git.lfs import fetch_lfs_files
+from worker.build.git.lfscache import LfsCache
 from worker.build.git.lfsformat import derive_endpoint
 from worker.build.git.program import Git, prepare_access
 from worker.build.gitremote import SSHAddress, parse_ssh
@@ -199,7 +200,9 @@ async def poll(remote: Remote, previews: str = "") -> Poll:
         return found._replace(known_hosts=known_hosts.read_text())
 
 
-async def check_out(remote: Remote, root: Path, bytes_max: int = REPOSITORY_BYTES_MAX) -> Commit:
+async def check_out(
+    remote: Remote, root: Path, bytes_max: int = REPOSITORY_BYTES_MAX, cache: LfsCache | None = None
+) -> Commit:
     """Fill an empty directory with the files of a ref and its submodules, without `.git`.
 
     Raises:
@@ -207,7 +210,7 @@ async def check_out(remote: Remote, root: Path, bytes_max: int = REPOSITORY_BYTE
         SwarmError: an address is denied, or the repository is too large for its limit or the disk.
     """
     with _open_git(remote, root, bytes_max) as (git, _):
-        fetching = asyncio.create_task(_fetch(git, remote, root, bytes_max))
+        fetching = asyncio.create_task(_fetch(git, remote, root, bytes_max, cache))
         try:
             while True:
                 done, _pending = await asyncio.wait([fetching], timeout=_MEASURE_SECONDS)
@@ -222,14 +225,16 @@ async def check_out(remote: Remote, root: Path, bytes_max: int = REPOSITORY_BYTE
     return commit
 
 
-async def _fetch(git: _LimitedGit, remote: Remote, root: Path, bytes_max: int) -> Commit:
+async def _fetch(
+    git: _LimitedGit, remote: Remote, root: Path, bytes_max: int, cache: LfsCache | None
+) -> Commit:
     resolver = _create_resolver(remote)
     main = await clone_ref(git, remote.url, remote.ref, resolver)
     shown = await git("log", "-1", "--format=%H%x00%an%x00%s")
     if remote.is_preview:
         git.restrict_credentials(main.url)
     clones = [main, *await check_out_submodules(git, root, resolver)]
-    await fetch_lfs_files(clones, resolver, below=root, bytes_max=bytes_max)
+    await fetch_lfs_files(clones, resolver, below=root, bytes_max=bytes_max, cache=cache)
     return Commit(*(printable(text, _TEXT_CHARACTERS_MAX) for text in shown.split("\0", 2)))
 
 

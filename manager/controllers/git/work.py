@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
+from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 
@@ -16,12 +18,14 @@ from manager.git.logs import Log
 from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import DONE, Result
 from manager.store import Store, Transaction
-from manager.store.sources import CREDENTIAL_KIND
+from manager.store.sources import CREDENTIAL_KIND, get_source
 from proto.deployments.gitwire import FORCE, RUNNING, CommitJob, JobOutcome
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.objects import GitDeployment, StackSource
 from proto.system.waiting import cancel_tasks
 from proto.world import get_world
+from worker.build.git.lfscache import LfsCache
+from worker.files import tree
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -36,6 +40,23 @@ REMOVAL_PAUSE_SECONDS = 15.0
 def find_workspace(context: Context) -> Path:
     """Return the directory of all checkouts. Each exists only during its deployment."""
     return context.services.config.state_dir.resolve() / "git"
+
+
+def _find_caches(context: Context) -> Path:
+    return context.services.config.state_dir.resolve() / "git-lfs"
+
+
+def _name_cache(source: StackSource) -> str:
+    """A later stack of the same name, or another repository, gets none of the files."""
+    return hashlib.sha256(f"{source.id} {source.created_at} {source.spec.url}".encode()).hexdigest()
+
+
+def remove_caches(context: Context, sources: Iterable[StackSource]) -> None:
+    """Remove the files from Git LFS that are kept for other sources than these. This blocks."""
+    names = set(map(_name_cache, sources))
+    for path in _find_caches(context).glob("*"):
+        if path.name not in names:
+            tree.remove(path)
 
 
 async def poll(context: Context, source: StackSource) -> None:
@@ -107,7 +128,10 @@ async def _fetch_and_run(
         output.add(f"Fetching {remote.ref} of {remote.url}")
         root.mkdir()
         root.chmod(0o755)
-        output.note_commit(await repository.check_out(remote, root))
+        caches, parent = _find_caches(context), get_source(store.view(), source.parent)
+        shared = None if parent is None else caches / _name_cache(parent)
+        cache = LfsCache(caches / _name_cache(source), shared)
+        output.note_commit(await repository.check_out(remote, root, cache=cache))
         await store.update(lambda tx: deployments.record_progress(tx, row.id, output.progress))
         return await run_job(process, job, output)
 

@@ -12,6 +12,7 @@ from proto.errors import DeniedError, InvalidError, ResourceExhaustedError, Unav
 from proto.objects import GitCredentials
 from tests.support.gitserver import run_git_server
 from tests.support.ports import free_port
+from worker.build.git.lfscache import LfsCache
 from worker.build.plan import GitSource
 from worker.build.remote import checkout
 from worker.images import addresses
@@ -43,9 +44,11 @@ def other(tmp_path_factory):
 def for_stack(tmp_path):
     """Returns the directory of a stack's checkout."""
 
-    async def fetch(url, bytes_max=1 << 30, **options):
+    async def fetch(url, bytes_max=1 << 30, cache=None, **options):
         root = Path(tempfile.mkdtemp(dir=tmp_path))
-        await check_out(Remote(url, "HEAD", GitCredentials(TOKEN), **options), root, bytes_max)
+        await check_out(
+            Remote(url, "HEAD", GitCredentials(TOKEN), **options), root, bytes_max, cache
+        )
         return root
 
     return fetch
@@ -99,6 +102,26 @@ async def test_checkout_equals_that_of_git_lfs(own, for_stack, for_build, tmp_pa
     assert expected["a.bin"] == (b"picture", 0o100100)
     assert read_tree(await for_stack(repository.url)) == expected
     assert read_tree(await for_build(repository.url)) == expected
+
+
+async def test_lfs_file_is_downloaded_once(own, for_stack, tmp_path):
+    """A preview reads those of its parent; a damaged one is fetched again."""
+    repository, kept = create_with_lfs(own, "cached"), tmp_path / "cache"
+    (stored,) = repository.path.glob(".git/lfs/objects/*/*/*")
+
+    async def read(*directories):
+        return (
+            (await for_stack(repository.url, cache=LfsCache(*directories))) / "a.bin"
+        ).read_text()
+
+    assert await read(kept) == "picture"
+    (kept / stored.name).write_text("pictuRe")
+    assert await read(kept) == "picture"
+    stored.unlink()
+    assert await read(kept) == await read(tmp_path / "preview", kept) == "picture"
+    repository.commit({"a.bin": "another"})
+    assert await read(kept) == "another"
+    assert [path.read_text() for path in kept.iterdir()] == ["another"]
 
 
 async def test_lfs_failures_name_their_cause(own, for_stack, for_build):

@@ -142,7 +142,7 @@ def test_build_with_an_image(keys, policy):
 @pytest.mark.parametrize(
     "keys",
     [
-        *("ports: ['127.0.0.1:1:1', '2:2']", "ports: ['[::1]:1:1']", "network_mode: 'service:db'"),
+        *("ports: ['127.0.0.1:1:1', '1:2']", "ports: ['[::1]:1:1']", "network_mode: 'service:db'"),
         *("links: [gone]", "links: ['db:web']", "external_links: ['a:b']", "restart: never"),
         *("volumes_from: [db]", "volumes_from: [web]", "volumes_from: ['container:c']"),
         *("post_start: [{command: a}]", "security_opt: ['seccomp:a.json']", "tmpfs: '/t:big'"),

@@ -446,6 +446,7 @@ export interface DeployedService {
   RegistryAuth: string;
   KeepImage: boolean;
   Unbuilt: boolean;
+  HoldImage: boolean;
 }
 
 export interface Deployment {

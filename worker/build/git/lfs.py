@@ -10,6 +10,7 @@ import hashlib
 import os
 import shutil
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from http import HTTPStatus
 from pathlib import Path
 
@@ -22,6 +23,7 @@ from proto.text import quoted
 from worker.build.dockerfile.sources import is_url
 from worker.build.git import lfsformat
 from worker.build.git.fetch import Clone
+from worker.build.git.lfscache import LfsCache
 from worker.build.git.lfsformat import Action, BatchObject, Pointer
 from worker.build.git.program import Git
 from worker.build.gitremote import is_same_origin, parse_ssh
@@ -39,24 +41,26 @@ _Files = Mapping[Pointer, Sequence[Path]]
 
 
 async def fetch_lfs_files(
-    clones: Iterable[Clone], resolver: Resolver | None, *, below: Path, bytes_max: int
+    clones: Iterable[Clone],
+    resolver: Resolver | None,
+    *,
+    below: Path,
+    bytes_max: int,
+    cache: LfsCache | None = None,
 ) -> None:
-    """Fetch the files of repositories that are below a directory.
+    """Fetch the files of repositories that are below a directory; the first is the main one.
 
     Raises:
         SwarmError: an address is denied, a server fails, or the files are too large.
     """
     size = 0
-    for clone in clones:
+    for position, clone in enumerate(clones):
         git = clone.git
         if not (names := set(await git.list_entries("ls-files", "--", _IN_LFS))):
             continue
         has_config = os.path.lexists(git.tree / ".lfsconfig")
         config = await git.read_config("--blob", "HEAD:.lfsconfig") if has_config else {}
-        if patterns := config.get("lfs.fetchinclude"):
-            names &= await _list_matches(git, patterns)
-        if patterns := config.get("lfs.fetchexclude"):
-            names -= await _list_matches(git, patterns)
+        names = await _select(git, names, config)
         if not (files := await asyncio.to_thread(_read_pointers, git.tree, names, below)):
             continue
         size += (needed := sum(pointer.size * len(paths) for pointer, paths in files.items()))
@@ -67,14 +71,36 @@ async def fetch_lfs_files(
                 "out with lfs.fetchexclude in .lfsconfig"
             )
         check_reserve(git.tree, needed)
+        if cache is not None:
+            fill = partial(cache.fill, is_main=not position)
+            files = {k: v for k, v in files.items() if not await asyncio.to_thread(fill, k, v)}
         configured = config.get("lfs.url") or config.get("remote.origin.lfsurl", "")
-        async with open_client(resolver, failure) as client:
-            pointers = list(files)
-            for start in range(0, len(pointers), _BATCH_OBJECTS):
-                # What an SSH server grants expires within minutes.
-                endpoint = await _find_endpoint(clone, configured, resolver)
-                batch = {key: files[key] for key in pointers[start : start + _BATCH_OBJECTS]}
-                await _Transfer(git, client, endpoint, failure).fetch(batch)
+        await _download_all(clone, configured, resolver, files, failure)
+        for pointer, paths in files.items():
+            if cache is not None:
+                await asyncio.to_thread(cache.keep, pointer, paths[0], is_main=not position)
+    if cache is not None:
+        await asyncio.to_thread(cache.drop_unused)
+
+
+async def _select(git: Git, names: set[str], config: Mapping[str, str]) -> set[str]:
+    if patterns := config.get("lfs.fetchinclude"):
+        names &= await _list_matches(git, patterns)
+    if patterns := config.get("lfs.fetchexclude"):
+        names -= await _list_matches(git, patterns)
+    return names
+
+
+async def _download_all(
+    clone: Clone, configured: str, resolver: Resolver | None, files: _Files, failure: str
+) -> None:
+    async with open_client(resolver, failure) as client:
+        pointers = list(files)
+        for start in range(0, len(pointers), _BATCH_OBJECTS):
+            # What an SSH server grants expires within minutes.
+            endpoint = await _find_endpoint(clone, configured, resolver)
+            batch = {key: files[key] for key in pointers[start : start + _BATCH_OBJECTS]}
+            await _Transfer(clone.git, client, endpoint, failure).fetch(batch)
 
 
 async def _list_matches(git: Git, patterns: str) -> set[str]:

@@ -1,0 +1,86 @@
+"""The defaults of a project's services that depend on what is deployed. Pure.
+
+The leader sets them, so a stack from an earlier release keeps its own, whichever client deploys it.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from manager.control.stacks.request import Deployment, WantedService
+from manager.store import View
+from manager.store.completion import has_completed
+from proto.deployments.stacks import IMAGE_LABEL
+from proto.images.imagestore import stored_digest
+from proto.levels import PROJECTS_LEVEL
+from proto.objects import ReplicatedMode, RestartCondition, Service, ServiceSpec, is_job
+from proto.routing.routes import route_labels
+from proto.services.dependencies import ENDS_ON_EXIT, Condition, dependencies_of
+
+_POLICY = "TaskTemplate.RestartPolicy"
+_SHORT_DIGEST = len("sha256:") + 12
+
+
+def list_servers(deployment: Deployment) -> set[str]:
+    """Return the names of the services whose health another awaits."""
+    return {
+        f"{deployment.stack}_{name}"
+        for wanted in deployment.services
+        for name, condition in dependencies_of(wanted.spec.labels).items()
+        if condition is Condition.HEALTHY
+    }
+
+
+def end_on_exit(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> ServiceSpec:
+    """Let a service without a restart policy and without clients end when its program succeeds."""
+    has_clients = (spec.endpoint and spec.endpoint.ports) or route_labels(spec.labels)
+    is_on_host = any(network.target == "host" for network in spec.task.networks)
+    if _POLICY not in (spec.left_out or ()) or has_clients or is_on_host or is_job(spec.mode):
+        return spec
+    if former is None:
+        # An older node takes the signal of a reboot for the program's own decision.
+        levels = (node.description.engine.feature_level for node in view.nodes)
+        if min(view.feature_level, *levels) < PROJECTS_LEVEL:
+            return spec
+    elif ENDS_ON_EXIT not in former.labels:
+        return spec
+    policy = replace(spec.task.restart, condition=RestartCondition.ON_FAILURE)
+    return replace(
+        spec,
+        labels={**spec.labels, ENDS_ON_EXIT: "true"},
+        task=replace(spec.task, restart=policy),
+        left_out=tuple(name for name in spec.left_out or () if name != _POLICY),
+    )
+
+
+def has_ended(view: View, service: Service) -> bool:
+    """Tell whether such a service has ended, so that a deployment starts it again."""
+    is_stopped = service.spec.mode == ReplicatedMode(replicas=0)
+    return ENDS_ON_EXIT in service.spec.labels and not is_stopped and has_completed(view, service)
+
+
+def hold_image(view: View, wanted: WantedService, service: Service) -> tuple[WantedService, str]:
+    """Keep the digest of a service with data, whose program may not read it in a newer version.
+
+    The second value names the newer image. One of the cluster's store is the user's own build.
+    """
+    old, new = service.spec.task.container, wanted.spec.task.container
+    name = wanted.spec.labels.get(IMAGE_LABEL, "")
+    if name != service.spec.labels.get(IMAGE_LABEL) or "@" in name or stored_digest(old):
+        return wanted, ""
+    mounts = [m for m in old.mounts if m.type in {"volume", "bind"} and not m.read_only]
+    if not mounts:
+        return wanted, ""
+    from manager.control.consequences.mounts import has_data  # noqa: PLC0415 -- only with mounts
+
+    if not any(has_data(view, service, mount) for mount in mounts):
+        return wanted, ""
+    placement = replace(wanted.spec.task.placement, platforms=service.spec.task.placement.platforms)
+    spec = replace(wanted.spec, task=replace(wanted.spec.task, placement=placement))
+    note, digest = "", new.image.partition("@")[2]
+    if digest not in {"", old.image.partition("@")[2]}:
+        note = (
+            f"service {spec.name} has data, so it keeps its image; {name} is now "
+            f"{digest[:_SHORT_DIGEST]}, which --pull deploys"
+        )
+    return replace(wanted, spec=spec, keeps_image=True), note
