@@ -220,7 +220,8 @@ def is_only_kept(spec: TaskSpec, node: Node) -> bool:
     ownership = spec.ownership
     if not node.kept_volumes or ownership is None or not ownership.has_default_nodes:
         return False
-    sources = (mount.source for mount in spec.container.mounts if mount.type == "volume")
+    mounts = (mount.source for mount in spec.container.mounts if mount.type == "volume")
+    sources = (*mounts, *spec.placement.constraints)
     is_kept = any((ownership.collection, source) in node.kept_volumes for source in sources)
     return is_kept and not _is_permitted(ownership, node)
 

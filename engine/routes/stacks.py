@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -99,6 +99,12 @@ async def _planned(
 ) -> web.StreamResponse:
     from engine.stackplan import plan_of
 
+    return json_response(await plan_of(await _run_change(request, change, specs)))
+
+
+async def _run_change(
+    request: web.Request, change: Callable[..., Awaitable[Outcome]], specs: Sequence[ServiceSpec]
+) -> Outcome:
     services = list(backend_of(request).control().view().services.find("stack", _name(request)))
     await refresh_volumes(request, specs, services)
     if request[CALL].is_restricted:
@@ -107,14 +113,14 @@ async def _planned(
         await look_up_volumes(request, services)
     outcome, warnings = await with_review(request, change)
     warnings = [*warnings, *await check_image_volumes(request, specs, services)]
-    return json_response(await plan_of(outcome._replace(warnings=(*outcome.warnings, *warnings))))
+    return outcome._replace(warnings=(*outcome.warnings, *warnings))
 
 
 async def deploy(request: web.Request) -> web.StreamResponse:
     """Deploy a stack as one change."""
     stacks = backend_of(request).control().stacks
     deployment, is_dry_run = await _deployment_in(request), flag(request, "dryRun")
-    change = partial(stacks.deploy, deployment, _origin(request), is_dry_run=is_dry_run)
+    change = partial(stacks.deploy, origin=_origin(request))
     kind, _, row_id = principal_of(request).credential.partition(":")
     if kind == CREDENTIAL_KIND:
         from manager.git.commits import CommitSteps
@@ -123,7 +129,35 @@ async def deploy(request: web.Request) -> web.StreamResponse:
         change = partial(change, steps=CommitSteps(row_id, result))
     if not is_dry_run or kind == CREDENTIAL_KIND:  # A commit begins with a dry run.
         await backend_of(request).control().networks.displace_previews(*deployment.networks)
-    return await _planned(request, change, *(wanted.spec for wanted in deployment.services))
+    specs = [wanted.spec for wanted in deployment.services]
+    mounts = (mount for spec in specs for mount in spec.task.container.mounts)
+    if deployment.project is not None and any(mount.type == "bind" for mount in mounts):
+        deployment = await _find_paths(request, deployment, None if is_dry_run else change)
+    return await _planned(request, partial(change, deployment, is_dry_run=is_dry_run), *specs)
+
+
+async def _find_paths(
+    request: web.Request, deployment: Deployment, change: Callable[..., Awaitable[Outcome]] | None
+) -> Deployment:
+    """Ask the nodes for a project's absolute paths; with `change`, create those that none has."""
+    from engine.reach.hostpaths import add_paths, create_paths
+    from proto.volumes.hostpaths import PathState
+
+    deployment = await add_paths(request, deployment)
+    states = (
+        found.state for answer in (deployment.paths or {}).values() for found in answer.values()
+    )
+    if change is None or PathState.MISSING not in states:
+        return deployment
+    trial = await _run_change(
+        request,
+        partial(change, deployment, is_dry_run=True),
+        [wanted.spec for wanted in deployment.services],
+    )
+    if not trial.missing_paths or trial.obstacles:
+        return deployment
+    await create_paths(request, trial.missing_paths)
+    return await add_paths(request, deployment)
 
 
 async def roll_back(request: web.Request) -> web.StreamResponse:

@@ -132,7 +132,7 @@ LABELS: Mapping[str, Rule] = {
         "swarm.drain.timeout swarm.endpoint.affinity swarm.file.signal swarm.file.update "
         "swarm.image.store swarm.ip swarm.ip6 swarm.job.deadline swarm.job.overlap "
         "swarm.job.schedule swarm.job.zone swarm.placement.strategy swarm.publish.address "
-        "swarm.publish.addresses swarm.restart.default "
+        "swarm.placement.home swarm.publish.addresses swarm.restart.default "
         "swarm.publish.source swarm.stopped swarm.update.canary swarm.update.steps "
         "swarm.update.timeout swarm.versions.kept swarm.volume.stay swarm.volume.writers "
         "swarm.archives swarm.variables swarm.rebalance.auto "

@@ -27,6 +27,13 @@ def check_kept_mounts(view: View, spec: ServiceSpec, former: ServiceSpec | None)
             names = set() if was_kept else set(_list_kept_mounts(spec.task, node)) - own
         else:
             names = own & mounted if was_kept and not may_use_node(spec.task, node) else set()
+        if names and names <= set(spec.task.placement.constraints):
+            raise denial(
+                rights_in(view).name,
+                SCHEDULE,
+                f"the manager to which service {spec.name} is constrained: since the first worker "
+                "joined, only the services that were there may stay",
+            )
         if names:
             raise denial(
                 rights_in(view).name,
@@ -39,5 +46,6 @@ def check_kept_mounts(view: View, spec: ServiceSpec, former: ServiceSpec | None)
 
 def _list_kept_mounts(task: TaskSpec, node: Node) -> list[str]:
     collection = ownership_of(task).collection
-    sources = (mount.source for mount in task.container.mounts if mount.type == "volume")
+    mounts = (mount.source for mount in task.container.mounts if mount.type == "volume")
+    sources = (*mounts, *task.placement.constraints)
     return sorted(source for source in sources if (collection, source) in node.kept_volumes)

@@ -111,7 +111,7 @@ def describe_volumes(view: View, service: Service) -> list[str]:
     sources = sorted(list_local_names(view, spec.task))
     for slot in volumes.slots[:_NOTES_MAX] if sources else ():
         location = volumes.locate(slot)
-        if location.wait:
+        if location.wait and not (volumes.is_together and slot > volumes.slots[0]):
             notes[f"its new tasks are {location.wait}"] = None
         for source in sources:
             name = rows.expand_for_slot(source, spec, service.id, slot)

@@ -13,7 +13,7 @@ _FOR_BINDS = (
 )
 _NAMES = {
     "service": (
-        f"{_FOR_BINDS} accept publish.addresses restart.default "
+        f"{_FOR_BINDS} accept placement.home publish.addresses restart.default "
         "autoscale depends.on drain.delay drain.timeout endpoint.affinity file.signal file.update "
         "job.deadline job.once job.overlap job.schedule job.zone placement.strategy priority "
         "publish.address publish.source rebalance.auto route stopped update.canary "

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from proto.channel.messages import Message
+from proto.volumes.hostpaths import PathReport
 from proto.volumes.trash import TrashEntry
 from proto.volumes.volumereports import RemovalReport, VolumeOrders, VolumeReport
 
@@ -27,6 +28,19 @@ class VolumeList(Message, frozen=True):
     volumes: tuple[VolumeReport, ...] = ()
     is_whole: bool = True
     removals: tuple[RemovalReport, ...] = ()
+
+
+class ProbePaths(Message, frozen=True):
+    """Asks for `PathList`; with `creates`, the missing ones are created first."""
+
+    paths: tuple[str, ...]
+    creates: bool = False
+
+
+class PathList(Message, frozen=True):
+    """What the node has at some paths."""
+
+    paths: dict[str, PathReport]
 
 
 class ListTrash(Message, frozen=True):

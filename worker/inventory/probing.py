@@ -87,9 +87,14 @@ def _find_write(volume: Volume) -> float:
 
 
 def _list_files(volume: Volume, files_max: int) -> Iterator[os.stat_result]:
-    top = os.open(volume.path, os.O_RDONLY | os.O_DIRECTORY)
+    return islice(walk_files(volume.path), files_max)
+
+
+def walk_files(path: str) -> Iterator[os.stat_result]:
+    """Yield the status of everything in a folder, within its file system."""
+    top = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        yield from islice(tree.walked(top, _list_entries, crosses_mounts=False), files_max)
+        yield from tree.walked(top, _list_entries, crosses_mounts=False)
     finally:
         os.close(top)
 

@@ -20,6 +20,8 @@ from proto.volumes.trash import create_gone_error
 from proto.volumes.volumereports import NODE_VOLUMES_MAX, RemovalReport, VolumeOrders, VolumeReport
 from worker.inventory.messages import (
     ListTrash,
+    PathList,
+    ProbePaths,
     PurgeTrashed,
     ReportVolumes,
     RestoreTrashed,
@@ -39,7 +41,7 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _PART_VOLUMES = 200
 _GENERATED_NAME_CHARACTERS = 64
-_Question = ReportVolumes | TrashOrder
+_Question = ReportVolumes | ProbePaths | TrashOrder
 _DECODER: msgspec.json.Decoder[_Question] = msgspec.json.Decoder(_Question)
 
 
@@ -92,6 +94,9 @@ class VolumeInventory:
         channel = Channel(own, _DECODER, "the leader")
         try:
             question = await channel.receive()
+            if isinstance(question, ProbePaths):
+                await channel.send(await _probe_paths(question))
+                return
             if not isinstance(question, ReportVolumes):
                 await channel.send(await self.carry_out(question))
                 return
@@ -176,6 +181,17 @@ class VolumeInventory:
             for name in names
         )
         return tuple(report for report in found if report is not None)
+
+
+async def _probe_paths(question: ProbePaths) -> PathList | Failed:
+    from worker.inventory.hostpaths import probe_paths  # noqa: PLC0415 -- only for such projects
+
+    try:
+        return PathList(
+            await jobthread.begin(partial(probe_paths, question.paths, creates=question.creates))
+        )
+    except OSError as error:
+        return Failed(reason_of(error))
 
 
 def _may_be_generated(name: str) -> bool:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from manager.store import View
 from proto.objects import Service
-from proto.services.consequences import Consent
+from proto.services.consequences import Consent, Consequence
 
 if TYPE_CHECKING:
     from manager.control.stacks.request import Deployment
@@ -27,6 +27,7 @@ class Change(NamedTuple):
         pairs: the service of the request, or all services of its stack, also unchanged ones.
         deployment: None for a request that names one service.
         left_places: a message for each volume or path of a project that is no longer mounted.
+        found: the harm of the nodes that a project's absolute paths are given.
     """
 
     before: View
@@ -36,6 +37,7 @@ class Change(NamedTuple):
     deployment: Deployment | None = None
     is_rollback: bool = False
     left_places: Mapping[str, str] = {}
+    found: tuple[Consequence, ...] = ()
 
     def list_changed(self) -> Iterator[tuple[Service | None, Service]]:
         """Yield the services that are created or get another spec, each after its former state."""

@@ -49,6 +49,7 @@ class Findings(NamedTuple):
 def find_consequences(change: Change) -> Findings:
     """Return the harm that a change does, whether or not it is accepted."""
     found = [
+        *change.found,
         *exposure.find_opened_routes(change),
         *exposure.find_opened_ports(change),
         *values.find_replaced_variables(change),

@@ -56,7 +56,7 @@ from proto.errors import (
     SwarmError,
 )
 from proto.ids import NetworkID, ServiceID, new_id
-from proto.levels import SERVING_LEVEL
+from proto.levels import PROJECTS_LEVEL, SERVING_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Config,
@@ -77,6 +77,7 @@ from proto.text import printable
 from proto.volumes.anonymous import keeps_volumes
 
 if TYPE_CHECKING:
+    from manager.control.stacks.together import Homes
     from manager.trust.review import Review
 
 F = TypeVar("F", Secret, Config)
@@ -89,12 +90,14 @@ class Applied(NamedTuple):
     Attributes:
         followers: the services of other stacks, or of none, that get new contents of its files.
         project, question: as in `manager.control.stacks.projects.Verdict`.
+        homes: the nodes of a project that has bind mounts.
     """
 
     followers: list[ServiceID]
     warnings: list[str]
     project: StackProject | None = None
     question: str = ""
+    homes: Homes | None = None
 
 
 def apply_deployment(
@@ -142,6 +145,7 @@ class _Application:
         self._changed_files: list[File] = []
         self._routed: list[tuple[ServiceSpec, ServiceSpec | None]] = []
         self._is_denied = False
+        self._homes = _plan_homes(tx, deployment)
         self._has_defaults = deployment.project is not None and not deployment.restores
         self._servers = defaults.list_servers(deployment) if self._has_defaults else set()
         # The services that await each one-off service, and the names of all that have changed.
@@ -155,6 +159,7 @@ class _Application:
         own = sorted(tx.services.find("stack", self._stack), key=lambda row: row.spec.name)
         verdict = judge_project(tx, deployment)
         self._problems += verdict.problems
+        self._warnings += self._homes.notes if self._homes else []
         self._problems += obstacles.volume_obstacles(
             (row.spec for row in own), specs, self._stack, lambda name: bool(find_volume(tx, name))
         )
@@ -191,7 +196,7 @@ class _Application:
         for name, text in warn_of_kept_ports(tx, deployed).items():
             self._warnings.append(f"service {name}: {text}")
         warnings = self._warnings + self._warn_of_volumes(own, pruned)
-        return Applied(followers, warnings, verdict.project, verdict.question)
+        return Applied(followers, warnings, verdict.project, verdict.question, self._homes)
 
     def _put_services(self, omitted: list[Service]) -> None:
         services = self._deployment.services
@@ -360,6 +365,7 @@ class _Application:
         spec = with_files(tx, merged_spec(wanted, former), self._contents)
         if self._has_defaults and spec.name not in self._servers:
             spec = defaults.end_on_exit(tx, spec, former)
+        spec = spec if self._homes is None else self._homes.apply(spec)
         spec = with_contents(spec, self._kept) if self._kept else spec
         if not self._deployment.restores:
             spec = pinned(tx, spec, former, is_deployment=not wanted.keeps_image)
@@ -486,6 +492,16 @@ class _Application:
             ):
                 followers.append(service.id)
         return sorted(followers)
+
+
+def _plan_homes(view: View, deployment: Deployment) -> Homes | None:
+    mounts = (mount for row in deployment.services for mount in row.spec.task.container.mounts)
+    is_project = deployment.project is not None and view.feature_level >= PROJECTS_LEVEL
+    if not is_project or not any(mount.type == "bind" for mount in mounts):
+        return None
+    from manager.control.stacks.together import plan_homes  # noqa: PLC0415 -- only then
+
+    return plan_homes(view, deployment)
 
 
 def _chosen_ports(spec: ServiceSpec) -> set[tuple[str, int]]:

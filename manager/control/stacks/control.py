@@ -45,7 +45,7 @@ from manager.store.revisions import has_objects, revisions_of
 from manager.store.sources import cancel_deployment, get_source
 from proto.deployments.projects import WireStoredProject
 from proto.errors import InvalidError, NotImplementedYetError, PreconditionError
-from proto.ids import ServiceID
+from proto.ids import NodeID, ServiceID
 from proto.levels import COMPOSE_LEVEL, STACK_LEVEL
 from proto.objects import RegistryAuth, ReplicatedVolume, StackRevision
 from proto.services.consequences import Consent, Consequence
@@ -68,6 +68,7 @@ class Outcome(NamedTuple):
         followers: the services of other stacks that get new contents of this one's files.
         question: why it needs a confirmation; "" if it needs none.
         obstacles: in the dry run of a client that asks its user, the harm to be accepted.
+        missing_paths: the folders that nodes have to create for a project first.
     """
 
     revision: int
@@ -81,6 +82,7 @@ class Outcome(NamedTuple):
     warnings: tuple[str, ...] = ()
     question: str = ""
     obstacles: tuple[Consequence, ...] = ()
+    missing_paths: tuple[tuple[NodeID, tuple[str, ...]], ...] = ()
 
 
 class Comparison(NamedTuple):
@@ -296,9 +298,12 @@ def _deploy(
     tx.allow_parts()
     old = state_of(view, stack)
     applied = apply_deployment(tx, deployment, checks, rng, review)
+    homes = applied.homes
     findings, obstacles = admit_change(
         tx,
-        _describe_change(view, tx, deployment),
+        _describe_change(view, tx, deployment)._replace(
+            found=tuple(homes.consequences if homes else ())
+        ),
         f"stack {stack}",
         only_lists=is_dry_run and deployment.consent.asks,
     )
@@ -312,14 +317,23 @@ def _deploy(
     number = record(tx, replace(deployment, project=applied.project), old, new, origin)
     trim(tx, stack)
     remove_unused_parts(tx, stack)
+    is_plan = deployment.project is not None and (is_dry_run or not old.services)
+    notes = _describe_exposure(tx, stack) if is_plan and len(tx.nodes) > 1 else []
     return Outcome(
         *(number, deployment.restores, view, tx.to_view(), old, new),
         services=tuple(wanted.spec.name for wanted in deployment.services),
         followers=tuple(applied.followers),
-        warnings=tuple(dict.fromkeys([*findings.warnings, *applied.warnings])),
+        warnings=tuple(dict.fromkeys([*findings.warnings, *applied.warnings, *notes])),
         question=applied.question,
         obstacles=tuple(obstacles),
+        missing_paths=tuple(homes.missing if homes else ()),
     )
+
+
+def _describe_exposure(view: View, stack: str) -> list[str]:
+    from manager.control.stacks.together import describe_exposure  # noqa: PLC0415 -- only for projects
+
+    return list(filter(None, [describe_exposure(view, view.services.find("stack", stack))]))
 
 
 def _describe_change(before: View, after: View, deployment: Deployment) -> Change:

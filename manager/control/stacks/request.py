@@ -16,6 +16,7 @@ from proto.names import NAMESPACE_LABEL
 from proto.objects import FileSpec, NetworkSpec, RegistryAuth, ServiceSpec, StackProject
 from proto.services.consequences import Consent
 from proto.text import printable
+from proto.volumes.hostpaths import PathReports
 
 PROBLEMS_SHOWN_MAX = 50
 
@@ -54,6 +55,7 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
         project: None if the files were read with the meaning of `docker stack`.
         is_confirmed: whether it may change a stack of the other meaning, or of another project.
         replaced_binds: the paths of nodes that such a change may give up.
+        paths: what the nodes have at the absolute paths of a project; None if they were not asked.
         substitutions: the variables that do not get their stored or last values.
     """
 
@@ -74,6 +76,7 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
     is_confirmed: bool = False
     replaced_binds: tuple[str, ...] = ()
     consent: Consent = Consent()
+    paths: PathReports | None = None
     substitutions: Mapping[str, Substitution] = {}
 
 

@@ -15,6 +15,8 @@ from manager.store.volumes.slots import read_bound
 from proto.objects import Node, Service, VolumeOperation
 from proto.objects.replication import RUNNING
 from proto.states import TaskState
+from proto.volumes.hostpaths import HOME_LABEL
+from scheduler import suits
 
 
 def list_kept_volumes(view: View, node: Node) -> tuple[tuple[str, str], ...]:
@@ -43,12 +45,17 @@ def list_sources_on(view: View, service: Service, node: Node) -> set[str]:
     """Return a service's volumes on a node, with those that a rollback needs or a task creates."""
     specs = filter(None, (service.spec, service.previous_spec))
     sources = {source for spec in specs for source in list_local_names(view, spec.task)}
+    # A project that stays together on the node is listed by its constraint.
+    home = {service.spec.labels.get(HOME_LABEL, "")}.intersection(
+        service.spec.task.placement.constraints
+    )
+    home = home if home and suits(service.spec.task, node) else set()
     if not sources:
-        return sources
+        return home
     bound = (entry for entries in read_bound(view, service).values() for entry in entries)
     found = {entry.source for entry in bound if entry.volume.node_id == node.id}
     for task in view.tasks.find("service_id", service.id):
         is_starting = task.desired_state <= TaskState.RUNNING and not task.status.running_at
         if is_starting and task.node_id == node.id and (spec := rows.find_spec(view, task)):
             found |= list_local_names(view, spec.task)
-    return found & sources
+    return found & sources | home

@@ -25,6 +25,7 @@ from proto.objects import (
     BackupSet,
     Homing,
     LocalVolume,
+    PortMode,
     RemovalReason,
     ReplicatedMode,
     Service,
@@ -38,6 +39,7 @@ from proto.objects import (
 )
 from proto.objects.backups import RESTORE
 from proto.objects.replication import NO_NODE
+from proto.services.choices import KEEP_VOLUMES
 from proto.services.waits import Awaited, Blocks, Wait, await_volume, make_wait
 from proto.states import TaskState
 from scheduler import has_eligible
@@ -75,6 +77,7 @@ class MountRule(Enum):
 
     BOUND = "the slot has had this volume, which still exists and was not given up"
     STARTING = "a task of the slot is about to write to it, and is bound only once it runs"
+    SIBLING = "the replicas of a project share the volume that one of them has"
     DEALT = "replicas are spread over the nodes, so each takes a volume that no other has"
     SHARED = "another service uses it now, and services with one name mean the same data"
     BEST = "of the volumes with this name it is the most likely to have the present data"
@@ -158,7 +161,24 @@ class ServiceVolumes:
     def has_replicas(self) -> bool:
         """Whether several tasks are spread over the nodes, each of which has its own volume."""
         mode = self.service.spec.mode
-        return isinstance(mode, ReplicatedMode) and mode.replicas > 1
+        return isinstance(mode, ReplicatedMode) and mode.replicas > 1 and not self.is_together
+
+    @cached_property
+    def is_together(self) -> bool:
+        """Whether the replicas of a project's service share their volumes, as on one machine.
+
+        Not if its file asks for them to be spread, or if they already are.
+        """
+        spec = self.service.spec
+        task, ports = spec.task, spec.endpoint.ports if spec.endpoint else ()
+        if KEEP_VOLUMES not in task.container.labels or not isinstance(spec.mode, ReplicatedMode):
+            return False
+        is_spread = task.placement.max_replicas_per_node or task.placement.spread_preferences
+        if is_spread or any(port.publish_mode is PortMode.HOST for port in ports):
+            return False
+        names = {s for s in list_local_names(self.view, task) if not rows.is_template(s)}
+        held = (row for (_, name), row in self._bindings.items() if name in names)
+        return bool(names) and len({row.node_id for row in held if self._is_kept(task, row)}) <= 1
 
     def locate(self, slot: int, spec: ServiceSpec | None = None) -> Location:
         """Return the result of `resolve`, with the message of its wait."""
@@ -192,7 +212,7 @@ class ServiceVolumes:
                 found = tuple(BoundVolume(slot, m.source, m.choices[0]) for m in certain)
                 return Resolution(nodes[0], self._await_one_node(spec.task, places), found)
         if not nodes:
-            return Resolution(self._find_last_node(slot, spec.task))
+            return self._place_new(slot, spec, sources)
         node_id = max(nodes, key=lambda node_id: self._is_eligible(spec.task, node_id))
         chosen = tuple(
             BoundVolume(slot, mount.source, row)
@@ -203,6 +223,14 @@ class ServiceVolumes:
         used = [m.bound for m in mounts if m.bound] + [entry.volume for entry in chosen]
         existing = {row.name for row in used if row.node_id == node_id and _is_reported(row)}
         return Resolution(node_id, chosen=chosen, existing=tuple(sorted(existing)))
+
+    def _place_new(self, slot: int, spec: ServiceSpec, sources: Sequence[str]) -> Resolution:
+        """Of the replicas that share new volumes, the first chooses the node."""
+        shared = [source for source in sources if not rows.is_template(source)]
+        if shared and self.is_together and slot > min(self.slots, default=slot):
+            wait = make_wait(WaitKind.VOLUME_PREPARATION, Blocks.PLACE, await_volume(shared[0]))
+            return Resolution(wait=wait)
+        return Resolution(self._find_last_node(slot, spec.task))
 
     def find_binding(self, slot: int, source: str, name: str) -> LocalVolume | None:
         """Return the volume that a mount is bound to, also one that was given up."""
@@ -237,6 +265,8 @@ class ServiceVolumes:
             return ResolvedMount(source, name, MountRule.BOUND, mount.bound)
         if (starting := self._find_starting(mount)) is not None:
             return ResolvedMount(source, name, MountRule.STARTING, starting)
+        if (sibling := self._find_sibling(mount)) is not None:
+            return ResolvedMount(source, name, MountRule.SIBLING, None, [sibling])
         found = self._list_candidates(mount)
         if self._is_spread(mount, found):
             dealt = self._deal(spec.task, name).get(slot) if found else None
@@ -260,6 +290,16 @@ class ServiceVolumes:
     def _find_starting(self, mount: _Mount) -> LocalVolume | None:
         row = self._starting.get((mount.slot, mount.name or mount.source))
         return None if row is None or self._is_excluded(mount.spec.task, row) else row
+
+    def _find_sibling(self, mount: _Mount) -> LocalVolume | None:
+        """Return the volume that another replica has or is about to create, if they share it."""
+        if rows.is_template(mount.source) or not self.is_together:
+            return None
+        for slot in (slot for slot in {*self.slots, *self.bound} if slot != mount.slot):
+            other = mount._replace(slot=slot, bound=self._bindings.get((slot, mount.name)))
+            if row := other.bound if self._is_binding_valid(other) else self._find_starting(other):
+                return row
+        return None
 
     def _list_candidates(self, mount: _Mount) -> list[Candidate]:
         """Keep an older volume from passing for one that is gone or was given up."""

@@ -94,3 +94,18 @@ def test_each_port_has_its_address(cluster, tmp_path):
     until(lambda: ask(outside, f"{host.address}:8080") == "mail\n")
     until(lambda: ask(host.enter, "127.0.0.1:8081") == "mail\n")
     assert ask(outside, f"{host.address}:8081") == ""
+
+
+def test_absolute_path_is_created_once(cluster, tmp_path):
+    """A path that has vanished is not replaced by an empty one."""
+    path = tmp_path / "srv" / "db"
+    service = {"command": "sleep 1000", "volumes": [f"{path}:/data"]}
+    up(cluster, tmp_path, "paths", {"db": service})
+    cluster.swarm("m1", "exec", "paths_db", "touch", "/data/row")
+    assert (path / "row").is_file()
+    path.rename(tmp_path / "unmounted")
+    said = cluster.swarm(
+        "m1", "up", "-d", "--resolve-image=never", "-c", str(tmp_path / "paths.yaml"), "paths"
+    )
+    assert "is gone from node m1" in said.stderr
+    assert not path.exists()

@@ -1,0 +1,114 @@
+"""What was written for one machine stays on one node."""
+
+import pytest
+
+from proto.objects import Mount, NodeState, Placement, StackProject
+from proto.services.choices import KEEP_VOLUMES
+from proto.services.consequences import Harm
+from proto.volumes.hostpaths import PathReport, PathState
+from tests.unit.access.conftest import with_container
+from tests.unit.volumes.conftest import service
+from tests.unit.volumes.test_consequences import accepting, deploy, refused, world  # noqa: F401 -- a fixture
+
+# ruff: noqa: F811 -- the same
+
+PATH, NODES = "/srv/db", ("m1", "w1", "w2")
+
+
+def mounting(name, path=PATH, *, read_only=False, **options):
+    """Return a service with a bind mount."""
+    mount = Mount(type="bind", source=path, target="/data", read_only=read_only)
+    return with_container(mounts=(mount,))(service(name, **options))
+
+
+def up(world, *specs, nodes=NODES, paths=None, **fields):
+    """Deploy a project; `paths` has the state of `PATH` on the nodes that have it."""
+    found = {node: {PATH: PathReport(*(paths or {}).get(node, ()))} for node in nodes}
+    return deploy(world, *specs, project=StackProject(), paths=found, is_confirmed=True, **fields)
+
+
+async def test_services_go_to_the_newest_data_and_stay(world):
+    """Also a reader of a parent, and a renamed writer. The path is never created again."""
+    paths = {"m1": (PathState.EMPTY,), "w1": (PathState.DATA, 1.0), "w2": (PathState.DATA, 2.0)}
+    reader = mounting("copy", "/srv", read_only=True)
+    outcome = await up(world, mounting("db"), reader, service("web"), paths=paths)
+    assert world.locate("db", "copy") == ["w2", "w2"]
+    assert "these wait for it or for a restore: copy, db" in outcome.warnings[-1]
+    outcome = await up(world, mounting("pg"), paths={"w1": (PathState.DATA, 3.0)})
+    assert world.locate("pg") == ["w2"]
+    assert not outcome.missing_paths
+    assert "/srv/db is gone from node w2" in outcome.warnings[0]
+
+
+async def test_missing_path_is_created_only_if_no_node_can_have_it(world):
+    """A node that is silent or excluded may have the data."""
+    outcome = await up(world, mounting("db", on="w1"), is_dry_run=True)
+    assert outcome.missing_paths == (("w1", (PATH,)),)
+    for change in (
+        up(world, mounting("db"), nodes=("m1", "w1")),
+        up(world, mounting("db", on="w1"), paths={"w2": (PathState.DATA,)}),
+    ):
+        assert (await refused(change))[0] == {Harm.LEAVE_DATA}
+
+
+async def test_group_moves_only_to_a_copy_of_its_data(world):
+    """After a constraint or the removal of its node; a node that is down keeps it."""
+    had = {"w1": (PathState.DATA,)}
+    await up(world, mounting("db"), paths=had)
+    assert (
+        "copy it there first" in (await refused(up(world, mounting("db", on="w2"), paths=had)))[1]
+    )
+    await up(world, mounting("db", on="w2"), paths=had | {"w2": (PathState.DATA,)})
+    assert world.locate("db") == ["w2"]
+    await world.change_node("w2", NodeState.DOWN)
+    await up(world, mounting("db", version=1), nodes=("m1", "w1"), paths=had)
+    assert "w1" not in world.locate("db")
+    await world.control.nodes.remove("w2", force=True)
+    await refused(up(world, mounting("db"), nodes=("m1", "w1")))
+    consent = accepting(Harm.LEAVE_DATA)
+    assert (await up(world, mounting("db"), nodes=("m1", "w1"), consent=consent)).missing_paths
+
+
+@pytest.mark.parametrize(
+    "spec", [mounting("a", "/etc/localtime"), mounting("a", read_only=True), mounting("a")]
+)
+async def test_system_paths_readers_and_network_file_systems_bind_nothing(world, spec):
+    """The task can run on any node."""
+    state = PathState.SHARED if spec == mounting("a") else PathState.DATA
+    await up(world, spec, paths={"w1": (state,)})
+    assert not world.service("a").spec.task.placement.constraints
+
+
+async def test_earlier_stack_keeps_its_tasks(world):
+    """One on a single node is pinned there, also by a rollback, and one that is spread stays so."""
+    specs = mounting("db"), mounting("web", "/srv/web", replicas=3)
+    await deploy(world, *specs)
+    before = {task.id: task.node_id for task in world.view.tasks}
+    outcome = await up(world, *specs)
+    assert {task.id: task.node_id for task in world.view.tasks} == before
+    assert world.service("db").spec.task.placement.constraints == (
+        f"node.hostname=={world.locate('db')[0]}",
+    )
+    assert any("the tasks of web run on several nodes" in text for text in outcome.warnings)
+
+
+async def test_reader_of_dockers_socket_runs_with_its_project(world):
+    """A service with constraints of its own stays where it is told."""
+    proxy = mounting("proxy", "/var/run/docker.sock", read_only=True)
+    await up(world, proxy, service("a", replicas=2), service("b"), service("far", on="m1"))
+    assert len(set(world.locate("proxy", "a", "b"))) == 1
+    assert world.service("far").spec.task.placement.constraints == ("node.id==m1",)
+
+
+async def test_replicas_share_their_volume_unless_they_are_spread(world):
+    """Also those that are added later."""
+    keeping = with_container(labels={KEEP_VOLUMES: "replica"})
+    apart = keeping(
+        service("cdn", "copies", replicas=3, placement=Placement(max_replicas_per_node=1))
+    )
+    outcome = await up(world, keeping(service("web", "uploads", replicas=3)), apart)
+    assert not any("uploads" in text for text in outcome.warnings)
+    await up(world, keeping(service("web", "uploads", replicas=5)), apart)
+    nodes = world.locate("web")
+    assert (len(nodes), len(set(nodes)), nodes[0] in NODES) == (5, 1, True)
+    assert sorted(world.locate("cdn")) == list(NODES)
