@@ -329,9 +329,12 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("TrashedVolume", "RemovalReason", "LocalVolume.removal"),
             *("ReplicatedVolume.is_trashed", "ReplicatedVolume.last_owner"),
             "ReplicatedVolume.rollback_lost_at",
+            # Writable files of projects.
+            *("Mount.is_unwritten", "ProjectMount.follows_mode"),
         ),
         worker_level_min=1,
         unneeded_by_workers=(
+            "Mount.is_unwritten",
             *("Task.stop_reason", "StopReason", "TaskStatus.wait", "WaitKind"),
             *("TaskStatus.failure", "FailureCause", "TaskStatus.closed_ports"),
             *("TaskStatus.image_volumes", "TaskStatus.is_failing_checks", "Task.is_spared"),

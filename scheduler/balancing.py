@@ -50,7 +50,7 @@ def binding_of(spec: ServiceSpec, cluster_labels: Mapping[str, str] = _NO_LABELS
     if any(has_fixed_address(one.driver_options) for one in spec.task.networks):
         return "its tasks have fixed addresses, which a replacement cannot use at the same time"
     for mount in spec.task.container.mounts:
-        if _is_on_one_node(mount):
+        if _is_on_one_node(mount) and not mount.is_unwritten:
             return f"the data of its volume {mount.source} is local to the nodes of its tasks"
     is_replicated = names_replicated_driver(spec.task)
     return "its tasks run on the owner of their replicated volume" if is_replicated else ""

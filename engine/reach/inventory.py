@@ -36,7 +36,8 @@ async def refresh_for_specs(
         adopts = keeps and KEEP_VOLUMES not in service.spec.task.container.labels
         nodes |= _list_anonymous_nodes(view, service, adopts=adopts)
         # One that is still empty may be replaced without a question.
-        bound = rows.list_bindings(view, service) if list_own(service.spec) else ()
+        is_unwritten = any(mount.is_unwritten for mount in service.spec.task.container.mounts)
+        bound = rows.list_bindings(view, service) if is_unwritten or list_own(service.spec) else ()
         names.update(row.name for row, _ in bound if row.content is not VolumeContent.DATA)
     await refresh_names(request, names, nodes)
 

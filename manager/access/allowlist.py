@@ -138,7 +138,7 @@ LABELS: Mapping[str, Rule] = {
         "swarm.archives swarm.variables swarm.rebalance.auto "
         "swarm.route swarm.update.max-error-rise swarm.update.on-push swarm.update.poll "
         "swarm.job.once swarm.volume.adopts swarm.volume.origin swarm.volumes.from "
-        "swarm.project.source swarm.volumes.keep "
+        "swarm.project.source swarm.volumes.keep swarm.volume.copy "
         # `backupcommands.py` has a further rule for the last three.
         "swarm.backup swarm.backup.keep swarm.backup.max-pause swarm.backup.method "
         "swarm.backup.schedule swarm.backup.dump swarm.backup.restore swarm.backup.check"

@@ -116,7 +116,7 @@ SHARED_RULES: Rules = {
     Mount: {
         **allowed(
             "source target read_only consistency volume_no_copy volume_subpath tmpfs_size_bytes "
-            "tmpfs_mode"
+            "tmpfs_mode is_unwritten"
         ),
         "type": Only(_BIND.what, lambda kind: kind in {"volume", "tmpfs"}),
         "bind_propagation": _BIND,

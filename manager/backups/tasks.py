@@ -39,6 +39,7 @@ from proto.objects import (
 )
 from proto.services.restarts import is_moved
 from proto.states import TaskState
+from proto.volumes.copies import make_scratch
 from scheduler import volumes_on_nodes
 from worker.backups.messages import name_staging_volume
 from worker.copying.volumes import UNSCHEDULED
@@ -166,7 +167,7 @@ def add_helper(tx: Transaction, job_id: str, node_id: NodeID, runner: Runner) ->
 
 def _isolate_mount(mount: Mount) -> Mount:
     if mount.type == "volume" and not mount.read_only:
-        return Mount(type="volume", target=mount.target)
+        return make_scratch(mount)
     return replace(mount, read_only=True) if mount.type == "bind" else mount
 
 

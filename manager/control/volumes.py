@@ -86,7 +86,7 @@ def judge_leftover(old: ServiceSpec, new: ServiceSpec) -> tuple[str, bool]:
     The second value tells whether it is that one under another name, and must not run beside it.
     """
     first, second = old.task.container, new.task.container
-    kept = list_kept_names(old.task) & {m.source for m in first.mounts if not m.read_only}
+    kept = list_kept_names(old.task) & {m.source for m in first.mounts if m.keeps_writes}
     shared = [
         mount
         for mount in second.mounts

@@ -355,7 +355,7 @@ class Draft:
         if self.service is None or self.service.is_one_off or self.rules.is_job:
             return False
         mounts = self.spec_of(task).task.container.mounts
-        is_free = bool(task.slot) and all(m.read_only or m.type == "tmpfs" for m in mounts)
+        is_free = bool(task.slot) and not any(mount.keeps_writes for mount in mounts)
         return is_free and self.nodes.by_id[task.node_id].is_lost
 
     def has_room(self) -> bool:

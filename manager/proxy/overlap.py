@@ -14,9 +14,7 @@ from proto.services.defaultorder import has_default_order
 
 
 def _has_writable_mount(spec: ServiceSpec) -> bool:
-    return any(
-        not mount.read_only and mount.type != "tmpfs" for mount in spec.task.container.mounts
-    )
+    return any(mount.keeps_writes for mount in spec.task.container.mounts)
 
 
 def starts_first(

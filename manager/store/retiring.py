@@ -111,7 +111,7 @@ def _shares_data(old: ServiceSpec, new: ServiceSpec, former: Service | None, lev
 
     is_gated = Condition.COMPLETED in dependencies_of(new.labels).values()
     later = {"volume", "bind"} if level >= STAND_IN_LEVEL else {"volume"} if is_gated else set()
-    written = {m.source for m in old.task.container.mounts if m.source and not m.read_only}
+    written = {m.source for m in old.task.container.mounts if m.source and m.keeps_writes}
     shared = {mount.source for mount in former.spec.task.container.mounts} if former else set()
     return any(
         mount.source not in shared or has_single_writer(new.task.container, mount)

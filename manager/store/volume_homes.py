@@ -22,7 +22,8 @@ from scheduler.filters import constraints_of, names_replicated_driver
 def is_bound(spec: TaskSpec) -> bool:
     """Tell whether tasks wait for the node with their data, and do not begin without it."""
     names = volumes_on_nodes(spec)
-    return any(is_mount_bound(mount) for mount in spec.container.mounts if mount.source in names)
+    mounts = (m for m in spec.container.mounts if m.source in names and not m.is_unwritten)
+    return any(map(is_mount_bound, mounts))
 
 
 def writes_alone(spec: TaskSpec) -> bool:

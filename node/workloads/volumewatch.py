@@ -82,7 +82,8 @@ class VolumeWatch:
         from worker.inventory.service import VolumeInventory  # noqa: PLC0415 -- see above
 
         return VolumeInventory(
-            self._resources.volumes, self._list_containers, self._find_trash, self._take_orders
+            *(self._resources.volumes, self._list_containers, self._find_trash),
+            *(self._take_orders, self._clock),
         )
 
     def _find_trash(self) -> TrashKeeper | None:

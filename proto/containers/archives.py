@@ -18,6 +18,11 @@ ROOT_NAME = "content"
 # Both limits count all archives of a task together.
 UNPACKED_BYTES_MAX = 64 * 1024 * 1024
 ENTRIES_MAX = 20_000
+KEPT_ID = "kept"
+"""The user or group name of an entry whose ID counts. Others get those of the container's user."""
+ROLE_HEADER = "SWARM.role"
+IGNORED, ONCE = "ignored", "once"
+"""The roles of files: a working copy never deletes the first, and gets the second only when new."""
 
 
 class Archive(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -28,11 +33,15 @@ class Archive(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
         parts: the names of the secrets that hold it, in order; none for an empty folder.
         is_seed: whether it is the first content of the named volume at `target`, instead of a
             read-only mount.
+        is_copy: whether that volume is a working copy, into which each task merges it.
+        replaced: the paths in a copy at which an edit replaces what a task has written.
     """
 
     target: str
     parts: tuple[str, ...]
     is_seed: bool = False
+    is_copy: bool = False
+    replaced: tuple[str, ...] = ()
 
 
 def format_archives(archives: Iterable[Archive]) -> str:

@@ -5,9 +5,10 @@ from __future__ import annotations
 from proto.containers.archives import ARCHIVES_LABEL
 from proto.containers.variables import VARIABLES_LABEL
 from proto.errors import PreconditionError
-from proto.levels import COMPOSE_LEVEL, FIRST_LEVEL
+from proto.levels import COMPOSE_LEVEL, FIRST_LEVEL, PROJECTS_LEVEL
 from proto.objects import ContainerSpec
 from proto.services.choices import KEEP_VOLUMES
+from proto.volumes.copies import is_copy
 
 # The container labels that nodes below `COMPOSE_LEVEL` would ignore, and what they stand for.
 _FEATURES = {
@@ -19,6 +20,8 @@ _FEATURES = {
 
 def find_node_level(container: ContainerSpec) -> int:
     """Return the lowest feature level of a node that runs a container correctly."""
+    if any(map(is_copy, container.mounts)):
+        return PROJECTS_LEVEL
     return FIRST_LEVEL if _FEATURES.keys().isdisjoint(container.labels) else COMPOSE_LEVEL
 
 

@@ -27,7 +27,8 @@ class WireMount(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_fie
     """What becomes of a mounted path of a project, such as `./data`.
 
     It travels as `files` in the secrets `Parts`, is at `Subpath` of a `volume` whose first content
-    they have, or stays a bind mount of `HostPath`. `Note` says so in words.
+    they have, or stays a bind mount of `HostPath`. Files with a `Volume` are a working copy in it.
+    `Note` says so in words.
     """
 
     source: _Text
@@ -53,12 +54,29 @@ class WireProject(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_f
     replaced_binds: list[str] = []
 
 
+class CopyState(msgspec.Struct, frozen=True, rename="pascal"):
+    """What tasks have done to a working copy. Paths are relative, and "" is the top.
+
+    `Files` has the digest of each delivered file, and `Changed` the present one of those that
+    differ; "" if it is gone. `Created` has new files and folders, without what is in these.
+    All are empty unless the node has answered and the caller may use the volume.
+    """
+
+    volume: str = ""
+    is_known: bool = False
+    files: dict[str, str] = {}
+    folders: list[str] = []
+    changed: dict[str, str] = {}
+    created: list[str] = []
+
+
 class WireStoredProject(msgspec.Struct, frozen=True, rename="pascal"):
     """What the next deployment of a stack has to respect. A new stack has no `Meaning`.
 
     `Volumes` are those with the stack's prefix. `Binds` has the paths to which tasks may have
     written, by service and target. `RemovedVolumes` are those of `Mounts` that do not exist.
-    `FeatureLevel` is the cluster's; 0 from a leader of 0.3.
+    `FeatureLevel` is the cluster's; 0 from a leader of 0.3. `ReadOnlyMounts` are the files that
+    0.3 has chosen. `Copies` are the working copies with data, by their name without its last part.
     """
 
     meaning: Literal["", "stack", "compose"] = ""
@@ -67,6 +85,8 @@ class WireStoredProject(msgspec.Struct, frozen=True, rename="pascal"):
     volumes: list[str] = []
     binds: dict[str, dict[str, str]] = {}
     removed_volumes: list[str] = []
+    read_only_mounts: list[str] = []
+    copies: dict[str, CopyState] = {}
     feature_level: int = 0
 
 

@@ -111,6 +111,13 @@ class Mount(Stored, frozen=True):
     bind_read_only_force_recursive: Annotated[bool, At("BindOptions.ReadOnlyForceRecursive")] = (
         False
     )
+    # Of a working copy or an image's volume, until a node reports data in it. The leader sets it.
+    is_unwritten: Annotated[bool, At("")] = False
+
+    @property
+    def keeps_writes(self) -> bool:
+        """Whether it outlives a task with what that has written, as far as the cluster knows."""
+        return not (self.read_only or self.is_unwritten or self.type == "tmpfs")
 
 
 HEALTH_NS_MIN = 1_000_000

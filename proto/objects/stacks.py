@@ -17,6 +17,7 @@ class ProjectMount(Stored, frozen=True):
         subpath: where the source is in the volume.
         parts: the names of the secrets that have its files, or the volume's first content.
         is_used: False if no service mounts it any more, and only the choice is remembered.
+        follows_mode: whether files are writable unless mounted with `:ro`; not those of 0.3.
     """
 
     source: str
@@ -25,6 +26,7 @@ class ProjectMount(Stored, frozen=True):
     subpath: str = ""
     parts: tuple[str, ...] = ()
     is_used: bool = True
+    follows_mode: bool = False
 
 
 class StackProject(Stored, frozen=True):

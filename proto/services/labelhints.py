@@ -23,7 +23,8 @@ _NAMES = {
     f"archives variables volumes.from volumes.keep {_FOR_BINDS}",
     "volume": (
         "backup backup.check backup.dump backup.keep backup.max-pause backup.method "
-        "backup.restore backup.schedule volume.adopts volume.origin volume.stay volume.writers"
+        "backup.restore backup.schedule volume.adopts volume.copy volume.origin volume.stay "
+        "volume.writers"
     ),
     "node": "builder drain.order",
     "secret or config": "project.source versions.kept",

@@ -71,6 +71,8 @@ def is_database_mount(container: ContainerSpec, mount: Mount) -> bool:
 
 def has_single_writer(container: ContainerSpec, mount: Mount) -> bool:
     """Tell whether two tasks must not have a mount at once. Without a label, a database's is so."""
+    if mount.is_unwritten:
+        return False
     if VOLUME_WRITERS.label in mount.volume_labels:
         return VOLUME_WRITERS.of(mount.volume_labels) == "one"
     return is_database_mount(container, mount)

@@ -10,7 +10,14 @@ import tarfile
 from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import NamedTuple, Protocol
 
-from proto.containers.archives import ENTRIES_MAX, ROOT_NAME, UNPACKED_BYTES_MAX
+from gotext.units import human_size
+from proto.containers.archives import (
+    ENTRIES_MAX,
+    KEPT_ID,
+    ROLE_HEADER,
+    ROOT_NAME,
+    UNPACKED_BYTES_MAX,
+)
 from proto.deployments.projects import PACKED_BYTES_MAX
 from proto.errors import InvalidError
 
@@ -23,12 +30,15 @@ _TYPES = {
 
 
 class Entry(NamedTuple):
-    """A file, folder or link. `mode` has its type too."""
+    """A file, folder or link. `mode` has its type too; an ID of -1 is that of who deploys."""
 
     name: str
     mode: int
     size: int = 0
     link: str = ""
+    uid: int = -1
+    gid: int = -1
+    role: str = ""
 
     @property
     def is_folder(self) -> bool:
@@ -49,7 +59,13 @@ class Folder(Protocol):
         """Return the content of a file that had a size when it was listed."""
 
 
-def walk(folder: Folder, path: str, top: Entry, skipped: Collection[str]) -> Iterator[Entry]:
+def walk(
+    folder: Folder,
+    path: str,
+    top: Entry,
+    skipped: Collection[str],
+    note_left_out: Callable[[str], None] = lambda _name: None,
+) -> Iterator[Entry]:
     """Yield what travels of a path, parents first. The paths `skipped` are left out."""
     waiting = [top]
     while waiting:
@@ -58,17 +74,23 @@ def walk(folder: Folder, path: str, top: Entry, skipped: Collection[str]) -> Ite
         if here in skipped:
             continue
         yield entry
-        if entry.is_folder:
-            waiting += (
-                child._replace(name=posixpath.join(entry.name, child.name))
-                for child in sorted(folder.list_children(here), reverse=True)
-                if child.name not in _PRIVATE_NAMES and stat.S_IFMT(child.mode) in _TYPES
-            )
+        for child in sorted(folder.list_children(here), reverse=True) if entry.is_folder else ():
+            name = posixpath.join(entry.name, child.name)
+            if child.name not in _PRIVATE_NAMES and stat.S_IFMT(child.mode) in _TYPES:
+                waiting.append(child._replace(name=name))
+            else:
+                note_left_out(name)
 
 
 def join_path(path: str, name: str) -> str:
     """Return the path of an entry; the name "" is the path itself."""
     return posixpath.join(path, name) if name else path
+
+
+def measure_entries(entries: list[Entry]) -> str:
+    """Return the number and size of some files, in words."""
+    count = sum(not entry.is_folder for entry in entries)
+    return f"{count} file{'s' * (count != 1)}, {human_size(sum(entry.size for entry in entries))}"
 
 
 class Packer:
@@ -102,6 +124,7 @@ class Packer:
                 info.type, info.mode = _TYPES[stat.S_IFMT(entry.mode)], entry.mode & 0o1777
                 data = read(entry) if entry.size else b""
                 info.size, info.linkname = len(data), entry.link
+                _add_attributes(info, entry)
                 archive.addfile(info, io.BytesIO(data))
                 self._check_packed(output.tell())
         self._check_packed(output.tell())
@@ -115,3 +138,12 @@ class Packer:
             raise InvalidError(
                 f"the mounted files would exceed {PACKED_BYTES_MAX >> 20} MiB when compressed"
             )
+
+
+def _add_attributes(info: tarfile.TarInfo, entry: Entry) -> None:
+    if entry.uid >= 0:
+        info.uid, info.uname = entry.uid, KEPT_ID
+    if entry.gid >= 0:
+        info.gid, info.gname = entry.gid, KEPT_ID
+    if entry.role:
+        info.pax_headers = {ROLE_HEADER: entry.role}

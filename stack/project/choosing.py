@@ -6,9 +6,10 @@ import posixpath
 from collections.abc import Mapping
 
 from proto.deployments.projects import FILES, HOST, VOLUME, WireMount, WireStoredProject
+from proto.levels import PROJECTS_LEVEL
 from stack.project import guessing
 from stack.project.archive import Folder
-from stack.project.sources import Source, list_parents
+from stack.project.sources import WRITABLE, Source, list_parents
 
 
 class Chooser:
@@ -27,6 +28,8 @@ class Chooser:
         self._sources = sources
         self._folder = folder
         self._volumes = set(stored.volumes)
+        self._written = set(stored.copies)
+        self._has_copies = stored.feature_level >= PROJECTS_LEVEL
         self._binds = {
             (service.removeprefix(f"{stack}_"), posixpath.normpath(target)): path
             for service, binds in stored.binds.items()
@@ -44,7 +47,7 @@ class Chooser:
         """Choose for a source, after its parents; raises `OSError`."""
         known = self.stored.get(source.name)
         if source.override:
-            kind = FILES if source.override == FILES else VOLUME
+            kind = FILES if source.override in {FILES, WRITABLE} else VOLUME
         elif self.find_binds(source) and self._may_be_written(source):
             # This comes first, since `docker stack deploy` may have replaced the stored choice.
             kind = VOLUME if known and known.kind == VOLUME else HOST
@@ -76,6 +79,8 @@ class Chooser:
     def _guess(self, source: Source) -> str:
         if self._name_volume(source) in self._volumes:
             return VOLUME
+        if self._name_volume(source) in self._written:
+            return FILES
         holder = self._find_holder(source)
         if holder and self._may_be_written(source):
             return holder[0].kind
@@ -84,10 +89,18 @@ class Chooser:
             return FILES
         if self._is_file(source):
             return VOLUME if guessing.is_data_file(source.name) else FILES
+        return self._guess_folder(source)
+
+    def _guess_folder(self, source: Source) -> str:
         try:
             names = [entry.name for entry in self._folder.list_children(source.path)]
-        except (FileNotFoundError, PermissionError):
-            names = []  # A container has created it under its own user, or is going to.
+        except FileNotFoundError:
+            names = []
+        except PermissionError:
+            return VOLUME  # A container has created it under its own user.
+        if self._has_copies and set(names) <= guessing.PLACEHOLDERS:
+            # A working copy takes both what tasks write and what the user adds later.
+            return VOLUME if guessing.has_data_name(source.name, source.targets) else FILES
         return VOLUME if guessing.is_data_folder(source.name, source.targets, names) else FILES
 
     def _name_volume(self, source: Source) -> str:

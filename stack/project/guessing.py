@@ -1,6 +1,6 @@
 """Tells a project's data from its other files, by names. Pure.
 
-A wrong guess loses nothing: files are read-only, and a volume is never overwritten.
+A wrong guess loses nothing: what a task writes is kept either way.
 """
 
 from __future__ import annotations
@@ -39,9 +39,15 @@ def is_data_folder(source: str, targets: Collection[str], names: Collection[str]
     return (
         not content
         or has_server_files(names)
-        or any(is_server_target(path) or path.startswith("/var/log/") for path in targets)
-        or any(_DATA_FOLDER.fullmatch(posixpath.basename(p).lower()) for p in (source, *targets))
+        or has_data_name(source, targets)
         or all(is_data_file(name) or name.endswith(("-wal", "-shm")) for name in content)
+    )
+
+
+def has_data_name(source: str, targets: Collection[str]) -> bool:
+    """Tell whether the paths of a folder are those of data."""
+    return any(is_server_target(path) or path.startswith("/var/log/") for path in targets) or any(
+        _DATA_FOLDER.fullmatch(posixpath.basename(path).lower()) for path in (source, *targets)
     )
 
 

@@ -4,23 +4,21 @@ from __future__ import annotations
 
 import posixpath
 import stat
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from gotext.units import human_size
 from proto.deployments.projects import FILES, HOST, MOUNTS_MAX, WireMount, WireStoredProject
 from proto.errors import InvalidError
 from proto.text import printable, system_reason
-from stack.compose.meaning import MOUNT_CHOICES
 from stack.loading import Manifest
 from stack.project import guessing
-from stack.project.archive import Entry, Folder, Packer, join_path, walk
+from stack.project.archive import Entry, Folder, Packer, join_path, measure_entries, walk
 from stack.project.choosing import Chooser
+from stack.project.files import FilePlanner, ListIgnored, Packing
 from stack.project.rewriting import rewrite_manifest
-from stack.project.sources import EMPTY, Source, find_sources, read_overrides
-from stack.project.texts import TextFolder
+from stack.project.sources import EMPTY, Source, find_sources, format_override, read_overrides
 
 _PART_BYTES = 480 * 1024  # Below the limit of a secret.
 _STACK_CHARACTERS = 30  # What a secret's name has left for that of the stack.
@@ -45,13 +43,20 @@ class ProjectPlan:
 
 
 def plan_project(
-    stack: str, manifest: Manifest, directory: str, stored: WireStoredProject, folder: Folder
+    stack: str,
+    manifest: Manifest,
+    directory: str,
+    stored: WireStoredProject,
+    folder: Folder,
+    *,
+    list_ignored: ListIgnored = lambda _path: None,
 ) -> ProjectPlan:
     """Choose what becomes of each mounted path, and pack the files.
 
     With a `TextFolder`, which has only some of a project's files, the others stay as they are.
+    `list_ignored` returns the files below a path that git ignores; None outside git.
     """
-    return _Planner(stack, manifest, directory, stored, folder).run()
+    return _Planner(stack, manifest, directory, stored, folder).run(list_ignored)
 
 
 class _Planner:
@@ -65,6 +70,7 @@ class _Planner:
     ) -> None:
         self._stack = stack
         self._directory = directory
+        self._stored = stored
         self._folder = folder
         remembered = {mount.volume for mount in stored.mounts}.difference(stored.removed_volumes)
         self._volumes = {*stored.volumes, *remembered}
@@ -75,7 +81,7 @@ class _Planner:
         problems, warnings = read_overrides(manifest, directory, self._sources)
         self._plan = ProjectPlan(manifest, problems=problems, warnings=warnings)
 
-    def run(self) -> ProjectPlan:
+    def run(self, list_ignored: ListIgnored) -> ProjectPlan:
         plan, chosen = self._plan, self._chooser.chosen
         if len(self._sources) > MOUNTS_MAX:
             plan.problems.append(f"more than {MOUNTS_MAX} paths are mounted: mount their folders")
@@ -85,12 +91,23 @@ class _Planner:
                 self._chooser.choose(source)
             except OSError as error:
                 self._fail(source, error)
+        packing = Packing(
+            *(self._packer, self._walk, self._pack, self._warn, self._contents, plan.inputs)
+        )
+        self._files = FilePlanner(
+            *(self._stack, self._stored, self._folder, self._sources, packing),
+            list_ignored=list_ignored,
+        )
         # Files come first, since a volume can do without its first content.
         for path in sorted(chosen, key=lambda path: chosen[path].kind != FILES):
             try:
                 chosen[path] = self._fill(self._sources[path], chosen[path])
             except (OSError, InvalidError) as error:
                 self._fail(self._sources[path], error)
+        for source, mount in self._files.private:
+            self._sources[source.path], chosen[source.path] = source, mount
+        if len(chosen) > MOUNTS_MAX:
+            plan.problems.append(f"more than {MOUNTS_MAX} paths and key files are mounted")
         plan.mounts = list(chosen.values())
         plan.manifest = rewrite_manifest(plan.manifest, self._sources, chosen, self._contents)
         return plan
@@ -123,30 +140,8 @@ class _Planner:
                 "a socket or device cannot travel: use its absolute path on the node"
             )
         if mount.kind == FILES:
-            return self._fill_files(source, mount, top)
+            return self._files.fill(source, mount, top)
         return self._fill_volume(source, mount, top)
-
-    def _fill_files(self, source: Source, mount: WireMount, top: Entry | None) -> WireMount:
-        self._plan.inputs.append(source.path)
-        if top is None:
-            if mount.parts and isinstance(self._folder, TextFolder):
-                return replace(mount, note="read-only files, which stay as they are")
-            if mount.parts or guessing.is_file_name(source.name, source.targets):
-                raise InvalidError("the project has no such file: add it, or remove the mount")
-            remedy = f"if they write there, set {_override(source, 'volume')}"
-            self._warn(source, f"it does not exist, so tasks get an empty folder; {remedy}")
-            return replace(mount, note="read-only files (none)")
-        try:
-            entries = self._packer.admit(self._walk(source, mount, top))
-            parts = self._pack(source, source.path, entries, "files")
-        except InvalidError as error:
-            remedy = f"COPY them into the image, or for data set {_override(source, EMPTY)}"
-            raise InvalidError(f"{error.message}: {remedy}") from error
-        self._plan.inputs += (join_path(source.path, entry.name) for entry in entries)
-        note = f"read-only files ({_measure(entries)})"
-        if top.is_folder and not source.override and any(use.is_writable for use in source.uses):
-            note += f"; if tasks write there, set {_override(source, 'volume')}"
-        return replace(mount, parts=parts, note=note)
 
     def _fill_volume(self, source: Source, mount: WireMount, top: Entry | None) -> WireMount:
         if mount.volume != f"{self._stack}_{source.name_object(self._stack)}":
@@ -160,7 +155,7 @@ class _Planner:
             return self._keep_volume(source, mount, has_content=has_content)
         if top and has_content:
             self._check_closed(source)
-            remedy = f"to start without it, set {_override(source, EMPTY)}"
+            remedy = f"to start without it, set {format_override(source.name, EMPTY)}"
             try:
                 entries = self._list_seed(source, mount, top)
                 parts = self._pack_seed(source, mount, entries)
@@ -174,7 +169,9 @@ class _Planner:
                 )
             else:
                 self._warn(source, f"its data is uploaded this once, to fill its volume; {remedy}")
-                return replace(mount, parts=parts, note=f"new {note}, with {_measure(entries)}")
+                return replace(
+                    mount, parts=parts, note=f"new {note}, with {measure_entries(entries)}"
+                )
         blank = [Entry("", top.mode if top else stat.S_IFREG | 0o600)]
         parts = self._pack_seed(source, mount, blank) if mount.subpath else []
         return replace(mount, parts=parts, note=f"new {note}, empty")
@@ -187,7 +184,9 @@ class _Planner:
         if has_content:
             note += ", which keeps its data; the project's copy is not uploaded"
             note += (
-                "" if source.override else f" (if it is no data, set {_override(source, FILES)})"
+                ""
+                if source.override
+                else f" (if it is no data, set {format_override(source.name, FILES)})"
             )
         is_dropped = source.override == EMPTY and not mount.subpath
         return replace(mount, note=note, parts=[] if is_dropped else mount.parts)
@@ -210,7 +209,13 @@ class _Planner:
             return True  # A container has written it under its own user.
         return any(child.name not in guessing.PLACEHOLDERS for child in children)
 
-    def _walk(self, source: Source, mount: WireMount, top: Entry) -> Iterable[Entry]:
+    def _walk(
+        self,
+        source: Source,
+        mount: WireMount,
+        top: Entry,
+        note_left_out: Callable[[str], None] = lambda _name: None,
+    ) -> Iterable[Entry]:
         """Leave out data that is kept elsewhere, also that of services which are not deployed."""
         known = {
             posixpath.normpath(posixpath.join(self._directory, name)): other
@@ -219,10 +224,10 @@ class _Planner:
         skipped = {
             path
             for path, other in (known | self._chooser.chosen).items()
-            if other.kind == HOST or other.volume not in {"", mount.volume}
+            if other.kind == HOST or (other.kind != FILES and other.volume != mount.volume)
         }
         skipped |= {path for path, other in self._sources.items() if other.override == EMPTY}
-        return walk(self._folder, source.path, top, skipped)
+        return walk(self._folder, source.path, top, skipped, note_left_out)
 
     def _list_seed(self, source: Source, mount: WireMount, top: Entry) -> list[Entry]:
         entries = self._packer.admit(self._walk(source, mount, top))
@@ -247,12 +252,3 @@ class _Planner:
         }
         self._contents |= parts
         return list(parts)
-
-
-def _override(source: Source, choice: str) -> str:
-    return f"`{MOUNT_CHOICES}: {{{printable(source.name, 300)}: {choice}}}`"
-
-
-def _measure(entries: list[Entry]) -> str:
-    count = sum(not entry.is_folder for entry in entries)
-    return f"{count} file{'s' * (count != 1)}, {human_size(sum(entry.size for entry in entries))}"

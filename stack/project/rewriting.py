@@ -6,11 +6,14 @@ import posixpath
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from msgspec.structs import replace
+
 from proto.containers.archives import ARCHIVES_LABEL, Archive, format_archives
 from proto.deployments.projects import FILES, HOST, PART_LABEL, WireMount
+from proto.volumes.copies import COPY_LABEL
 from stack.loading import Manifest
 from stack.project.guessing import is_server_target
-from stack.project.sources import Source, is_project_mount, list_parents
+from stack.project.sources import REPLACE, Source, is_project_mount, list_parents
 
 _Keys = dict[str, Any]
 
@@ -26,17 +29,23 @@ def rewrite_manifest(
     seeds = {mount.volume: tuple(mount.parts) for mount in chosen.values() if mount.parts}
     keys = {item.get("name"): key for key, item in volumes.items()}
     for mount in chosen.values():
-        if mount.volume:
+        if mount.volume and mount.kind != FILES:
             # The file can declare the volume by its name, to give it labels or a driver.
             volumes[mount.volume] = volumes.get(keys.get(mount.volume), {"name": mount.volume})
+        elif mount.volume:
+            volumes[mount.volume] = {"name": mount.volume, "labels": {COPY_LABEL: "true"}}
         for part in mount.parts:
             secrets[part] = {"name": part, "external": True}
             if part in contents:
                 labels = {PART_LABEL: mount.source}
                 secrets[part] = {"name": part, "labels": labels, "data": contents[part]}
     inner = _find_inner_data(sources, chosen)
+    replaced = {
+        path: tuple(sorted(name for name, choice in source.settled.items() if choice == REPLACE))
+        for path, source in sources.items()
+    }
     services = {
-        name: _rewrite_service(service, list(_list_mounts(service, inner)), chosen, seeds)
+        name: _rewrite_service(service, list(_list_mounts(service, inner)), chosen, seeds, replaced)
         for name, service in manifest["services"].items()
     }
     return manifest | {"services": services, "secrets": secrets, "volumes": volumes}
@@ -48,10 +57,15 @@ def _find_inner_data(
     """Return the data that is kept apart from a mounted folder that contains it, by that folder."""
     found: dict[str, list[str]] = {}
     for path, mount in chosen.items():
-        if mount.kind == FILES or any(map(is_server_target, sources[path].targets)):
+        is_in_memory = mount.kind == FILES and not mount.volume
+        if (is_in_memory and not sources[path].is_private) or (
+            mount.kind != FILES and any(map(is_server_target, sources[path].targets))
+        ):
             continue
         for parent in list_parents(sources, path):
             outer = chosen.get(parent.path)
+            if is_in_memory and not (outer and outer.kind == FILES and outer.volume):
+                continue
             if outer is None or (outer.kind, outer.volume) == (mount.kind, mount.volume):
                 break
             found.setdefault(parent.path, []).append(path)
@@ -77,6 +91,7 @@ def _rewrite_service(
     mounts: list[_Keys],
     chosen: Mapping[str, WireMount],
     seeds: Mapping[str, tuple[str, ...]],
+    replaced: Mapping[str, tuple[str, ...]],
 ) -> _Keys:
     volumes, archives = [], []
     for volume in mounts:
@@ -85,15 +100,19 @@ def _rewrite_service(
         elif (mount := chosen.get(volume["source"])) is not None:
             target = posixpath.normpath(volume.get("target", ""))
             kept = {"target": target, "read_only": volume.get("read_only", False)}
-            if mount.kind == FILES:
+            if mount.kind == FILES and not mount.volume:
                 archives.append(Archive(target, tuple(mount.parts)))
             elif mount.kind == HOST:
                 volumes.append(volume | {"type": "bind", "source": mount.host_path})
             else:
                 options = {"nocopy": True, **({"subpath": mount.subpath} if mount.subpath else {})}
                 volumes.append(kept | {"type": "volume", "source": mount.volume, "volume": options})
+                if mount.kind == FILES:
+                    own = replaced[volume["source"]]
+                    archive = Archive(target, tuple(mount.parts), is_seed=True, is_copy=True)
+                    archives.append(replace(archive, replaced=own))
                 # An empty volume should belong to a task that writes to it.
-                if mount.volume in seeds or mount.subpath or not kept["read_only"]:
+                elif mount.volume in seeds or mount.subpath or not kept["read_only"]:
                     archives.append(Archive(target, seeds.get(mount.volume, ()), is_seed=True))
     found = service | ({"volumes": volumes} if mounts else {})
     if archives:

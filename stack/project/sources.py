@@ -10,11 +10,13 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from proto.deployments.projects import FILES, VOLUME
-from proto.text import quoted
+from proto.text import printable, quoted
 from stack.compose.meaning import MOUNT_CHOICES, PROJECT_MOUNT
 from stack.loading import Manifest
 
-EMPTY = "empty"
+EMPTY, WRITABLE = "empty", "writable"
+KEEP, REPLACE = "keep", "replace"
+"""What an edit does to a file that a task has changed too."""
 
 
 class Use(NamedTuple):
@@ -27,12 +29,18 @@ class Use(NamedTuple):
 
 @dataclass
 class Source:
-    """A mounted path. `name` is relative to the project, and `override` comes from the files."""
+    """A mounted path. `name` is relative to the project, and `override` comes from the files.
+
+    `settled` has `KEEP` or `REPLACE` for relative paths in it. A file in a working copy that stays
+    in memory `is_private`.
+    """
 
     path: str
     name: str
     uses: list[Use] = field(default_factory=list)
     override: str = ""
+    settled: dict[str, str] = field(default_factory=dict)
+    is_private: bool = False
 
     @property
     def targets(self) -> list[str]:
@@ -80,11 +88,22 @@ def read_overrides(
     given = manifest.get(MOUNT_CHOICES) or {}
     problems, warnings = [], []
     for name, choice in given.items():
-        source = sources.get(posixpath.normpath(posixpath.join(directory, str(name))))
-        if choice not in (FILES, VOLUME, EMPTY):
-            problems.append(f"{MOUNT_CHOICES}: {quoted(str(name))} must be files, volume or empty")
-        elif source is None:
+        path = posixpath.normpath(posixpath.join(directory, str(name)))
+        found = [sources[path]] if path in sources else []
+        found += list_parents(sources, path) if choice in (KEEP, REPLACE) else ()
+        if choice not in (FILES, VOLUME, EMPTY, WRITABLE, KEEP, REPLACE):
+            choices = "files, writable, volume, empty, keep or replace"
+            problems.append(f"{MOUNT_CHOICES}: {quoted(str(name))} must be {choices}")
+        elif not found:
             warnings.append(f"{MOUNT_CHOICES}: no service mounts {quoted(str(name))}")
+        elif choice in (KEEP, REPLACE):
+            for source in found:
+                source.settled[path.removeprefix(source.path).lstrip("/")] = choice
         else:
-            source.override = choice
+            found[0].override = choice
     return problems, warnings
+
+
+def format_override(name: str, choice: str) -> str:
+    """Return the line of a compose file that makes a choice for a path."""
+    return f"`{MOUNT_CHOICES}: {{{printable(name, 300)}: {choice}}}`"

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import socket
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import assert_never
 from weakref import WeakValueDictionary
@@ -22,6 +23,7 @@ from proto.errors import SwarmError, UnavailableError
 from proto.objects import VolumeUser
 from proto.services.choices import BACKUP_LABEL
 from proto.system.waiting import until_first
+from proto.volumes.copies import COPY_LABEL
 from proto.volumes.labellevels import limit_labels
 from worker.agent import Agent
 from worker.backups import messages as m
@@ -35,6 +37,7 @@ from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
 from worker.copying.support import find_replica_obstacle
 from worker.copying.volumes import find_obstacle, find_volume
 from worker.diskspace import MakeRoom, make_no_room
+from worker.files import copies
 from worker.standalone.containers import StandaloneContainers
 from worker.task.container import ANONYMOUS_LABEL
 from worker.volume.record import Volume
@@ -111,7 +114,7 @@ class VolumeBackups:
             case ListVolumes():
                 volumes = [
                     replace(volume, labels=limit_labels(volume.labels, order.level))
-                    for volume in await jobthread.begin(host.agent.volumes.all)
+                    for volume in await jobthread.begin(partial(_list_with_data, host))
                 ]
                 return _list_volumes(host, volumes)
             case m.ReadMarker():
@@ -152,6 +155,17 @@ def _describe(volume: Volume, users: tuple[VolumeUser, ...]) -> VolumeFacts:
         obstacle=find_obstacle(volume),
         is_replicated=bool(volume.replica_id),
     )
+
+
+def _list_with_data(host: Host) -> list[Volume]:
+    return [volume for volume in host.agent.volumes.all() if not _is_unwritten_copy(volume)]
+
+
+def _is_unwritten_copy(volume: Volume) -> bool:
+    """Such a copy has only files that are in the cluster's state. In doubt it is backed up."""
+    with contextlib.suppress(OSError):
+        return COPY_LABEL in volume.labels and not copies.holds_data(volume.path)
+    return False
 
 
 def _list_volumes(host: Host, volumes: list[Volume]) -> Inventory:

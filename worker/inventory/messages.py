@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from proto.channel.messages import Message
+from proto.deployments.projects import CopyState
 from proto.volumes.hostpaths import PathReport
 from proto.volumes.trash import TrashEntry
 from proto.volumes.volumereports import RemovalReport, VolumeOrders, VolumeReport
@@ -41,6 +42,18 @@ class PathList(Message, frozen=True):
     """What the node has at some paths."""
 
     paths: dict[str, PathReport]
+
+
+class DescribeCopy(Message, frozen=True):
+    """Asks for `CopyDescription`."""
+
+    name: str
+
+
+class CopyDescription(Message, frozen=True):
+    """What tasks have done to a working copy."""
+
+    state: CopyState
 
 
 class ListTrash(Message, frozen=True):

@@ -15,8 +15,9 @@ from msgspec.structs import replace
 from proto.errors import NotFoundError, RuntimeFailedError
 from proto.ids import TaskID
 from proto.objects import VolumeContent
+from proto.volumes.copies import COPY_LABEL
 from proto.volumes.volumereports import VolumeReport
-from worker.files import tree
+from worker.files import copies, tree
 from worker.options.mounts import ANONYMOUS_LABEL
 from worker.volume.record import Volume
 from worker.volume.store import VolumeStore
@@ -57,6 +58,8 @@ def probe_volume(
     try:
         if is_anonymous:
             changed_at = _find_write(volume)
+        elif COPY_LABEL in volume.labels and not copies.holds_data(volume.path):
+            changed_at = 0.0
         else:
             changed_at = _find_last_change(volume, FILES_MAX if is_thorough else 0)
     except OSError:

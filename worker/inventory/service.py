@@ -14,11 +14,15 @@ import structlog
 from disk import jobthread
 from proto.channel.messages import Failed
 from proto.channel.sockets import Channel
+from proto.clock import Clock
 from proto.errors import RuntimeFailedError, SwarmError, UnavailableError, reason_of
 from proto.ids import TaskID
+from proto.volumes.copies import find_family
 from proto.volumes.trash import create_gone_error
 from proto.volumes.volumereports import NODE_VOLUMES_MAX, RemovalReport, VolumeOrders, VolumeReport
+from worker.inventory import copies
 from worker.inventory.messages import (
+    DescribeCopy,
     ListTrash,
     PathList,
     ProbePaths,
@@ -41,7 +45,7 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _PART_VOLUMES = 200
 _GENERATED_NAME_CHARACTERS = 64
-_Question = ReportVolumes | ProbePaths | TrashOrder
+_Question = ReportVolumes | ProbePaths | DescribeCopy | TrashOrder
 _DECODER: msgspec.json.Decoder[_Question] = msgspec.json.Decoder(_Question)
 
 
@@ -54,6 +58,7 @@ class VolumeInventory:
         list_containers: Callable[[], Iterable[ContainerSummary]],
         find_trash: Callable[[], TrashKeeper | None] = lambda: None,
         take_orders: Callable[[VolumeOrders, str], None] = lambda _orders, _digest: None,
+        clock: Clock | None = None,
     ) -> None:
         """Keep the node's parts.
 
@@ -62,7 +67,9 @@ class VolumeInventory:
             list_containers: raises `UnavailableError` while some are not known yet.
             find_trash: returns None while the node has had nothing in its trash.
             take_orders: gets the leader's orders, with the digest that they answer.
+            clock: without one, working copies that nobody needs stay.
         """
+        self._clock = clock
         self._find_trash = find_trash
         self._take_orders = take_orders
         self._volumes = volumes
@@ -97,6 +104,10 @@ class VolumeInventory:
             if isinstance(question, ProbePaths):
                 await channel.send(await _probe_paths(question))
                 return
+            if isinstance(question, DescribeCopy):
+                describe = partial(copies.describe_copy, self._volumes, question.name)
+                await channel.send(await jobthread.begin(describe))
+                return
             if not isinstance(question, ReportVolumes):
                 await channel.send(await self.carry_out(question))
                 return
@@ -104,11 +115,19 @@ class VolumeInventory:
                 if question.orders is not None:
                     await jobthread.begin(partial(store_orders, self._volumes, question.orders))
                     self._take_orders(question.orders, question.digest)
+                    await self._remove_spare_copies(question.orders)
                 await self._answer(channel, question.names)
             except (UnavailableError, OSError) as error:
                 await channel.send(Failed(reason_of(error)))
         except UnavailableError as error:
             log.info("volumes_not_reported", error=error.message)
+
+    async def _remove_spare_copies(self, orders: VolumeOrders) -> None:
+        names = set(await jobthread.begin(self._volumes.list_names))
+        unused = sorted(filter(find_family, names.difference(orders.bound)))
+        if unused and self._clock is not None:
+            now = self._clock.wall()
+            await copies.remove_unused(self._volumes, unused, self._list_containers, now)
 
     async def carry_out(self, order: TrashOrder) -> TrashList:
         """Carry out an order about the trash, which a manager has authorized."""

@@ -95,13 +95,19 @@ class ContainerFile(Value, frozen=True):
 
 
 class ArchiveEntry(Value, frozen=True):
-    """An entry of an archive. `path` is below the top entry, and has no `.` or `..` in it."""
+    """An entry of an archive. `path` is below the top entry, and has no `.` or `..` in it.
+
+    An ID of -1 stands for that of the container's user.
+    """
 
     path: str
     kind: Literal["file", "folder", "link"]
     mode: int
     chunks: Iterable[memoryview] = ()
     link: str = ""
+    uid: int = -1
+    gid: int = -1
+    role: str = ""
 
 
 class ContainerArchive(ContainerFile, frozen=True):
@@ -110,10 +116,13 @@ class ContainerArchive(ContainerFile, frozen=True):
     Attributes:
         extract: calls a function with each entry, and blocks; None for an empty folder.
         is_seed: whether it fills the volume at `target`, instead of being mounted there.
+        is_copy, replaced: as in `proto.containers.archives.Archive`.
     """
 
     extract: Callable[[Callable[[ArchiveEntry], None]], None] | None = None
     is_seed: bool = False
+    is_copy: bool = False
+    replaced: tuple[str, ...] = ()
 
 
 class ContainerVariables(ContainerFile, frozen=True):

@@ -127,7 +127,9 @@ class Preparation:
         from worker.runtime.archives.mounting import unpack_archives  # noqa: PLC0415 -- late
 
         return unpack_archives(
-            self._archives, self._config, self._directory.path, self._identity, self._after_step
+            *(self._archives, self._config, self._directory.path, self._identity),
+            self._after_step,
+            files=self._files,
         )
 
     def _write_bundle(self, shown: Path, mounts: Sequence[ContainerMount]) -> None:

@@ -12,7 +12,14 @@ import zlib
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
-from proto.containers.archives import ENTRIES_MAX, ROOT_NAME, UNPACKED_BYTES_MAX, Archive
+from proto.containers.archives import (
+    ENTRIES_MAX,
+    KEPT_ID,
+    ROLE_HEADER,
+    ROOT_NAME,
+    UNPACKED_BYTES_MAX,
+    Archive,
+)
 from proto.errors import InvalidError
 from proto.text import quoted
 from worker.images.tarstream import data_of, members_of
@@ -21,6 +28,7 @@ from worker.runtime.api import ArchiveEntry, ContainerArchive
 # Bounds the work on headers and padding, before and after decompression.
 _STREAM_BYTES_MAX = 2 * UNPACKED_BYTES_MAX
 _DEPTH_MAX = 200
+_IDS_MAX = 2**32 - 1
 _PERMISSIONS = 0o1777
 
 
@@ -34,6 +42,8 @@ def open_archives(
             target=archive.target,
             data=b"",
             is_seed=archive.is_seed,
+            is_copy=archive.is_copy,
+            replaced=archive.replaced,
             extract=partial(_extract, [parts[name] for name in archive.parts], budget)
             if archive.parts
             else None,
@@ -86,20 +96,30 @@ def _extract(
             path = _check_path(member)
             budget.entries.spend(1 if has_root else 0)
             has_root, mode = True, member.mode & _PERMISSIONS
+            describe = partial(
+                ArchiveEntry,
+                uid=_read_id(member.uname, member.uid),
+                gid=_read_id(member.gname, member.gid),
+                role=member.pax_headers.get(ROLE_HEADER, ""),
+            )
             if member.isdir():
-                write(ArchiveEntry(path, "folder", mode))
+                write(describe(path, "folder", mode))
             elif member.isreg() and member.sparse is None:
                 budget.content.spend(member.size)
                 chunks = (chunk for _, chunk in data_of(archive, member))
-                write(ArchiveEntry(path, "file", mode, chunks=chunks))
+                write(describe(path, "file", mode, chunks=chunks))
             elif member.issym() and path and "\0" not in member.linkname:
-                write(ArchiveEntry(path, "link", mode, link=member.linkname))
+                write(describe(path, "link", mode, link=member.linkname))
             else:
                 raise InvalidError(f"the entry {quoted(member.name)} has an unsupported type")
     while source.read(io.DEFAULT_BUFFER_SIZE):
         pass  # The checksum is at the end.
     if not has_root:
         raise InvalidError(f"the archive has no entry {ROOT_NAME}")
+
+
+def _read_id(name: str, number: int) -> int:
+    return number if name == KEPT_ID and 0 <= number < _IDS_MAX else -1
 
 
 def _check_path(member: tarfile.TarInfo) -> str:

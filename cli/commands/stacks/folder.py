@@ -5,7 +5,10 @@ from __future__ import annotations
 import errno
 import os
 import re
+import shutil
 import stat
+import subprocess
+import sys
 from pathlib import Path
 
 from proto.deployments.projects import name_repository
@@ -49,7 +52,7 @@ class LocalFolder:
     def find(self, path: str) -> Entry | None:
         """Describe what a path leads to; None if it does not exist."""
         try:
-            return _describe("", self._check(path).stat())
+            return self._describe("", self._check(path).stat())
         except FileNotFoundError:
             if os.path.lexists(path):
                 raise OSError(errno.ENOLINK, "it is a link that leads nowhere") from None
@@ -61,7 +64,7 @@ class LocalFolder:
         with os.scandir(self._check(path)) as children:
             for child in children:
                 link = os.readlink(child) if child.is_symlink() else ""  # noqa: PTH115 -- as it is
-                found.append(_describe(child.name, child.stat(follow_symlinks=False), link))
+                found.append(self._describe(child.name, child.stat(follow_symlinks=False), link))
         return found
 
     def read(self, path: str, size: int) -> bytes:
@@ -72,9 +75,32 @@ class LocalFolder:
             raise OSError(errno.EAGAIN, "it changed while it was read", path)
         return data
 
+    def _describe(self, name: str, status: os.stat_result, link: str = "") -> Entry:
+        entry = Entry(name, status.st_mode, status.st_size * stat.S_ISREG(status.st_mode), link)
+        if self._root is not None or sys.platform == "win32":
+            return entry  # Neither git nor Windows has such owners.
+        is_own = status.st_uid == os.geteuid()
+        return entry._replace(
+            uid=-1 if is_own else status.st_uid,
+            gid=-1 if is_own and status.st_gid == os.getegid() else status.st_gid,
+        )
 
-def _describe(name: str, status: os.stat_result, link: str = "") -> Entry:
-    return Entry(name, status.st_mode, status.st_size if stat.S_ISREG(status.st_mode) else 0, link)
+    def list_ignored(self, path: str) -> set[str] | None:
+        """Return the files below a path that git ignores, relative to it; None outside git."""
+        if self._root is not None:
+            return set()
+        if not (program := shutil.which("git")):
+            return None
+        folder, name = (path, ".") if Path(path).is_dir() else os.path.split(path)
+        options = ("-c", "core.fsmonitor=false", "--literal-pathspecs", "-C", folder, "ls-files")
+        ran = subprocess.run(
+            [program, *options, "-z", "--others", "--ignored", "--exclude-standard", "--", name],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            check=False,
+        )
+        found = {os.fsdecode(item) for item in ran.stdout.split(b"\0") if item}
+        return None if ran.returncode else found if name == "." else {"" for _ in found}
 
 
 def find_origin(directory: str) -> str:

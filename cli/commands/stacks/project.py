@@ -39,7 +39,10 @@ def with_project(
         )
     settings, stored = loaded.settings, msgspec.convert(answer, WireStoredProject)
     assert settings is not None
-    plan = plan_project(stack, loaded.manifest, settings.directory, stored, LocalFolder(root))
+    folder = LocalFolder(root)
+    plan = plan_project(
+        stack, loaded.manifest, settings.directory, stored, folder, list_ignored=folder.list_ignored
+    )
     for warning in plan.warnings:
         settings.warn(warning)
     for path in plan.inputs:

@@ -54,6 +54,14 @@ def _find_vanished_volumes(situation: Situation) -> Iterable[Condition]:
     return volumes.find_vanished_volumes(situation)
 
 
+def _find_left_writes(situation: Situation) -> Iterable[Condition]:
+    if not len(situation.view.table(LocalVolume)):
+        return ()
+    from manager.alerts.rules import volumes  # noqa: PLC0415 -- only with volumes
+
+    return volumes.find_left_writes(situation)
+
+
 def _find_following_problems(situation: Situation) -> Iterable[Condition]:
     if not any(len(situation.view.table(kind)) for kind in (StackSource, PolledTag)):
         return ()
@@ -81,6 +89,7 @@ RULES: tuple[Rule, ...] = (
 
 SLOW_RULES: tuple[Rule, ...] = (
     _find_failed_certificates,
+    _find_left_writes,
     lapses.find_expiring_credentials,
     lapses.find_expiring_node_certificates,
     lapses.find_late_backup,

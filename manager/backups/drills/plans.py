@@ -25,6 +25,7 @@ from proto.objects import (
 )
 from proto.services.choices import VOLUME_STAY
 from proto.volumes.backuplabels import DUMP
+from proto.volumes.copies import make_scratch
 from scheduler import eligible
 
 _IDLE = ("sh", "-c", "trap exit TERM; while :; do sleep 3600 & wait; done")
@@ -115,7 +116,7 @@ def build_task(
         elif mount.type == "volume" and mount.read_only and mount.source in shared:
             mounts.append(replace(plain, read_only=True, volume_no_copy=True))
         elif mount.type == "volume":
-            mounts.append(Mount(target=mount.target))
+            mounts.append(make_scratch(mount))
         elif mount.type != "bind":
             mounts.append(mount)
         elif mount.source in shared:

@@ -123,7 +123,8 @@ def _find_left(
 
 def _may_have_data(view: View, service: Service, row: LocalVolume) -> bool:
     """A silent node may have written since its last report. `stay=false` marks a cache."""
-    sources = list_local_names(view, service.spec.task)
+    unwritten = {m.source for m in service.spec.task.container.mounts if m.is_unwritten}
+    sources = list_local_names(view, service.spec.task) - unwritten
     is_kept = row.name in sources or any(b.template in sources for b in row.bindings)
     is_silent = row.content is VolumeContent.EMPTY and not is_up(view, row.node_id)
     return is_kept and (row.content not in NO_DATA or is_silent or is_awaited(view, row))

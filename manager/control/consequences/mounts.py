@@ -19,6 +19,7 @@ from proto.containers.archives import ARCHIVES_LABEL, parse_archives
 from proto.names import NAMESPACE_LABEL, clean_target
 from proto.objects import Mount, ReplicatedMode, Service, ServiceSpec, VolumeContent
 from proto.services.consequences import Consequence, Grade, Harm
+from proto.volumes.copies import is_copy
 from proto.volumes.databases import is_database_mount, is_database_path
 from scheduler import volumes_on_nodes
 
@@ -27,6 +28,8 @@ NO_DATA = frozenset({VolumeContent.EMPTY, VolumeContent.MISSING})
 
 def has_data(view: View, service: Service, mount: Mount) -> bool:
     """Tell whether a service may have written something to a mount."""
+    if mount.is_unwritten:
+        return False
     if mount.source in volumes_on_nodes(service.spec.task) and not find_mounted(view, mount):
         return any(
             (binding.template or row.name) == mount.source and row.content not in NO_DATA
@@ -57,7 +60,15 @@ def find_dropped_mounts(change: Change) -> Iterator[Consequence]:
             deployed = _read_deployed(change) if deployed is None else deployed
             noun = "volume" if mount.type == "volume" else "the node's path"
             text = f"service {name}: the data at {mount.target} stays in {noun} {mount.source}"
-            if name in deployed and not _has_source(deployed[name], mount):
+            if is_copy(mount):
+                text += ", since the path is no longer mounted for writing as it was"
+                is_covered = ARCHIVES_LABEL in new.spec.task.container.labels and any(
+                    archive.target == mount.target
+                    for archive in parse_archives(new.spec.task.container.labels)
+                )
+                grade = Grade.REFUSAL if is_covered else Grade.QUESTION
+                yield Consequence(Harm.LEAVE_DATA, grade, text, name)
+            elif name in deployed and not _has_source(deployed[name], mount):
                 text += ", which was mounted by hand and is not in the file: add it there"
                 yield Consequence(Harm.LEAVE_DATA, Grade.REFUSAL, text, name)
             elif mount.type == "volume" or is_database_mount(container, mount):

@@ -120,7 +120,7 @@ def _list_overlapped(spec: ServiceSpec | None) -> set[str]:
     if spec is None or not starts_first(spec, spec.update):
         return set()
     container = spec.task.container
-    written = [m for m in container.mounts if m.type == "volume" and m.source and not m.read_only]
+    written = [m for m in container.mounts if m.type == "volume" and m.source and m.keeps_writes]
     if any(has_single_writer(container, mount) for mount in written):
         return set()  # The old task stops first.
     return {mount.source for mount in written if VOLUME_WRITERS.label not in mount.volume_labels}

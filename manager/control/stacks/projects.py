@@ -25,7 +25,7 @@ from proto.deployments.projects import (
     WireMount,
     WireStoredProject,
 )
-from proto.levels import COMPOSE_LEVEL
+from proto.levels import COMPOSE_LEVEL, PROJECTS_LEVEL
 from proto.objects import (
     LocalVolume,
     ProjectMount,
@@ -78,6 +78,9 @@ def describe_project(view: View, stack: str) -> WireStoredProject:
         mounts=[_describe_mount(view, mount) for mount in project.mounts] if project else [],
         volumes=sorted(names),
         binds={row.spec.name: found for row in services if (found := _list_binds(view, row))},
+        read_only_mounts=[
+            m.source for m in (project.mounts if project else ()) if not m.follows_mode
+        ],
         removed_volumes=sorted({name for name in remembered if not _exists(view, name)}),
     )
 
@@ -97,7 +100,7 @@ def _describe_mount(view: View, mount: ProjectMount) -> WireMount:
     is_whole = all(view.secrets.count("name", part) for part in mount.parts)
     parts = list(mount.parts) if is_whole else []
     if mount.kind == FILES:
-        return WireMount(mount.source, FILES, parts=parts)
+        return WireMount(mount.source, FILES, mount.place, mount.subpath, parts=parts)
     return WireMount(mount.source, VOLUME, mount.place, mount.subpath, parts=parts)
 
 
@@ -128,7 +131,19 @@ def judge_project(view: View, deployment: Deployment) -> Verdict:
     problems = list(_find_left_data(view, deployment)) if question else []
     if question and not deployment.is_confirmed:
         problems.append(f"{question}: confirm the change, or choose another name")
+    if view.feature_level >= PROJECTS_LEVEL:
+        wanted = _mark_modes(stored or StackProject(), wanted)
     return Verdict(_merge(stored or StackProject(), wanted), question, tuple(problems))
+
+
+def _mark_modes(stored: StackProject, wanted: StackProject) -> StackProject:
+    """Let the files of an earlier release stay read-only, until they have been a working copy."""
+    earlier = {mount.source for mount in stored.mounts if not mount.follows_mode}
+    mounts = (
+        replace(m, follows_mode=m.source not in earlier or (m.kind == FILES and bool(m.place)))
+        for m in wanted.mounts
+    )
+    return replace(wanted, mounts=tuple(mounts))
 
 
 def _merge(stored: StackProject, wanted: StackProject) -> StackProject:
@@ -189,7 +204,7 @@ def list_left_places(stored: StackProject | None, deployment: Deployment) -> dic
         mount.place: f"the data of {mount.source} stays in {noun} {mount.place}, which this "
         "deployment does not mount"
         for mount in (stored.mounts if stored else ())
-        if mount.is_used and mount.place and mount.place not in places
+        if mount.is_used and mount.kind != FILES and mount.place not in {"", *places}
         for noun in ["volume" if mount.kind == VOLUME else "the node's path"]
     }
 

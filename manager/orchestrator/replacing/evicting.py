@@ -31,7 +31,7 @@ def _shares_files(draft: Draft) -> bool:
     """Tell whether two tasks could write to the same files without their user's consent."""
     assert draft.service is not None
     mounts = draft.service.spec.task.container.mounts
-    is_writing = any(not mount.read_only and mount.type != "tmpfs" for mount in mounts)
+    is_writing = any(mount.keeps_writes for mount in mounts)
     return is_writing and not is_start_first(draft.service)
 
 

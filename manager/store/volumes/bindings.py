@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from manager.store.transaction import TRANSACTION_CHANGES_MAX, Transaction
 from manager.store.volume_homes import homing_for
-from manager.store.volumes import missing, rows
+from manager.store.volumes import missing, rows, unwritten
 from manager.store.volumes.slots import BoundVolume, has_run, list_implied, list_task_volumes
 from proto.ids import NodeID
 from proto.levels import VOLUMES_LEVEL
@@ -38,6 +38,8 @@ JOB_SLOTS_MAX = 1000
 def put_volume(tx: Transaction, row: LocalVolume) -> None:
     """Store a row that `rows.get_volume` has returned."""
     (tx.update if row.version else tx.create)(row)
+    if row.content is VolumeContent.DATA:
+        unwritten.note_data(tx, row)
 
 
 def note_status(tx: Transaction, old: Task, new: Task) -> None:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from manager.store.history import present_version
 from manager.store.stops import stop_task
 from manager.store.transaction import Transaction
-from manager.store.volumes import anonymous, rows
+from manager.store.volumes import anonymous, rows, unwritten
 from proto.access.collections import is_within_any
 from proto.ids import NodeID, TaskID, new_id
 from proto.names import NAMESPACE_LABEL
@@ -33,7 +33,7 @@ def note_rejection(tx: Transaction, task: Task) -> None:
         return
     if derive_image_origin(own.task.container) != derive_image_origin(service.spec.task.container):
         return
-    spec = _match_image(service.spec, paths)
+    spec = unwritten.settle_mounts(tx, _match_image(service.spec, paths), service.spec)
     if obstacle := _find_obstacle(spec):
         tx.update(replace(task, status=replace(task.status, err=obstacle)))
     elif spec != service.spec:

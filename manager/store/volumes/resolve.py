@@ -42,6 +42,7 @@ from proto.objects.replication import NO_NODE
 from proto.services.choices import KEEP_VOLUMES
 from proto.services.waits import Awaited, Blocks, Wait, await_volume, make_wait
 from proto.states import TaskState
+from proto.volumes.copies import FILE
 from scheduler import has_eligible
 from scheduler.filters import may_use_node
 
@@ -177,6 +178,9 @@ class ServiceVolumes:
         if is_spread or any(port.publish_mode is PortMode.HOST for port in ports):
             return False
         names = {s for s in list_local_names(self.view, task) if not rows.is_template(s)}
+        # Replicas with a file such as `nginx.conf` are spread.
+        mounts = task.container.mounts
+        names -= {m.source for m in mounts if m.is_unwritten and m.volume_subpath == FILE}
         held = (row for (_, name), row in self._bindings.items() if name in names)
         return bool(names) and len({row.node_id for row in held if self._is_kept(task, row)}) <= 1
 
@@ -391,11 +395,23 @@ class ServiceVolumes:
 
     def _is_kept(self, task: TaskSpec, row: LocalVolume) -> bool:
         node = self.view.nodes.get(row.node_id)
-        return node is not None and not is_released(self.homing, task, node)
+        if node is None or self._is_spare(task, row):
+            return False
+        return not is_released(self.homing, task, node)
+
+    def _is_spare(self, task: TaskSpec, row: LocalVolume) -> bool:
+        """Tell whether a volume without data is on a node that cannot have the task."""
+        if row.content is VolumeContent.DATA:
+            return False
+        mounts = task.container.mounts
+        sources = {row.name, *(binding.template for binding in row.bindings)}
+        own = [mount for mount in mounts if mount.source in sources]
+        is_unwritten = all(m.is_unwritten for m in own or mounts if m.type == "volume")
+        return is_unwritten and not self._is_eligible(task, row.node_id)
 
     def _is_excluded(self, task: TaskSpec, row: LocalVolume) -> bool:
         node = self.view.nodes.get(row.node_id)
-        return node is None or is_excluded(task, node)
+        return node is None or is_excluded(task, node) or self._is_spare(task, row)
 
     def _is_eligible(self, task: TaskSpec, node_id: NodeID) -> bool:
         return has_eligible(task, filter(None, [self.view.nodes.get(node_id)]))
@@ -417,7 +433,8 @@ class ServiceVolumes:
     def _find_awaited(self, slot: int, task: TaskSpec, mount: ResolvedMount) -> LocalVolume | None:
         """Return the volume that a mount means, if that is gone and no task may do without it."""
         view = self.view
-        if mount.rule is MountRule.BOUND or self.service.id in view.table(BackupJob):
+        is_spare = any(m.is_unwritten and m.source == mount.source for m in task.container.mounts)
+        if is_spare or mount.rule is MountRule.BOUND or self.service.id in view.table(BackupJob):
             return None
         if (own := self.find_binding(slot, mount.source, mount.name)) is not None:
             is_left = own.node_id in view.nodes and not self._is_kept(task, own)

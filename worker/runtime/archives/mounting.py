@@ -13,7 +13,8 @@ from proto.containers.archives import ENTRIES_MAX, UNPACKED_BYTES_MAX
 from proto.names import clean_target
 from worker.files.owners import owner_on_node
 from worker.runtime import memoryfiles
-from worker.runtime.api import ContainerArchive, ContainerConfig, ContainerMount
+from worker.runtime.api import ContainerArchive, ContainerConfig, ContainerFile, ContainerMount
+from worker.runtime.archives.delivering import deliver_files
 from worker.runtime.archives.seeding import seed_volume
 from worker.runtime.archives.unpacking import Owner, unpack_archive
 from worker.runtime.users import ProcessUser
@@ -25,6 +26,8 @@ def unpack_archives(
     directory: Path,
     user: ProcessUser,
     after_step: Callable[[str], None],
+    *,
+    files: Sequence[ContainerFile] = (),
 ) -> list[ContainerMount]:
     """Seed the container's volumes, and return the mounts of its other archives.
 
@@ -45,9 +48,13 @@ def unpack_archives(
     for i, archive in enumerate(sorted(archives, key=lambda archive: archive.extract is None)):
         path = place / str(i)
         if not archive.is_seed:
-            unpack_archive(archive, path, in_memory)
+            unpack_archive(archive, path, in_memory, first_id)
             mounts.append(ContainerMount("bind", archive.target, str(path), read_only=True))
         elif volume := volumes.get(clean_target(archive.target)):  # A backup's helper may lack it.
-            seed_volume(archive, volume, path, on_disk, after_step)
+            if archive.is_copy:
+                targets = [m.target for m in config.mounts] + [file.target for file in files]
+                deliver_files(archive, volume, targets, on_disk, after_step)
+            else:
+                seed_volume(archive, volume, path, on_disk, after_step)
     after_step("archives")
     return mounts

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import posixpath
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -14,6 +15,7 @@ from typing import NamedTuple
 from proto.errors import InvalidError
 from proto.text import quoted
 from worker.files import beneath
+from worker.files.owners import owner_on_node
 from worker.runtime import rootfs
 from worker.runtime.api import ArchiveEntry, ContainerArchive
 
@@ -27,14 +29,24 @@ class Owner(NamedTuple):
     gid: int
 
 
-def unpack_archive(archive: ContainerArchive, path: Path, owner: Owner) -> None:
+def find_owner(entry: ArchiveEntry, default: Owner, first_id: int = 0) -> Owner:
+    """Return the owner of an entry on the node."""
+    ids = zip((entry.uid, entry.gid), default, strict=True)
+    return Owner(*(other if own < 0 else owner_on_node(own, first_id) for own, other in ids))
+
+
+def unpack_archive(archive: ContainerArchive, path: Path, owner: Owner, first_id: int = 0) -> None:
     """Create an archive's top entry as `path`, with all that is below it.
+
+    The owners that it keeps are shifted by `first_id`.
 
     Raises:
         InvalidError: the archive is damaged or too large.
     """
     with rootfs.opened(path.parent, ".") as root:
-        write = partial(_write_entry, root, path.name, owner)
+        write = partial(
+            _write_entry, root, path.name, partial(find_owner, default=owner, first_id=first_id)
+        )
         try:
             if archive.extract is None:
                 write(_EMPTY_FOLDER)
@@ -46,20 +58,23 @@ def unpack_archive(archive: ContainerArchive, path: Path, owner: Owner) -> None:
             ) from None
 
 
-def _write_entry(root: int, top: str, owner: Owner, entry: ArchiveEntry) -> None:
+def _write_entry(
+    root: int, top: str, choose_owner: Callable[[ArchiveEntry], Owner], entry: ArchiveEntry
+) -> None:
     above, name = posixpath.split(f"./{top}/{entry.path}".rstrip("/"))
     try:
         parent = beneath.open_plain(root, os.fsencode(above), os.O_PATH | os.O_DIRECTORY)
         try:
-            _create_entry(parent, name, entry)
-            os.chown(name, *owner, dir_fd=parent, follow_symlinks=False)
+            create_entry(parent, name, entry)
+            os.chown(name, *choose_owner(entry), dir_fd=parent, follow_symlinks=False)
         finally:
             os.close(parent)
     except OSError as error:
         raise InvalidError(f"cannot create {quoted(entry.path)}: {error.strerror}") from error
 
 
-def _create_entry(parent: int, name: str, entry: ArchiveEntry) -> None:
+def create_entry(parent: int, name: str, entry: ArchiveEntry) -> None:
+    """Create an entry under a name that is free; it belongs to root."""
     if entry.kind == "link":
         os.symlink(entry.link, name, dir_fd=parent)
         return

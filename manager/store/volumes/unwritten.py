@@ -1,0 +1,124 @@
+"""Keeps `Mount.is_unwritten` true, and a working copy with data in its service's spec. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from msgspec.structs import replace
+
+from manager.store.tables import View
+from manager.store.transaction import Transaction
+from manager.store.volumes import anonymous, missing, rows
+from proto.levels import PROJECTS_LEVEL
+from proto.names import NAMESPACE_LABEL
+from proto.objects import ContainerSpec, LocalVolume, Mount, Service, ServiceSpec, VolumeContent
+from proto.services.choices import KEEP_VOLUMES
+from proto.volumes.anonymous import PER_REPLICA, list_image_origins
+from proto.volumes.copies import find_family, is_copy
+from proto.volumes.databases import is_database_path
+
+
+def settle_mounts(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> ServiceSpec:
+    """Return a spec that mounts the copies with data, and says which volumes have none yet."""
+    container = spec.task.container
+    known = {m.source: m.is_unwritten for m in former.task.container.mounts} if former else {}
+    stack = spec.labels.get(NAMESPACE_LABEL, "")
+
+    def settle(mount: Mount) -> Mount:
+        if is_copy(mount) and (name := find_written(view, stack, mount.source, former)):
+            return replace(mount, source=name, is_unwritten=False)
+        is_unwritten = (
+            view.feature_level >= PROJECTS_LEVEL
+            and _may_lack_data(container, mount)
+            # A mount of an earlier release stays as it is, or its tasks would be replaced.
+            and known.get(mount.source, True)
+            and not any(_has_data(view, row) for row in _list_volumes(view, spec, mount))
+        )
+        return replace(mount, is_unwritten=is_unwritten)
+
+    return _map_mounts(spec, settle)
+
+
+def find_written(view: View, stack: str, name: str, own: ServiceSpec | None = None) -> str:
+    """Return the copy of the same path as `name` to which a stack's tasks have written, or ""."""
+    family = find_family(name)
+    peers = sorted(view.services.find("stack", stack), key=lambda row: row.spec.name)
+    mounts = [
+        mount
+        for spec in filter(None, (own, *(row.spec for row in peers)))
+        for mount in spec.task.container.mounts
+        if is_copy(mount) and find_family(mount.source) == family
+    ]
+    if mounts:
+        return next((mount.source for mount in mounts if not mount.is_unwritten), "")
+    left = [
+        row
+        for row in view.table(LocalVolume)
+        if row.name.startswith(family) and find_family(row.name) == family and _has_data(view, row)
+    ]
+    return max(left, key=lambda row: (row.used_at, row.id)).name if left else ""
+
+
+def _may_lack_data(container: ContainerSpec, mount: Mount) -> bool:
+    """A database writes at once, and the services that borrow a volume need it on their node."""
+    if is_database_path(container, mount.target):
+        return False
+    is_own = container.labels.get(KEEP_VOLUMES) == PER_REPLICA
+    return is_copy(mount) or (is_own and mount.target in list_image_origins(container))
+
+
+def _list_volumes(view: View, spec: ServiceSpec, mount: Mount) -> Iterator[LocalVolume]:
+    if not rows.is_template(mount.source):
+        return iter(rows.list_named(view, mount.source))
+    found = view.table(LocalVolume).find("service", spec.name)
+    return (row for row in found if any(b.template == mount.source for b in row.bindings))
+
+
+def _has_data(view: View, row: LocalVolume) -> bool:
+    return row.content is VolumeContent.DATA or missing.is_awaited(view, row)
+
+
+def _map_mounts(spec: ServiceSpec, change: Callable[[Mount], Mount]) -> ServiceSpec:
+    mounts = tuple(map(change, spec.task.container.mounts))
+    if mounts == spec.task.container.mounts:
+        return spec
+    container = replace(spec.task.container, mounts=mounts)
+    return replace(spec, task=replace(spec.task, container=container))
+
+
+def note_data(tx: Transaction, row: LocalVolume) -> None:
+    """Amend the services of a volume with data in all their versions, which replaces no task."""
+    for binding in row.bindings:
+        service = tx.services.get(binding.service_id) if binding.slots else None
+        if service is not None:
+            _mark_written(tx, service, binding.template or row.name)
+
+
+def _mark_written(tx: Transaction, service: Service, source: str) -> None:
+    def mark(spec: ServiceSpec) -> ServiceSpec:
+        return _map_mounts(
+            spec, lambda m: replace(m, is_unwritten=False) if m.source == source else m
+        )
+
+    for version in sorted(tx.spec_versions.find("service_id", service.id), key=lambda row: row.id):
+        if (spec := mark(version.spec)) is not version.spec:
+            tx.allow_parts()
+            tx.update(replace(version, spec=spec))
+    previous = service.previous_spec and mark(service.previous_spec)
+    if (spec := mark(service.spec)) is not service.spec or previous is not service.previous_spec:
+        tx.update(replace(service, spec=spec, previous_spec=previous))
+
+
+def list_left(view: View, service: Service) -> Iterator[tuple[LocalVolume, Mount]]:
+    """Yield the volumes that got data only as the service went on with a new one in their place."""
+    mounts = service.spec.task.container.mounts
+    copies = {find_family(mount.source): mount for mount in mounts if is_copy(mount)}
+    images = {m.source: m for m in mounts if m.is_unwritten and anonymous.is_added(m)}
+    for row, binding in rows.list_bindings(view, service) if copies or images else ():
+        mount = images.get(binding.template) or copies.get(find_family(row.name))
+        if mount is None or row.content is not VolumeContent.DATA or row.node_id not in view.nodes:
+            continue
+        # The source of a move has the identity of its successor.
+        same = view.table(LocalVolume).count("identity", row.volume_created_at)
+        if same == 1 and not rows.list_volume_users(view, row):
+            yield row, mount

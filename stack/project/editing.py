@@ -1,0 +1,107 @@
+"""Decides which files of a writable mount a deployment delivers to its working copy. Pure."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import re
+from collections.abc import Callable, Collection, Iterable
+from typing import NamedTuple
+
+from proto.containers.archives import IGNORED, ONCE
+from proto.deployments.projects import CopyState
+from proto.volumes.copies import digest_content, is_within, list_ancestors
+from stack.project import guessing
+from stack.project.archive import Entry
+
+_PRIVATE_NAME = re.compile(
+    r"\.env(\..+)?|.+\.(env|key|p12|pfx|jks|keystore)|id_(rsa|ecdsa|ed25519)|ssh_host_.+_key"
+)
+_PUBLIC_NAME = re.compile(r".*\.(example|sample|dist|template)")
+_KEY_BYTES_MAX = 64 * 1024
+_DATABASE_ENDINGS = ("-wal", "-shm", "-journal")
+
+Read = Callable[[Entry], bytes]
+
+
+class Edits(NamedTuple):
+    """The entries to deliver, the paths that stay on this machine, and those changed twice."""
+
+    entries: list[Entry]
+    left_out: list[str]
+    conflicts: list[str]
+
+
+def is_private(path: str, entry: Entry, read: Read) -> bool:
+    """Tell whether a file has variables or a private key, which must reach no node's disk."""
+    name = posixpath.basename(path).lower()
+    if not entry.size or _PUBLIC_NAME.fullmatch(name):
+        return False
+    if name.endswith(".pem") and entry.size <= _KEY_BYTES_MAX:
+        return b"PRIVATE KEY-----" in read(entry)
+    return _PRIVATE_NAME.fullmatch(name) is not None
+
+
+def is_database_part(path: str) -> bool:
+    """Tell whether a file is a database, or the log beside one."""
+    stems = (path.removesuffix(ending) for ending in _DATABASE_ENDINGS)
+    return any(map(guessing.is_database_file, stems))
+
+
+def plan_edits(
+    entries: Iterable[Entry],
+    ignored: Collection[str] | None,
+    state: CopyState | None,
+    settled: Collection[str],
+    read: Read,
+) -> Edits:
+    """Compare a mount's files with its copy, which has a `state` once tasks have written to it.
+
+    Args:
+        entries: the files, parents first.
+        ignored: the files that git ignores; None outside git.
+        state: what its node says.
+        settled: the paths for which the user has chosen a version.
+        read: returns a file's content.
+    """
+    marked = [_add_role(entry, ignored or ()) for entry in entries]
+    if state is None:
+        return Edits(marked, [], [])
+    edits, created = Edits([], [], []), set(state.created)
+    delivered = {*state.files, *state.folders, ""}
+    written = {posixpath.dirname(path) for path in created}
+    tracked = set[str]()
+    for entry in marked if ignored is not None else ():
+        if not entry.is_folder and not entry.role:
+            tracked.update((entry.name, *list_ancestors(entry.name)))
+    dropped = set[str]()
+    for entry in marked:
+        path, above = entry.name, posixpath.dirname(entry.name)
+        # A new file where tasks write is this machine's own data, unless it is in git.
+        is_beside_data = above in written or above in dropped or path in created
+        if entry.role == ONCE or not (path in delivered or path in tracked or not is_beside_data):
+            dropped.add(path)
+            if not entry.is_folder:
+                edits.left_out.append(path)
+            continue
+        edits.entries.append(entry)
+        if path in created:
+            written.add(path)
+        if not is_within(path, settled) and _is_changed_twice(entry, state, created, read):
+            edits.conflicts.append(path)
+    return edits
+
+
+def _add_role(entry: Entry, ignored: Collection[str]) -> Entry:
+    if entry.is_folder:
+        return entry
+    role = ONCE if is_database_part(entry.name) else IGNORED if entry.name in ignored else ""
+    return entry._replace(role=role)
+
+
+def _is_changed_twice(entry: Entry, state: CopyState, created: set[str], read: Read) -> bool:
+    if entry.name not in state.changed:
+        return entry.name in created
+    content = os.fsencode(entry.link) if entry.link else read(entry) if entry.size else b""
+    digest = digest_content([content], is_link=bool(entry.link))
+    return digest not in {state.files.get(entry.name), state.changed[entry.name]}

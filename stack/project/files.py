@@ -1,0 +1,221 @@
+"""Packs a mount's files, as read-only ones or for a working copy. Pure."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Callable, Collection, Iterable, Mapping
+from functools import partial
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from proto.containers.archives import ONCE
+from proto.deployments.projects import FILES, VOLUME, WireMount, WireStoredProject
+from proto.errors import InvalidError
+from proto.levels import PROJECTS_LEVEL
+from proto.monitoring.checks import some_of
+from proto.text import printable
+from proto.volumes.copies import FILE, FOLDER, name_copy
+from stack.project import editing, guessing
+from stack.project.archive import Entry, Folder, Packer, join_path, measure_entries
+from stack.project.sources import (
+    EMPTY,
+    KEEP,
+    REPLACE,
+    WRITABLE,
+    Source,
+    format_override,
+    list_parents,
+)
+from stack.project.texts import TextFolder
+
+ListIgnored = Callable[[str], Collection[str] | None]
+
+
+class Packing(NamedTuple):
+    """What the mounts of one deployment share. `pack` adds to `contents`, and returns the names."""
+
+    packer: Packer
+    walk: Callable[[Source, WireMount, Entry, Callable[[str], None]], Iterable[Entry]]
+    pack: Callable[[Source, str, list[Entry], str], list[str]]
+    warn: Callable[[Source, str], None]
+    contents: Mapping[str, bytes]
+    inputs: list[str]
+
+
+class FilePlanner:
+    """Fills the mounts whose kind is `files`.
+
+    Attributes:
+        private: the key files in working copies so far, which are mounted on their own.
+    """
+
+    def __init__(
+        self,
+        stack: str,
+        stored: WireStoredProject,
+        folder: Folder,
+        sources: Mapping[str, Source],
+        packing: Packing,
+        *,
+        list_ignored: ListIgnored,
+    ) -> None:
+        """Keep the parts of a deployment."""
+        self._stack = stack
+        self._stored = stored
+        self._folder = folder
+        self._sources = sources
+        self._packing = packing
+        self._list_ignored = list_ignored
+        self.private: list[tuple[Source, WireMount]] = []
+
+    def fill(self, source: Source, mount: WireMount, top: Entry | None) -> WireMount:
+        """Return a mount with its parts and its note; raises `OSError` and `InvalidError`."""
+        self._packing.inputs.append(source.path)
+        if top is None and mount.parts and isinstance(self._folder, TextFolder):
+            return self._keep_stored(source, mount)
+        is_copy = self._is_copy(source, top)
+        is_folder = not guessing.is_file_name(source.name, source.targets)
+        if top is None and (mount.parts or not is_folder):
+            raise InvalidError("the project has no such file: add it, or remove the mount")
+        entries = [] if top is None else self._list_entries(source, mount, top)
+        if is_copy:
+            return self._fill_copy(source, mount, entries)
+        if top is None:
+            remedy = f"if they write there, set {format_override(source.name, VOLUME)}"
+            self._packing.warn(source, f"it does not exist, so tasks get an empty folder; {remedy}")
+            return WireMount(source.name, FILES, note="read-only files (none)")
+        note = f"read-only files ({measure_entries(entries)})"
+        if not source.override and any(use.is_writable for use in source.uses):
+            if self._has_copies:
+                note += f"; if tasks write there, set {format_override(source.name, WRITABLE)}"
+            elif top.is_folder:
+                note += f"; if tasks write there, set {format_override(source.name, VOLUME)}"
+        if not self._follows_mode(source):
+            entries = [entry._replace(uid=-1, gid=-1) for entry in entries]
+        return WireMount(source.name, FILES, parts=self._pack(source, entries), note=note)
+
+    @property
+    def _has_copies(self) -> bool:
+        return self._stored.feature_level >= PROJECTS_LEVEL
+
+    def _follows_mode(self, source: Source) -> bool:
+        return self._has_copies and source.name not in self._stored.read_only_mounts
+
+    def _is_copy(self, source: Source, top: Entry | None) -> bool:
+        if source.override:
+            if source.override == WRITABLE and not self._has_copies:
+                raise InvalidError(f"`{WRITABLE}` needs an upgrade of all managers")
+            return source.override == WRITABLE
+        mounted = (source, *list_parents(self._sources, source.path))
+        is_written = any(use.is_writable for found in mounted for use in found.uses)
+        if not (is_written and self._follows_mode(source)):
+            return False
+        return top is None or not editing.is_private(source.name, top, partial(self._read, source))
+
+    def _read(self, source: Source, entry: Entry) -> bytes:
+        return self._folder.read(join_path(source.path, entry.name), entry.size)
+
+    def _list_entries(self, source: Source, mount: WireMount, top: Entry) -> list[Entry]:
+        left: list[str] = []
+        try:
+            entries = self._packing.packer.admit(
+                self._packing.walk(source, mount, top, left.append)
+            )
+        except InvalidError as error:
+            raise self._explain_size(source, error) from error
+        self._packing.inputs.extend(join_path(source.path, entry.name) for entry in entries)
+        left = [
+            name
+            for name in left
+            if posixpath.basename(name) != ".git"
+            if join_path(source.path, name) not in self._sources
+        ]
+        if left:
+            remedy = "a .env file goes up only if it is mounted by its name"
+            self._packing.warn(source, f"left out: {_list_paths(left)} ({remedy})")
+        return entries
+
+    def _pack(self, source: Source, entries: list[Entry]) -> list[str]:
+        try:
+            return self._packing.pack(source, source.path, entries, "files")
+        except InvalidError as error:
+            raise self._explain_size(source, error) from error
+
+    def _explain_size(self, source: Source, error: InvalidError) -> InvalidError:
+        choice = format_override(source.name, VOLUME if self._has_copies else EMPTY)
+        return InvalidError(f"{error.message}: COPY them into the image, or for data set {choice}")
+
+    def _keep_stored(self, source: Source, mount: WireMount) -> WireMount:
+        """Keep the files of the last deployment, with the key files that are among them."""
+        for other in self._stored.mounts if mount.volume else ():
+            name = other.source.removeprefix(f"{source.name}/")
+            path = join_path(source.path, name)
+            is_inner = name != other.source and not name.startswith("../")
+            if is_inner and other.kind == FILES and other.parts and not other.volume:
+                self._add_private(Source(path, other.source, is_private=True), other)
+        words = "writable" if mount.volume else "read-only"
+        return replace(mount, note=f"{words} files, which stay as they are")
+
+    def _add_private(self, source: Source, mount: WireMount) -> None:
+        if (own := self._sources.get(source.path)) is not None:
+            own.is_private = True
+        elif all(known.path != source.path for known, _ in self.private):
+            self.private.append(
+                (source, replace(mount, note="a key file, read-only and in memory"))
+            )
+
+    def _fill_copy(self, source: Source, mount: WireMount, entries: list[Entry]) -> WireMount:
+        family = f"{self._stack}_{source.name_object(self._stack)}"
+        state, read = self._stored.copies.get(family), partial(self._read, source)
+        if state is not None and not state.is_known and mount.parts:
+            reason = "its node does not say what tasks have written"
+            self._packing.warn(source, f"edits are NOT delivered, since {reason}")
+            return self._keep_stored(source, mount)
+        ignored = self._list_ignored(source.path) if entries else None
+        entries = [self._hide_private(source, entry) for entry in entries]
+        known = state if state and state.is_known else None
+        edits = editing.plan_edits(entries, ignored, known, source.settled, read)
+        if edits.conflicts:
+            raise InvalidError(_explain_conflicts(source, edits.conflicts))
+        if edits.left_out:
+            reason = "they count as this machine's data, since tasks write there too"
+            self._packing.warn(source, f"left out: {_list_paths(edits.left_out)}; {reason}")
+        for entry in edits.entries:
+            if entry.role == ONCE and entry.size and entry.name.endswith(("-wal", "-journal")):
+                raise InvalidError(
+                    f"part of a database is in {printable(entry.name, 300)}: stop the program "
+                    "that uses it, or open and close it once with sqlite3"
+                )
+        parts = self._pack(source, edits.entries) if entries else []
+        name = name_copy(family, b"".join(self._packing.contents[part] for part in parts))
+        note = f"writable files ({measure_entries(edits.entries)})"
+        note += f", merged into volume {state.volume}, which has what tasks wrote" if state else ""
+        subpath = FILE if entries and not entries[0].is_folder else FOLDER
+        return WireMount(source.name, FILES, name, subpath, parts=parts, note=note)
+
+    def _hide_private(self, source: Source, entry: Entry) -> Entry:
+        """Give a key file a mount of its own, and return the empty file that this covers."""
+        path = join_path(source.path, entry.name)
+        if not entry.name or not editing.is_private(path, entry, partial(self._read, source)):
+            return entry
+        inner = Source(path, posixpath.join(source.name, entry.name), is_private=True)
+        if (own := self._sources.get(path)) is not None and own.override:
+            return entry._replace(size=0)
+        is_new = own is None and all(known.path != path for known, _ in self.private)
+        parts = self._pack(inner, [entry._replace(name="")]) if is_new else []
+        self._add_private(inner, WireMount(inner.name, FILES, parts=parts))
+        return entry._replace(size=0)
+
+
+def _list_paths(paths: list[str]) -> str:
+    return some_of([printable(path, 200) for path in paths])
+
+
+def _explain_conflicts(source: Source, paths: list[str]) -> str:
+    names = [join_path(source.name, path) for path in paths]
+    scope = names[0] if len(names) == 1 else source.name
+    return (
+        f"both the project and a task have changed {_list_paths(names)}: set "
+        f"{format_override(scope, KEEP)} for the task's version, or `{REPLACE}` for the project's"
+    )

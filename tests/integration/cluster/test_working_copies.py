@@ -1,0 +1,124 @@
+"""A project's writable files: edits arrive, and what tasks write is kept."""
+
+import json
+import os
+import subprocess
+
+import pytest
+
+from tests.integration.cluster.conftest import _eventually as until
+
+
+@pytest.fixture(scope="module")
+def cluster(make_cluster, rootfs):
+    """Two servers, with the image plain:1."""
+    cluster = make_cluster("copies", 1, 1, is_formed=True)
+    for host in ("m1", "w1"):
+        cluster.docker(host, "import", str(rootfs), "plain:1")
+    return cluster
+
+
+class Project:
+    def __init__(self, cluster, folder, name, **services):
+        self.cluster, self.folder, self.name, self.services = cluster, folder, name, services
+
+    def write(self, files):
+        for name, text in files.items():
+            (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.folder / name).write_text(text)
+
+    def up(self, **top):
+        common = {"image": "plain:1", "init": True, "command": "sleep 1000"}
+        common["deploy"] = {"update_config": {"monitor": "100ms"}}
+        services = {key: common | keys for key, keys in self.services.items()}
+        (path := self.folder / "compose.yaml").write_text(json.dumps({"services": services, **top}))
+        ran = self.cluster.swarm("m1", "up", "-q", "--resolve-image=never", f"-c{path}", self.name)
+        return ran.stdout + ran.stderr
+
+    def run(self, script, service="web"):
+        return self.cluster.swarm("m1", "exec", f"{self.name}_{service}", "sh", "-c", script).stdout
+
+    def list_tasks(self, field="ID", service="web"):
+        options = ("--filter=desired-state=running", f"--format={{{{.{field}}}}}")
+        shown = self.cluster.swarm("m1", "service", "ps", *options, f"{self.name}_{service}")
+        return shown.stdout.split()
+
+
+def test_edits_arrive_and_never_overwrite_data(cluster, tmp_path):
+    """The whole life of a folder and a file, with a reader beside the writer."""
+    project = Project(
+        *(cluster, tmp_path, "life"),
+        web={"volumes": ["./site:/site", "./app.ini:/etc/app.ini"], "user": "33:33"},
+        proxy={"volumes": ["./site:/www:ro"]},
+    )
+    project.write({"site/index": "1", "site/old": "o", "site/options": "a", "app.ini": "x"})
+    project.up()
+    project.write({"site/index": "2"})
+    project.up()
+    assert project.run("cat /www/index", "proxy") == "2"
+    cluster.swarm("m1", "stack", "rollback", "--wait", "life")
+    assert project.run("cat /site/index") == "1"
+    project.up()
+
+    project.run("echo -n up > /site/upload; echo -n task > /site/options; echo -n y >/etc/app.ini")
+    tasks = project.list_tasks()
+    project.up()
+    assert project.list_tasks() == tasks
+    (tmp_path / "site/old").unlink()
+    project.write({"site/index": "3", "site/laptop": "l"})
+    assert "left out: laptop" in project.up()
+    look = "cd /site; cat index options upload /etc/app.ini; echo; ls"
+    assert project.run(look).split() == ["3taskupy", "index", "options", "upload"]
+    assert project.run("cat /www/upload", "proxy") == "up"
+    cluster.swarm("m1", "stack", "rollback", "--wait", "life")
+    assert project.run(look).split() == ["2taskupy", "index", "old", "options", "upload"]
+
+    project.write({"site/options": "b", "app.ini": "z"})
+    with pytest.raises(subprocess.CalledProcessError) as refusal:
+        project.up()
+    assert "both the project and a task have changed ./site/options" in refusal.value.stderr
+    project.up(**{"x-mounts": {"./site/options": "keep", "./app.ini": "replace"}})
+    assert project.run(look).split()[0] == "3taskupz"
+
+    project.services["web"]["volumes"][0] += ":ro"
+    with pytest.raises(subprocess.CalledProcessError) as refusal:
+        project.up()
+    assert "leave-data" in refusal.value.stderr
+    project.services["web"]["volumes"][0] = "./site:/site"
+    cluster.swarm("m1", "stack", "rm", "--detach=false", "life")
+    project.up()
+    assert project.run(look).split()[0] == "3taskupz"
+
+
+def test_entrypoints_owners_and_keys(cluster, tmp_path):
+    """Neither a `chown` nor a mount point is data, so the service leaves a drained node."""
+    command = ["sh", "-c", "chown -R 7:7 /conf/sub /conf/a; touch /conf/a; exec sleep 1000"]
+    volumes = ["./conf:/conf", "./conf/.env:/conf/.env", "./later:/later", "./x:/conf/deep/x:ro"]
+    project = Project(cluster, tmp_path, "entry", web={"volumes": volumes, "command": command})
+    project.write({"conf/a": "1", "conf/sub/b": "2", "conf/own": "3", "x": "x"})
+    project.write({"conf/tls.key": "PRIVATE-1", "conf/.env": "PRIVATE-2"})
+    os.chown(tmp_path / "conf/own", 999, 998)
+    project.up()
+    script = "cd /conf; stat -c %u:%g own a; cat tls.key .env deep/x"
+    assert project.run(script).split() == ["999:998", "7:7", "PRIVATE-1PRIVATE-2x"]
+    (node,) = project.list_tasks("Node")
+    names = cluster.docker(node, "volume", "ls", "-q", "-f", "name=entry_conf").stdout.split()
+    path = cluster.docker(node, "volume", "inspect", "-f", "{{.Mountpoint}}", *names).stdout.strip()
+    assert os.path.getsize(f"{path}/folder/tls.key") == os.path.getsize(f"{path}/folder/.env") == 0
+
+    project.write({"later/mail": "hello"})
+    assert "merged" not in project.up()
+    assert project.run("cat /later/mail") == "hello"
+    (node,) = project.list_tasks("Node")
+    cluster.swarm(
+        "m1", "service", "rm", *[f"life_{name}" for name in ("web", "proxy")], check=False
+    )
+    cluster.swarm("m1", "node", "update", "--availability=drain", node)
+    until(
+        lambda: (
+            project.list_tasks("CurrentState")[:1] == ["Running"]
+            and project.list_tasks("Node") != [node]
+        )
+    )
+    assert project.run("cat /later/mail /conf/a") == "hello1"
+    cluster.swarm("m1", "node", "update", "--availability=active", node)
