@@ -207,6 +207,7 @@ class Agent:
             is_wanted=self._is_wanted,
             ports=self._ports,
             gate=gate,
+            machines=self._table.machines,
         )
         self.gate = gate
         self.holds = self._runner.holds

@@ -37,6 +37,7 @@ from proto.names import clean_target
 from proto.objects import Ownership, RegistryAuth, ownership_of
 from proto.services.choices import FILE_SIGNAL
 from proto.sessions.assignments import ISOLATED_LABEL, FileContent
+from proto.volumes.copies import is_copy
 from worker.api import Assignment
 from worker.execution.apisockets import ApiSockets
 from worker.execution.contents import FileContents
@@ -100,6 +101,7 @@ from worker.task.events import (
     Waiting,
 )
 from worker.task.files import drop_covered_mounts, file_ids_of, files_of, list_archive_targets
+from worker.task.machine import TaskMachine
 from worker.task.ownnames import list_own_links
 from worker.task.ports import ports_of
 from worker.volume.holds import VolumeGate, VolumeHolds, lack_gate
@@ -151,12 +153,14 @@ class Runner:
         is_wanted: Callable[[TaskID], bool] = lambda _: True,
         ports: PortWatcher | None = None,
         gate: Callable[[], VolumeGate] = lack_gate,
+        machines: Mapping[TaskID, TaskMachine] | None = None,
     ) -> None:
         """Begin without running instructions.
 
         `networks` applies what the managers say of networks, for which new containers wait.
         `is_wanted` tells whether a task is still to run. `gate` loads the replicated volumes.
         """
+        self._machines = {} if machines is None else machines
         self._is_wanted = is_wanted
         self._ports = ports
         self._gate = gate
@@ -530,9 +534,16 @@ class Runner:
     async def _start(self, instruction: Start) -> None:
         task_id = instruction.task_id
         try:
+            if (assignment := self._find_with_copies(task_id)) is not None:
+                from worker.execution.copies import deliver_edits  # noqa: PLC0415 -- only then
+
+                with self.waits.on(task_id, "its project's files to be delivered"):
+                    delivery = deliver_edits(assignment, self._runtime, self._contents)
+                    await _attempt(delivery, "delivering its files")
             with self.waits.on(task_id, "the container runtime to start its process"):
                 pid = await _attempt(self._runtime.start(container_id_of(task_id)), "starting it")
         except _WorkFailedError as failure:
+            self._leave_copies(task_id)
             self._emit(StartFailed(task_id, failure.sentence))
         else:
             self._emit(Started(task_id, pid, await self._until_listening(task_id, pid)))
@@ -555,7 +566,28 @@ class Runner:
         except _WorkFailedError as failure:
             self._emit(WaitFailed(task_id, failure.sentence))
         else:
+            self._leave_copies(task_id)
             self._emit(Exited(task_id, status))
+
+    def _find_with_copies(self, task_id: TaskID) -> Assignment | None:
+        machine = self._machines.get(task_id)
+        mounts = () if machine is None else machine.assignment.spec.task.container.mounts
+        return machine.assignment if machine and any(map(is_copy, mounts)) else None
+
+    def _leave_copies(self, task_id: TaskID) -> None:
+        """Undo the edits of a task that has ended beside an older one, as in a failed update."""
+        if (assignment := self._find_with_copies(task_id)) is None:
+            return
+        from worker.execution import copies  # noqa: PLC0415 -- only then
+
+        async def deliver(other: Assignment) -> None:
+            try:
+                await copies.deliver_edits(other, self._runtime, self._contents)
+            except SwarmError as error:
+                log.warning("files_not_delivered", task_id=other.task.id, error=error.message)
+
+        for other in copies.find_survivors(assignment, self._machines.values()):
+            self._watch(deliver(other))
 
     async def _kill(self, instruction: Kill) -> None:
         container_id = container_id_of(instruction.task_id)

@@ -62,7 +62,7 @@ def _list_archives(container: ContainerSpec) -> list[Archive]:
         if mount.source.startswith(RESTORE_PREFIX)
     }
     return [
-        msgspec.structs.replace(archive, parts=())
+        msgspec.structs.replace(archive, parts=(), is_copy=False)
         if clean_target(archive.target) in restored
         else archive
         for archive in parse_archives(container.labels)

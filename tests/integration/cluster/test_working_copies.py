@@ -2,7 +2,7 @@
 
 import json
 import os
-import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -18,7 +18,9 @@ def cluster(make_cluster, rootfs):
     return cluster
 
 
-class Project:
+class _Project:
+    """A folder, and its stack."""
+
     def __init__(self, cluster, folder, name, **services):
         self.cluster, self.folder, self.name, self.services = cluster, folder, name, services
 
@@ -27,12 +29,14 @@ class Project:
             (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
             (self.folder / name).write_text(text)
 
-    def up(self, **top):
+    def up(self, *, check=True, **top):
         common = {"image": "plain:1", "init": True, "command": "sleep 1000"}
         common["deploy"] = {"update_config": {"monitor": "100ms"}}
         services = {key: common | keys for key, keys in self.services.items()}
         (path := self.folder / "compose.yaml").write_text(json.dumps({"services": services, **top}))
-        ran = self.cluster.swarm("m1", "up", "-q", "--resolve-image=never", f"-c{path}", self.name)
+        options = ("-q", "--resolve-image=never", f"-c{path}")
+        ran = self.cluster.swarm("m1", "up", *options, self.name, check=check)
+        assert check or ran.returncode == 1
         return ran.stdout + ran.stderr
 
     def run(self, script, service="web"):
@@ -46,7 +50,7 @@ class Project:
 
 def test_edits_arrive_and_never_overwrite_data(cluster, tmp_path):
     """The whole life of a folder and a file, with a reader beside the writer."""
-    project = Project(
+    project = _Project(
         *(cluster, tmp_path, "life"),
         web={"volumes": ["./site:/site", "./app.ini:/etc/app.ini"], "user": "33:33"},
         proxy={"volumes": ["./site:/www:ro"]},
@@ -74,16 +78,14 @@ def test_edits_arrive_and_never_overwrite_data(cluster, tmp_path):
     assert project.run(look).split() == ["2taskupy", "index", "old", "options", "upload"]
 
     project.write({"site/options": "b", "app.ini": "z"})
-    with pytest.raises(subprocess.CalledProcessError) as refusal:
-        project.up()
-    assert "both the project and a task have changed ./site/options" in refusal.value.stderr
+    refusal = project.up(check=False)
+    assert "both the project and a task have changed ./site/options" in refusal
     project.up(**{"x-mounts": {"./site/options": "keep", "./app.ini": "replace"}})
     assert project.run(look).split()[0] == "3taskupz"
 
     project.services["web"]["volumes"][0] += ":ro"
-    with pytest.raises(subprocess.CalledProcessError) as refusal:
-        project.up()
-    assert "leave-data" in refusal.value.stderr
+    refusal = project.up(check=False)
+    assert "leave-data" in refusal
     project.services["web"]["volumes"][0] = "./site:/site"
     cluster.swarm("m1", "stack", "rm", "--detach=false", "life")
     project.up()
@@ -94,7 +96,7 @@ def test_entrypoints_owners_and_keys(cluster, tmp_path):
     """Neither a `chown` nor a mount point is data, so the service leaves a drained node."""
     command = ["sh", "-c", "chown -R 7:7 /conf/sub /conf/a; touch /conf/a; exec sleep 1000"]
     volumes = ["./conf:/conf", "./conf/.env:/conf/.env", "./later:/later", "./x:/conf/deep/x:ro"]
-    project = Project(cluster, tmp_path, "entry", web={"volumes": volumes, "command": command})
+    project = _Project(cluster, tmp_path, "entry", web={"volumes": volumes, "command": command})
     project.write({"conf/a": "1", "conf/sub/b": "2", "conf/own": "3", "x": "x"})
     project.write({"conf/tls.key": "PRIVATE-1", "conf/.env": "PRIVATE-2"})
     os.chown(tmp_path / "conf/own", 999, 998)
@@ -104,7 +106,7 @@ def test_entrypoints_owners_and_keys(cluster, tmp_path):
     (node,) = project.list_tasks("Node")
     names = cluster.docker(node, "volume", "ls", "-q", "-f", "name=entry_conf").stdout.split()
     path = cluster.docker(node, "volume", "inspect", "-f", "{{.Mountpoint}}", *names).stdout.strip()
-    assert os.path.getsize(f"{path}/folder/tls.key") == os.path.getsize(f"{path}/folder/.env") == 0
+    assert [Path(path, "folder", name).read_text() for name in ("tls.key", ".env")] == ["", ""]
 
     project.write({"later/mail": "hello"})
     assert "merged" not in project.up()
@@ -122,3 +124,20 @@ def test_entrypoints_owners_and_keys(cluster, tmp_path):
     )
     assert project.run("cat /later/mail /conf/a") == "hello1"
     cluster.swarm("m1", "node", "update", "--availability=active", node)
+
+
+def test_a_failed_update_leaves_the_running_task_its_files(cluster, tmp_path):
+    """Before a task has written, by a new copy; afterwards, by undoing the merge."""
+    update = {"order": "start-first", "failure_action": "rollback", "monitor": "2s"}
+    command = ["sh", "-c", "grep -q good /site/index && exec sleep 1000"]
+    web = {"volumes": ["./site:/site"], "command": command, "deploy": {"update_config": update}}
+    project = _Project(cluster, tmp_path, "fails", web=web | {"restart": "always"})
+    for write in ("true", "touch /site/upload"):
+        project.write({"site/index": "good"})
+        project.up()
+        project.run(write)
+        project.write({"site/index": "bad"})
+        project.up(check=False)
+        until(lambda: project.list_tasks("CurrentState")[:1] == ["Running"])
+        assert project.run("cat /site/index") == "good"
+    assert project.run("ls /site").split() == ["index", "upload"]

@@ -1,6 +1,7 @@
 """The containers and networks of a host. An image's command says how its containers behave."""
 
 import asyncio
+import os
 import tarfile
 from collections import Counter
 from types import SimpleNamespace
@@ -10,6 +11,8 @@ from overlay.instance import Instance
 from proto.errors import NotFoundError
 from tests.sim.node import machine
 from worker.runtime.api import ResourceUsage
+from worker.runtime.archives.delivering import deliver_files
+from worker.runtime.archives.unpacking import Owner
 from worker.runtime.sim import SimScript
 from worker.standalone.networks import _bridge_at
 
@@ -94,6 +97,11 @@ class _Runtime(machine.Runtime):
     async def create(self, config, files=()):
         await self._delay()
         await super().create(config, files)
+        mounts = {mount.target: mount for mount in config.mounts}
+        for file in files:
+            if getattr(file, "is_copy", False) and file.target in mounts:
+                owner = Owner(os.getuid(), os.getgid())
+                deliver_files(file, mounts[file.target], mounts, owner, lambda _step: None)
 
     async def start(self, container):
         """The process may run for a while before the daemon learns of it."""

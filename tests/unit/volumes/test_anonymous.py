@@ -8,6 +8,7 @@ from manager.dispatcher.statuses import write_status
 from manager.store.replicated import is_up
 from manager.store.volumes.rows import find_spec
 from manager.store.volumes.slots import list_task_volumes
+from manager.store.volumes.unwritten import list_left
 from proto.containers.archives import ARCHIVES_LABEL, Archive, format_archives
 from proto.errors import InvalidError
 from proto.objects import (
@@ -58,6 +59,11 @@ class _ImageWorld(ServingWorld):
             for bound in list_task_volumes(self.view, find_spec(self.view, task), task)
         )
 
+    async def fill_volumes(self):
+        for place in self.list_volumes():
+            await self.fill(*place.split("/"))
+        await self.settle()
+
     def list_mounts(self, name="db"):
         return self.service(name).spec.task.container.mounts
 
@@ -96,6 +102,7 @@ async def test_each_replica_keeps_its_volumes(world, mode):
 async def test_task_waits_for_its_node_also_after_a_removal(world):
     """A service without volumes moves."""
     await world.deploy(_kept("1-data", on="w2"))
+    await world.fill_volumes()
     volumes = world.list_volumes()
     await world.remove_stack()
     await world.deploy(_kept("1-data"), _kept("1", name="web"))
@@ -107,10 +114,31 @@ async def test_task_waits_for_its_node_also_after_a_removal(world):
     assert is_up(world.view, world.locate("web")[0])
 
 
+async def test_an_images_volume_without_data_holds_no_task_back(world):
+    """Data that its node reports later is left behind, and data that comes in time is awaited."""
+    await world.deploy(spec := _kept("1-cache"))
+    (first,) = world.list_volumes()
+    await world.change_node(first.split("/")[0], NodeState.DOWN)
+    await world.settle()
+    (second,) = set(world.list_volumes()) - {first}
+    await world.change_node(first.split("/")[0], NodeState.READY)
+    await world.settle()
+    assert world.list_volumes() == [second] != [first]
+    await world.fill(*first.split("/"))
+    assert [row.id for row, _ in list_left(world.view, world.service("db"))] == [first]
+    world.take_events()
+    await world.fill_volumes()
+    assert (await world.deploy(spec), world.take_events()) == ("", [])
+    await world.change_node(second.split("/")[0], NodeState.DOWN)
+    await world.settle()
+    assert "is on node" in world.locate("db")[0]
+
+
 async def test_updates_follow_the_image_with_one_writer(world):
     """A volume that an image drops returns with a rollback."""
     update = UpdateConfig(order="start-first")
     await world.deploy(_kept("1-a-b", update=update))
+    await world.fill_volumes()
     volumes = world.list_volumes()
     await world.deploy(_kept("2-b-c", update=update))
     assert world.take_events() == ["start db 1-a-b", "stop db 1-a-b", "start db 2-b-c"]

@@ -1,4 +1,4 @@
-"""Brings the files of a project into a working copy. The caller holds the volume's lock.
+"""Brings the files of a project into a working copy. All functions block.
 
 A file is replaced or deleted only while it is as it was delivered. Each step can be repeated, so
 the next task completes what a crash has interrupted. Other containers may use the copy meanwhile.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import fcntl
 import os
 import posixpath
 import stat
@@ -44,23 +45,41 @@ def deliver_files(
     owner: Owner,
     after_step: Callable[[str], None],
 ) -> None:
-    """Fill a new copy, or merge an archive into one; `targets` are those of all mounts.
+    """Fill a new copy, or add what a container needs to be created; `targets` are all its mounts.
 
     Raises:
         SwarmError: the archive is invalid, or the disk has reported an error.
     """
-    items, top = _read_archive(archive), mount.subpath
-    if top != (FOLDER if items[0].entry.kind == "folder" else FILE):
-        raise InvalidError(f"the files for {quoted(archive.target)} do not fit their mount")
-    prefix = f"{clean_target(mount.target)}/"
+    items, prefix = _read_archive(archive), f"{clean_target(mount.target)}/"
     inner = {t.removeprefix(prefix) for t in map(clean_target, targets) if t.startswith(prefix)}
+    with _open_copy(items, mount) as volume:
+        delivery = _Delivery(volume, mount.subpath, after_step)
+        if copies.find_status(volume, mount.subpath, "") is None:
+            delivery.fill(items, inner, owner, is_reader=mount.read_only)
+        else:
+            delivery.prepare(items, inner, None if mount.read_only else owner)
+
+
+def merge_files(
+    archive: ContainerArchive,
+    mount: ContainerMount,
+    after_step: Callable[[str], None] = lambda _step: None,
+) -> None:
+    """Apply what the project has changed since the last delivery; raises `SwarmError`."""
+    items = _read_archive(archive)
+    with _open_copy(items, mount) as volume:
+        _Delivery(volume, mount.subpath, after_step).merge(items, archive.replaced)
+
+
+@contextlib.contextmanager
+def _open_copy(items: list[_Item], mount: ContainerMount) -> Iterator[int]:
+    if mount.subpath != (FOLDER if items[0].entry.kind == "folder" else FILE):
+        raise InvalidError(f"the files for {quoted(mount.target)} do not fit their mount")
     try:
         with copies.open_folder(None, mount.source) as volume:
-            delivery = _Delivery(volume, top, owner, after_step)
-            if copies.find_status(volume, top, "") is None:
-                delivery.fill(items, inner, is_reader=mount.read_only)
-            else:
-                delivery.merge(items, inner, archive.replaced, is_reader=mount.read_only)
+            # Containers can lock what they see, but not the volume's own directory.
+            fcntl.flock(volume, fcntl.LOCK_EX)
+            yield volume
     except OSError as error:
         raise RuntimeFailedError(
             f"cannot deliver the files for {quoted(mount.target)}: {error.strerror}"
@@ -87,26 +106,25 @@ def _read_archive(archive: ContainerArchive) -> list[_Item]:
 
 
 class _Delivery:
-    def __init__(
-        self, volume: int, top: str, owner: Owner, after_step: Callable[[str], None]
-    ) -> None:
+    def __init__(self, volume: int, top: str, after_step: Callable[[str], None]) -> None:
         self._volume = volume
         self._top = top
-        self._owner = owner
         self._after_step = after_step
         self._manifest = Manifest()
         self._has_changed = False
 
-    def fill(self, items: list[_Item], mount_points: set[str], *, is_reader: bool) -> None:
+    def fill(
+        self, items: list[_Item], mount_points: set[str], owner: Owner, *, is_reader: bool
+    ) -> None:
         """Build the content aside, so that it exists only whole and with its manifest."""
         volume = self._volume
         tree.remove(INCOMING, dir_fd=volume)
         manifest = self._manifest = Manifest(mount_points=mount_points)
-        manifest.reader = self._owner.uid if is_reader else None
+        manifest.reader = owner.uid if is_reader else None
         for item in items:
             above, name = copies.locate(INCOMING, item.entry.path)
             with copies.open_folder(volume, above) as parent:
-                status = self._create(parent, name, item.entry, find_owner(item.entry, self._owner))
+                status = self._create(parent, name, item.entry, find_owner(item.entry, owner))
             if item.entry.role != ONCE:
                 self._record(item, status)
         kernel.sync_filesystem(volume)
@@ -115,32 +133,41 @@ class _Delivery:
         os.rename(INCOMING, self._top, src_dir_fd=volume, dst_dir_fd=volume)
         os.fsync(volume)
 
-    def merge(
-        self,
-        items: list[_Item],
-        mount_points: set[str],
-        replaced: Iterable[str],
-        *,
-        is_reader: bool,
-    ) -> None:
-        """Apply what the project has changed since the last delivery."""
+    def prepare(self, items: list[_Item], mount_points: set[str], writer: Owner | None) -> None:
+        """Add new files and apply new modes, since the runtime looks for its program at once."""
+        with self._change_manifest() as manifest:
+            manifest.mount_points |= mount_points
+            if writer is not None and manifest.reader is not None:
+                self._take_over(items, manifest.reader, writer)
+                manifest.reader = None
+            own = {item.entry.path: item for item in items if item.entry.role != ONCE}
+            for path, item in own.items():
+                base = manifest.files.get(path)
+                if base is None or base.mode != item.entry.mode:
+                    now = copies.read_digest(self._volume, self._top, path)
+                    if now == (base.digest if base else ""):
+                        self._update(item, own, ())
+
+    def merge(self, items: list[_Item], replaced: Iterable[str]) -> None:
+        with self._change_manifest():
+            own = {item.entry.path: item for item in items if item.entry.role != ONCE}
+            self._delete_dropped(own)
+            for item in own.values():
+                self._update(item, own, replaced)
+
+    @contextlib.contextmanager
+    def _change_manifest(self) -> Iterator[Manifest]:
+        """Store it only after the files, so that a crash cannot make an old file look changed."""
         stored = copies.read_manifest(self._volume, self._top) or Manifest()
-        manifest = self._manifest = Manifest(
-            dict(stored.files), set(stored.folders), stored.mount_points | mount_points
+        self._manifest = Manifest(
+            dict(stored.files), set(stored.folders), set(stored.mount_points), stored.reader
         )
-        if is_reader:
-            manifest.reader = stored.reader
-        elif stored.reader not in {None, self._owner.uid}:
-            self._take_over(items, stored.reader)
-        own = {item.entry.path: item for item in items if item.entry.role != ONCE}
-        self._delete_dropped(own)
-        for item in own.values():
-            self._update(item, own, replaced)
+        yield self._manifest
         if self._has_changed:
             kernel.sync_filesystem(self._volume)
             self._after_step("copy merged")
-        if manifest != stored:
-            copies.store_manifest(self._volume, self._top, manifest)
+        if self._manifest != stored:
+            copies.store_manifest(self._volume, self._top, self._manifest)
 
     def _create(self, parent: int, name: str, entry: ArchiveEntry, owner: Owner) -> os.stat_result:
         create_entry(parent, name, entry)
@@ -156,13 +183,13 @@ class _Delivery:
         is_kept = entry.role == IGNORED
         self._manifest.files[entry.path] = Delivered(item.digest, entry.mode, *looks, is_kept)
 
-    def _take_over(self, items: list[_Item], reader: int | None) -> None:
+    def _take_over(self, items: list[_Item], reader: int, writer: Owner) -> None:
         for entry in (item.entry for item in items if item.entry.uid < 0):
             status = copies.find_status(self._volume, self._top, entry.path)
             if status is not None and status.st_uid == reader:
                 above, name = copies.locate(self._top, entry.path)
                 with copies.open_folder(self._volume, above) as parent:
-                    owner = find_owner(entry, self._owner)
+                    owner = find_owner(entry, writer)
                     os.chown(name, *owner, dir_fd=parent, follow_symlinks=False)
 
     def _delete_dropped(self, own: dict[str, _Item]) -> None:

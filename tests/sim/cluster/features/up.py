@@ -18,7 +18,10 @@ def _read_archive(file):
 
 
 class Up(Feature):
-    """`up HOST N` deploys edition N of the project, and `up HOST back` is a rollback."""
+    """`up HOST N` deploys edition N of the project, and `up HOST back` is a rollback.
+
+    With `up HOST write`, a running task adds a file to the project's writable folder.
+    """
 
     procedures: ClassVar = {"up": ("cluster 3 0 up", "wait 6", "up n1 1")}
 
@@ -28,6 +31,8 @@ class Up(Feature):
             yield f"up {rng.choice(managers)} {number}"
             others = ("up %s back", "%s$ service restart -d up_db", "%s$ service restart -d up_web")
             yield rng.choice(others) % rng.choice(managers)
+            if rng.random() < 0.3:
+                yield f"up {rng.choice(managers)} write"
 
     def set_up(self):
         self._folder = self.cluster.root / "project"
@@ -36,13 +41,19 @@ class Up(Feature):
         for host in self.cluster.hosts.values():
             host.on_start.append(partial(self._see_start, host))
         self._editions, self._possible = {"0"}, {"0"}
+        self._uploads, self._left = [], set()
+        (self._folder / "site").mkdir()
         self.cluster.require("n1", "stack env set up PW --secret", "private-value")
         self.cluster.require("n1", self._edit("0"))
 
     def _edit(self, edition):
         """Write an edition of the project, and return the command that deploys it."""
         common = {"image": "web:1", "environment": {"EDITION": edition, "URL": "db:${PW}"}}
-        mounts = {"web": ["./page:/page"], "db": ["./page:/page", "./data:/store", "/anonymous"]}
+        mounts = {
+            "web": ["./page:/page:ro", "./site:/site"],
+            "db": ["./page:/page:ro", "./data:/store", "/anonymous"],
+        }
+        (self._folder / "site/index").write_text(edition)
         services = {name: common | {"volumes": volumes} for name, volumes in mounts.items()}
         (self._folder / "page").write_text(f"private-{edition}")
         (self._folder / "compose.yaml").write_text(json.dumps({"services": services}))
@@ -59,10 +70,36 @@ class Up(Feature):
         if edition == "back":
             self.cluster.run(host, "stack rollback -d up")
             self._possible = set(self._editions)
+        elif edition == "write":
+            for site in self._list_sites()[:1]:
+                self._uploads.append(site / f"upload-{len(self._uploads)}")
+                self._uploads[-1].write_text("kept")
         else:
             self._editions.add(edition)
             is_done = self.cluster.attempt(host, self._edit(edition))
             self._possible = {edition} if is_done else self._possible | {edition}
+
+    def _list_sites(self):
+        return [
+            Path(mount.source, mount.subpath)
+            for container in self.cluster.list_running("up")
+            for mount in container.config.mounts
+            if mount.target == "/site"
+        ]
+
+    def _check_uploads(self, manager):
+        """Each is in the task's folder, unless an alert has named its volume."""
+        for row in self.cluster.list(manager, "alert ls"):
+            if row["Rule"] == "volume-left-behind":
+                _, name, _, _, node, *_ = row["Summary"].split()
+                self._left.add(name)
+                self.cluster.run(node, f"volume rm {name}")
+        for site in self._list_sites():
+            if (index := (site / "index").read_text()) not in self._possible:
+                yield f"the writable folder has edition {index}, not {sorted(self._possible)}"
+            for upload in self._uploads:
+                if not (site / upload.name).exists() and upload.parts[-4] not in self._left:
+                    yield f"{upload.name} is neither in the task's folder nor reported"
 
     def summarize(self, _manager):
         return sorted(
@@ -77,6 +114,7 @@ class Up(Feature):
         for name in names:
             if '"paused"' in self.cluster.require(manager, f"service inspect {name}"):
                 self.cluster.require(manager, f"service update -d --force {name}")
+        yield from self._check_uploads(manager)
         seen = self.summarize(manager)
         if seen not in [[(name, n, f"private-{n}") for name in names] for n in self._possible]:
             yield f"tasks have the wrong files: {seen}, not those of {sorted(self._possible)}"
