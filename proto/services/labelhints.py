@@ -13,7 +13,7 @@ _FOR_BINDS = (
 )
 _NAMES = {
     "service": (
-        f"{_FOR_BINDS} accept placement.home publish.addresses restart.default "
+        f"{_FOR_BINDS} accept placement.home publish.addresses restart.default trial.isolated "
         "autoscale depends.on drain.delay drain.timeout endpoint.affinity file.signal file.update "
         "job.deadline job.once job.overlap job.schedule job.zone placement.strategy priority "
         "publish.address publish.source rebalance.auto route stopped update.canary "
@@ -28,7 +28,7 @@ _NAMES = {
     ),
     "node": "builder drain.order",
     "secret or config": "project.source versions.kept",
-    "cluster": "outage.wait placement.strategy preemption rebalance.joined",
+    "cluster": "outage.wait placement.strategy preemption rebalance.joined volume.trash",
 }
 _SIMILAR_PREFIX = re.compile(r"\s*(?:x-)?(?:swarm[sd]?|swram|sawrm|swam|swrm)[._-]", re.IGNORECASE)
 _SIMILARITY_MIN = 0.8

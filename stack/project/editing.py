@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import posixpath
 import re
 from collections.abc import Callable, Collection, Iterable
@@ -102,6 +101,6 @@ def _add_role(entry: Entry, ignored: Collection[str]) -> Entry:
 def _is_changed_twice(entry: Entry, state: CopyState, created: set[str], read: Read) -> bool:
     if entry.name not in state.changed:
         return entry.name in created
-    content = os.fsencode(entry.link) if entry.link else read(entry) if entry.size else b""
+    content = read(entry) if entry.size else entry.link.encode(errors="surrogateescape")
     digest = digest_content([content], is_link=bool(entry.link))
     return digest not in {state.files.get(entry.name), state.changed[entry.name]}

@@ -325,7 +325,8 @@ def test_the_strategies_name_every_field() -> None:
         # The ownership is no member either.
         TaskSpec: 9,
         ContainerSpec: 28,
-        Mount: 17,
+        # Whether it is unwritten is no member.
+        Mount: 18,
         Privileges: 9,
         ResourceRequirements: 4,
         Resources: 5,

@@ -219,6 +219,10 @@ class Image:
         """Tell whether the image was created."""
         return path_exists(self._file)
 
+    def measure_present_size(self) -> int:
+        """Return the size of the image; 0 before it is created."""
+        return self.measure_size() if path_exists(self._file) else 0
+
     def measure_size(self) -> int:
         """Return the size of the image."""
         return self.space.measure_size()

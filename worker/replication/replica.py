@@ -215,8 +215,7 @@ class Replica:
             self._is_due.set()
 
     async def _make_room(self, size_bytes: int) -> None:
-        image = self.copy.image
-        if (added := size_bytes - (image.measure_size() if image.exists() else 0)) > 0:
+        if (added := size_bytes - self.copy.image.measure_present_size()) > 0:
             await self._host.make_room(image.directory, added, self.copy.row.collection)
 
     async def _follow_row(self, row: ReplicatedVolume) -> bool:

@@ -90,14 +90,14 @@ class Applied(NamedTuple):
     Attributes:
         followers: the services of other stacks, or of none, that get new contents of its files.
         project, question: as in `manager.control.stacks.projects.Verdict`.
-        homes: the nodes of a project that has bind mounts.
+        together: the nodes of a project that has bind mounts.
     """
 
     followers: list[ServiceID]
     warnings: list[str]
     project: StackProject | None = None
     question: str = ""
-    homes: Homes | None = None
+    together: Homes | None = None
 
 
 def apply_deployment(

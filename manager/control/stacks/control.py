@@ -298,7 +298,7 @@ def _deploy(
     tx.allow_parts()
     old = state_of(view, stack)
     applied = apply_deployment(tx, deployment, checks, rng, review)
-    homes = applied.homes
+    homes = applied.together
     findings, obstacles = admit_change(
         tx,
         _describe_change(view, tx, deployment)._replace(

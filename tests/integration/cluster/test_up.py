@@ -44,7 +44,7 @@ def test_files_follow_the_revision_and_data_stays(lab, tmp_path):
     (folder / "data/rows").write_text("seed")
     (folder / "page").write_text("one ")
     plan = lab.swarm("m1", "up", "--dry-run", *options, check=False)
-    assert (plan.returncode, "mount ./page: read-only files" in plan.stdout) == (2, True)
+    assert (plan.returncode, "mount ./page: writable files" in plan.stdout) == (2, True)
     assert f"available at {lab.host('m1').address}:8090" in lab.swarm("m1", "up", *options).stdout
     lab.swarm("m1", "exec", "myshop_web", "sh", "-c", "printf +row >> /data/rows")
     lab.swarm("m1", "up", "--dry-run", *options)
@@ -57,7 +57,7 @@ def test_files_follow_the_revision_and_data_stays(lab, tmp_path):
     lab.swarm("m1", "up", "-d", *options)
     await_text(lab, "myshop_web", "/page", "/data/rows", text="two seed+row")
     lab.swarm("m1", "stack", "rm", "--wait", "myshop")
-    (volume,) = lab.swarm("m1", "volume", "ls", "-q").stdout.split()
+    (volume,) = lab.swarm("m1", "volume", "ls", "-q", "-f", "name=data").stdout.split()
     _eventually(lambda: not lab.swarm("m1", "volume", "rm", volume, check=False).returncode)
     lab.swarm("m1", "up", "-d", *options)
     await_text(lab, "myshop_web", "/data/rows", text="seed")
