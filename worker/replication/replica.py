@@ -215,7 +215,8 @@ class Replica:
             self._is_due.set()
 
     async def _make_room(self, size_bytes: int) -> None:
-        if (added := size_bytes - self.copy.image.measure_present_size()) > 0:
+        image = self.copy.image
+        if (added := size_bytes - image.measure_present_size()) > 0:
             await self._host.make_room(image.directory, added, self.copy.row.collection)
 
     async def _follow_row(self, row: ReplicatedVolume) -> bool:

@@ -301,7 +301,8 @@ def world(tmp_path_factory):
 def is_empty(status, text):
     """Tell whether a response is an empty list. The referrers API may not return a 404."""
     no_project = (
-        '{"Meaning":"","Origin":"","Mounts":[],"Volumes":[],"Binds":{},"RemovedVolumes":[]}'
+        '{"Meaning":"","Origin":"","Mounts":[],"Volumes":[],"Binds":{},"RemovedVolumes":[],'
+        f'"ReadOnlyMounts":[],"Copies":{{}},"FeatureLevel":{FEATURE_LEVEL}}}'
     )
     endings = ("[]", '"manifests":[]}', '[],"LastUsed":[],"RefusesHarm":true}', no_project)
     return status == 200 and text.endswith(endings)
