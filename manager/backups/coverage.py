@@ -137,4 +137,4 @@ def _list_running(view: View, service: Service) -> Iterator[tuple[Task, Node]]:
 
 def _is_wanted(mount: Mount) -> bool:
     is_supported = mount.type == "volume" and not _describe_unsupported(mount)
-    return is_supported and ENABLED.of(mount.volume_labels) == "true"
+    return is_supported and not mount.is_unwritten and ENABLED.of(mount.volume_labels) == "true"

@@ -11,7 +11,7 @@ from manager.access.caller import rights_in
 from manager.access.places import default_node_collections
 from manager.control.opennodes import mark_node
 from manager.store import View
-from manager.store.replicated import list_local_names, list_unsent
+from manager.store.replicated import list_data_names, list_unsent
 from manager.store.volume_homes import may_start_elsewhere_first
 from manager.store.volume_places import list_data_nodes
 from proto.access.collections import SHARED, SYSTEM
@@ -23,6 +23,7 @@ from proto.objects import (
     NodeAvailability,
     ReplicatedVolume,
     Service,
+    VolumeContent,
     is_global,
     is_job,
 )
@@ -109,8 +110,8 @@ def warn_of_first_worker(view: View) -> list[str]:
         for service in _services_on(view, node)
         if _keeps(node, service) and not _keeps(closed[node.id], service)
     }.values()
-    waiting = [service for service in services if list_local_names(view, service.spec.task)]
-    moving = [service for service in services if not list_local_names(view, service.spec.task)]
+    waiting = [service for service in services if list_data_names(view, service.spec.task)]
+    moving = [service for service in services if not list_data_names(view, service.spec.task)]
     return [
         f"when the first worker joins, {warning}; to keep them on the managers, first run: swarm "
         "access update --schedule-on-managers"
@@ -126,7 +127,7 @@ def warn_of_removal(view: View, node: Node) -> list[str]:
         (
             service
             for service in _services_on(view, node)
-            if not list_local_names(view, service.spec.task)
+            if not list_data_names(view, service.spec.task)
         ),
         others,
     )
@@ -165,7 +166,7 @@ def _warn_of_local(view: View, node: Node) -> Iterator[str]:
     rights, orphans = rights_in(view), list[str]()
     waiting, emptied = dict[str, Service](), dict[str, Service]()
     for service in view.services:
-        is_bound = list_local_names(view, service.spec.task) and not is_global(service.spec.mode)
+        is_bound = list_data_names(view, service.spec.task) and not is_global(service.spec.mode)
         if is_bound and node.id in list_data_nodes(view, service):
             emptied[service.id] = service
     for row in view.table(LocalVolume).find("node_id", node.id):
@@ -203,7 +204,7 @@ def _classify(view: View, services: Iterable[Service], nodes: Iterable[Node]) ->
     for service in services:
         if is_global(service.spec.mode):
             found.stopping.append(service)
-        elif list_local_names(view, service.spec.task):
+        elif list_data_names(view, service.spec.task):
             found.waiting.append(service)
         elif has_eligible(service.spec.task, candidates):
             found.moving.append(service)
@@ -217,8 +218,21 @@ def _describe(view: View, evictions: Evictions) -> list[str]:
         (evictions.waiting, "stop, and wait for the node with their local volumes"),
         (evictions.stopping, "stop, and no other node replaces them"),
         (evictions.moving, "move to other nodes"),
+        (
+            [service for service in evictions.moving if _has_anonymous_data(view, service)],
+            "start there without the data of their anonymous volumes: mount named ones to keep it",
+        ),
     )
     return [f"tasks of {_name(view, found)} {outcome}" for found, outcome in outcomes if found]
+
+
+def _has_anonymous_data(view: View, service: Service) -> bool:
+    return any(
+        row.target and row.content is VolumeContent.DATA and binding.slots
+        for row in view.table(LocalVolume).find("service", service.spec.name)
+        for binding in row.bindings
+        if binding.service_id == service.id
+    )
 
 
 def _name(view: View, services: list[Service]) -> str:

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from manager.access.caller import rights_in
 from manager.store import View
-from manager.store.replicated import list_local_names, list_mounted, supports_replication
+from manager.store.replicated import list_data_names, list_mounted, supports_replication
 from manager.store.volume_groups import find_linked
 from proto.objects import Service, is_job
 from proto.services.restarts import is_moved
@@ -30,7 +30,7 @@ def list_obstacles(view: View, service: Service) -> Iterator[Obstacle]:
     if all(other.id != service.id for other in services):
         return
     for other in services:
-        if names := ", ".join(sorted(list_local_names(view, other.spec.task))):
+        if names := ", ".join(sorted(list_data_names(view, other.spec.task))):
             what = f"the local volume {names}" if view.shows(other) else "a local volume"
             yield Obstacle(
                 f"{_name_service(view, other, service)} also mounts {what}",

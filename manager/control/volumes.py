@@ -11,7 +11,7 @@ from manager.store.volumes import rows
 from manager.store.volumes.bindings import bind_slot, mark_idle_slots
 from manager.store.volumes.candidates import find_hidden_volume
 from manager.store.volumes.resolve import ServiceVolumes, name_usable_node
-from manager.store.volumes.sharing import list_nodes, list_peers, list_shareable
+from manager.store.volumes.sharing import list_nodes, list_peers, list_shared_data
 from manager.store.volumes.trash import describe_anonymous, describe_fate
 from manager.store.volumes.usage import format_last_use
 from proto.ids import NodeID
@@ -184,7 +184,7 @@ def _warn_of_hidden(view: View, service: Service) -> Iterator[str]:
 def warn_of_splits(view: View, services: Iterable[Service]) -> list[str]:
     """Name the volumes of some services whose tasks will not all see the same files."""
     warnings, causes = [], dict[tuple[str, ...], str]()
-    named = {name: service for service in services for name in list_shareable(view, service)}
+    named = {name: service for service in services for name in list_shared_data(view, service)}
     for name, service in sorted(named.items()):
         if any(row.content is VolumeContent.REMOTE for row in rows.list_named(view, name)):
             continue

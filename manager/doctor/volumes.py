@@ -10,7 +10,7 @@ from manager.store.volumes import rows
 from manager.store.volumes.kept import list_sources_on
 from manager.store.volumes.missing import is_awaited
 from manager.store.volumes.resolve import ServiceVolumes
-from manager.store.volumes.sharing import list_nodes, list_shareable
+from manager.store.volumes.sharing import list_nodes, list_shared_data
 from manager.store.volumes.usage import describe_anonymous_data, list_losses
 from proto.monitoring.checks import Check, some_of
 from proto.objects import LocalVolume, VolumeContent, ownership_of
@@ -51,7 +51,7 @@ def check_local_volumes(view: View, now: float | None = None) -> Iterator[Check]
 def _check_splits(view: View) -> Iterator[Check]:
     users: dict[tuple[str, str], dict[str, list[str]]] = {}
     for service in sorted(view.services, key=lambda service: service.spec.name):
-        names = list_shareable(view, service)
+        names = list_shared_data(view, service)
         for node in filter(None, map(view.nodes.get, list_nodes(view, service) if names else ())):
             for name in names:
                 if rows.get_volume(view, node.id, name).content is not VolumeContent.REMOTE:

@@ -15,7 +15,7 @@ from manager.store.interruptions.successors import (
     list_templates,
 )
 from manager.store.replicated import (
-    list_local_names,
+    list_data_names,
     supports_replication,
 )
 from manager.store.volume_groups import find_linked
@@ -73,7 +73,7 @@ class Group(NamedTuple):
 
     def find_anchor(self, view: View) -> NodeID:
         """Return the node with the local volumes of its services; "" if they have none."""
-        bound = (s for s in self.services if list_local_names(view, s.spec.task))
+        bound = (s for s in self.services if list_data_names(view, s.spec.task))
         homes = (home for service in bound for home in homes_of(view, service).values())
         return min((home for home in homes if home in view.nodes), default=NO_NODE)
 

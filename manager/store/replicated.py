@@ -116,6 +116,12 @@ def list_local_names(view: View, task: TaskSpec) -> frozenset[str]:
     )
 
 
+def list_data_names(view: View, task: TaskSpec) -> frozenset[str]:
+    """Return those of `list_local_names` that may hold data."""
+    unwritten = {mount.source for mount in task.container.mounts if mount.is_unwritten}
+    return list_local_names(view, task) - unwritten
+
+
 def has_plugin(view: View) -> bool:
     """Tell whether a node has a plugin with the driver's name, which then gets new volumes."""
     return any(PLUGIN in node.description.engine.plugins for node in view.nodes)
@@ -205,7 +211,7 @@ def find_pin(view: View, service: Service) -> VolumePin | None:
     if not rows:
         return VolumePin(reason=held.reason, cause=held, is_update_held=True) if held else None
     owner = rows[0].owner
-    has_local = bool(list_local_names(view, service.spec.task))
+    has_local = bool(list_data_names(view, service.spec.task))
     is_closed = any(_is_closed(view, row) or row.owner != owner for row in rows)
     is_kept = any(row.move_error for row in rows) and _may_stay(view, service, owner)
     wait = held or next(filter(None, (_find_wait(view, row, owner) for row in rows)), None)

@@ -15,7 +15,7 @@ from manager.access.caller import rights_in
 from manager.control.consequences.change import Change
 from manager.control.consequences.mounts import NO_DATA
 from manager.store import Transaction, View
-from manager.store.replicated import is_up, list_local_names
+from manager.store.replicated import is_up, list_data_names, list_local_names
 from manager.store.volume_homes import follow_constraints, homing_for, is_excluded
 from manager.store.volume_places import has_volumes
 from manager.store.volumes import following, rows
@@ -123,8 +123,7 @@ def _find_left(
 
 def _may_have_data(view: View, service: Service, row: LocalVolume) -> bool:
     """A silent node may have written since its last report. `stay=false` marks a cache."""
-    unwritten = {m.source for m in service.spec.task.container.mounts if m.is_unwritten}
-    sources = list_local_names(view, service.spec.task) - unwritten
+    sources = list_data_names(view, service.spec.task)
     is_kept = row.name in sources or any(b.template in sources for b in row.bindings)
     is_silent = row.content is VolumeContent.EMPTY and not is_up(view, row.node_id)
     return is_kept and (row.content not in NO_DATA or is_silent or is_awaited(view, row))

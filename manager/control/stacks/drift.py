@@ -118,6 +118,7 @@ def has_same_tasks(old: ServiceSpec, new: ServiceSpec) -> bool:
     """Tell whether the templates of two specs differ by a restart at most."""
     if keeps_volumes(new.task.container):
         from manager.store.volumes.anonymous import strip_names  # noqa: PLC0415 -- only then
+        from manager.store.volumes.unwritten import mark_all_written  # noqa: PLC0415 -- only then
 
-        old, new = strip_names(old), strip_names(new)
+        old, new = (mark_all_written(strip_names(spec)) for spec in (old, new))
     return replace(old.task, force_update=new.task.force_update) == new.task

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from manager.access.caller import rights_in
 from manager.control.stacks.request import Deployment
 from manager.store import View
-from manager.store.replicated import list_local_names, list_mounted
+from manager.store.replicated import list_data_names, list_mounted
 from manager.store.volume_places import list_data_nodes
 from manager.store.volumes.slots import has_run
 from proto.errors import InvalidError
@@ -220,9 +220,7 @@ class _Group:
 
     def _list_volume_nodes(self, service: Service) -> set[NodeID]:
         task = service.spec.task
-        local = (
-            list_data_nodes(self._view, service) if list_local_names(self._view, task) else set()
-        )
+        local = list_data_nodes(self._view, service) if list_data_names(self._view, task) else set()
         return local | {row.owner for row in list_mounted(self._view, task)}
 
     def _check_new_home(self, homes: Homes, home: Node, bound: set[str]) -> None:
@@ -293,7 +291,7 @@ def describe_exposure(view: View, services: Iterable[Service]) -> str:
         service.spec.name
         for service in services
         if not is_global(service.spec.mode)
-        if HOME_LABEL in service.spec.labels or list_local_names(view, service.spec.task)
+        if HOME_LABEL in service.spec.labels or list_data_names(view, service.spec.task)
     )
     return (
         f"if their node is lost, these wait for it or for a restore: {some_of(names)}"

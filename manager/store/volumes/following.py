@@ -108,7 +108,10 @@ def _find_obstacle(view: View, service: Service, cargo: Cargo) -> str:
         for other in rows.list_volume_users(view, row):
             if other.spec.name != service.spec.name:
                 who = f"service {other.spec.name}" if view.shows(other) else "another service"
-                return f"{who} mounts it too: move it first with swarm volume migrate"
+                return (
+                    f"{who} mounts it too: first give both a constraint that either node meets, "
+                    "then run swarm volume migrate"
+                )
     names = {row.name for row in cargo.volumes}
     if any(
         m.volume_driver.options for m in service.spec.task.container.mounts if m.source in names

@@ -8,7 +8,7 @@ written once and then only shrinks, and no other service may begin to mount a vo
 from __future__ import annotations
 
 from manager.store.interruptions.lifecycle import is_awaited
-from manager.store.replicated import list_local_names
+from manager.store.replicated import list_data_names
 from manager.store.tables import View
 from manager.store.volumes import rows
 from manager.store.volumes.slots import read_bound
@@ -44,7 +44,7 @@ def _is_being_left(view: View, node: Node) -> bool:
 def list_sources_on(view: View, service: Service, node: Node) -> set[str]:
     """Return a service's volumes on a node, with those that a rollback needs or a task creates."""
     specs = filter(None, (service.spec, service.previous_spec))
-    sources = {source for spec in specs for source in list_local_names(view, spec.task)}
+    sources = {source for spec in specs for source in list_data_names(view, spec.task)}
     # A project that stays together on the node is listed by its constraint.
     home = {service.spec.labels.get(HOME_LABEL, "")}.intersection(
         service.spec.task.placement.constraints
@@ -57,5 +57,5 @@ def list_sources_on(view: View, service: Service, node: Node) -> set[str]:
     for task in view.tasks.find("service_id", service.id):
         is_starting = task.desired_state <= TaskState.RUNNING and not task.status.running_at
         if is_starting and task.node_id == node.id and (spec := rows.find_spec(view, task)):
-            found |= list_local_names(view, spec.task)
+            found |= list_data_names(view, spec.task)
     return found & sources | home

@@ -202,7 +202,10 @@ class ServiceVolumes:
             if (row := self._find_awaited(slot, spec.task, mount)) is not None:
                 home = row.node_id if row.node_id in self.view.nodes else NO_NODE
                 return Resolution(home, self._await_data(spec.task, row))
-        mounts.sort(key=lambda mount: (mount.bound is None, not mount.is_strict))
+        # A volume without data follows the others, and is never waited for.
+        spare = {mount.source for mount in spec.task.container.mounts if mount.is_unwritten}
+        mounts = [m._replace(is_strict=False) if m.source in spare else m for m in mounts]
+        mounts.sort(key=lambda m: (m.source in spare, m.bound is None, not m.is_strict))
         nodes, first = list[NodeID](), ""
         for mount in mounts:
             own = [row.node_id for row in ([mount.bound] if mount.bound else mount.choices)]

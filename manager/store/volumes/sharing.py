@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from manager.store.replicated import list_local_names
+from manager.store.replicated import list_data_names, list_local_names
 from manager.store.tables import View
 from manager.store.volumes import rows
 from manager.store.volumes.candidates import list_sharers
@@ -15,6 +15,12 @@ def list_shareable(view: View, service: Service) -> list[str]:
     """Return the names of a service's volumes that are meant to be one volume each."""
     names = () if is_global(service.spec.mode) else list_local_names(view, service.spec.task)
     return sorted(name for name in names if not rows.is_template(name))
+
+
+def list_shared_data(view: View, service: Service) -> list[str]:
+    """Return those of them that may hold data."""
+    names = list_data_names(view, service.spec.task)
+    return [name for name in list_shareable(view, service) if name in names]
 
 
 def list_peers(view: View, service: Service, name: str) -> list[Service]:

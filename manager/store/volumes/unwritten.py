@@ -86,6 +86,11 @@ def _map_mounts(spec: ServiceSpec, change: Callable[[Mount], Mount]) -> ServiceS
     return replace(spec, task=replace(spec.task, container=container))
 
 
+def mark_all_written(spec: ServiceSpec) -> ServiceSpec:
+    """Return a spec as it is once all its volumes have data."""
+    return _map_mounts(spec, lambda mount: replace(mount, is_unwritten=False))
+
+
 def note_data(tx: Transaction, row: LocalVolume) -> None:
     """Amend the services of a volume with data in all their versions, which replaces no task."""
     for binding in row.bindings:

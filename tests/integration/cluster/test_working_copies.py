@@ -68,6 +68,7 @@ def test_edits_arrive_and_never_overwrite_data(cluster, tmp_path):
     tasks = project.list_tasks()
     project.up()
     assert project.list_tasks() == tasks
+    assert "outside a deployment" not in cluster.swarm("m1", "stack", "history", "life").stdout
     (tmp_path / "site/old").unlink()
     project.write({"site/index": "3", "site/laptop": "l"})
     assert "left out: laptop" in project.up()
@@ -109,7 +110,8 @@ def test_entrypoints_owners_and_keys(cluster, tmp_path):
     assert [Path(path, "folder", name).read_text() for name in ("tls.key", ".env")] == ["", ""]
 
     project.write({"later/mail": "hello"})
-    assert "merged" not in project.up()
+    said = project.up()
+    assert ("merged" in said, "wait for it" in said) == (False, False)
     assert project.run("cat /later/mail") == "hello"
     (node,) = project.list_tasks("Node")
     cluster.swarm(

@@ -1,0 +1,87 @@
+"""Which of a project's files are writable, and which of them a copy with data gets."""
+
+import os
+import subprocess
+
+import pytest
+from msgspec.structs import replace
+
+from cli.commands.stacks.folder import LocalFolder
+from proto.deployments.projects import CopyState, WireStoredProject
+from proto.levels import PROJECTS_LEVEL
+from proto.volumes.copies import digest_content, find_family
+from stack.project.archive import Entry
+from stack.project.editing import plan_edits
+from stack.project.texts import TextFolder
+from tests.unit.stack.test_project import plan, remember, unpack
+
+NEW = WireStoredProject(feature_level=PROJECTS_LEVEL)
+
+
+@pytest.mark.parametrize(
+    ("mount", "setup", "subpath"),
+    [
+        ("./a.conf:/a.conf", "echo x > a.conf", "file"),
+        ("./a.conf:/a.conf:ro", "echo x > a.conf", ""),
+        ("./addons:/x", "", "folder"),
+        ("./addons:/x", "mkdir addons", "folder"),
+        ("./.env:/x", "echo x > .env", ""),
+        ("./a.pem:/x", "echo '-----BEGIN EC PRIVATE KEY-----' > a.pem", ""),
+        ("./a.pem:/x", "echo '-----BEGIN CERTIFICATE-----' > a.pem", "file"),
+    ],
+)
+def test_the_mode_decides(tmp_path, mount, setup, subpath):
+    """Only variables and keys stay in memory."""
+    (found,) = plan(tmp_path, mount, setup=setup, stored=NEW).mounts
+    assert (found.kind, found.subpath, bool(found.volume)) == ("files", subpath, bool(subpath))
+
+
+def test_files_of_an_earlier_release_stay_as_they_are(tmp_path):
+    """Byte for byte, whoever owns them, until the file asks."""
+    first = plan(tmp_path, "./site:/x", setup="mkdir site; echo x > site/a")
+    if not os.geteuid():
+        os.chown(tmp_path / "site/a", 33, 33)
+    stored = replace(remember(first), feature_level=PROJECTS_LEVEL, read_only_mounts=["./site"])
+    assert plan(tmp_path, "./site:/x", stored=stored).manifest == first.manifest
+    asked = plan(tmp_path, "./site:/x", stored=stored, overrides={"./site": "writable"})
+    assert asked.mounts[0].volume
+
+
+def test_a_paste_or_a_silent_node_keeps_the_files_and_their_keys(tmp_path):
+    """The services are the same as before."""
+    setup = "mkdir site; echo x > site/a; echo k > site/a.key; echo e > site/.env"
+    first = plan(tmp_path, "./site:/x", setup=setup, stored=NEW)
+    assert (unpack(first)["/a.key"].size, "left out: .env" in first.warnings[0]) == (0, True)
+    stored = replace(remember(first), feature_level=PROJECTS_LEVEL)
+    pasted = plan(tmp_path, "./site:/x", stored=stored, folder=TextFolder({}))
+    stored = replace(stored, copies={find_family(first.mounts[0].volume): CopyState()})
+    silent = plan(tmp_path, "./site:/x", stored=stored, setup="echo y > site/a")
+    assert pasted.manifest["services"] == silent.manifest["services"] == first.manifest["services"]
+    assert "NOT delivered" in silent.warnings[-1]
+
+
+@pytest.mark.parametrize(
+    ("ignored", "left_out"),
+    [(None, ["app.db", "wal/2"]), ({"wal/2"}, ["app.db", "wal/2"]), (set(), ["app.db"])],
+)
+def test_the_laptops_data_stays_there(ignored, left_out):
+    """A new file arrives where tasks write only if git has it."""
+    folders = [Entry(name, 0o40755) for name in ("", "lib", "wal")]
+    files = [Entry(name, 0o100644, 1) for name in ("app.db", "lib/a", "lib/new", "same", "wal/2")]
+    first, second, own = (digest_content([text]) for text in (b"1", b"2", b"x"))
+    delivered, changed = {"lib/a": first, "same": own}, {"lib/a": second, "same": second}
+    state = CopyState("v", True, delivered, ["", "lib", "wal"], changed, ["wal/1"])
+    edits = plan_edits(folders + files, ignored, state, (), lambda _: b"x")
+    assert (edits.left_out, edits.conflicts) == (left_out, ["lib/a"])
+    assert not plan_edits(folders + files, ignored, state, ["lib"], lambda _: b"x").conflicts
+
+
+def test_git_says_what_it_ignores(tmp_path):
+    """Of a folder and of a file."""
+    (tmp_path / "site").mkdir()
+    for name in ("site/a.log", "site/b", ".gitignore"):
+        (tmp_path / name).write_text("*.log")
+    assert LocalFolder().list_ignored(str(tmp_path / "site")) is None
+    subprocess.run(["git", "init", "-q", str(tmp_path)], check=True)
+    found = [LocalFolder().list_ignored(f"{tmp_path}/site{name}") for name in ("", "/a.log", "/b")]
+    assert found == [{"a.log"}, {""}, set()]
