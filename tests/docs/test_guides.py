@@ -1,8 +1,10 @@
 """A reader follows the guides, one after another in one lab. The tests build on each other.
 
 `tests/long/migration/test_guides.py` has those on upgrading and on moving from Docker Swarm.
+`SWARM_GUIDES="first-server git three-servers"` follows them in another order.
 """
 
+import os
 import shutil
 from types import SimpleNamespace
 
@@ -68,12 +70,13 @@ GUIDES = (
     "server-died",
     "all-servers-died",
 )
+ORDER = tuple(os.environ.get("SWARM_GUIDES", "").split()) or GUIDES
 
 
-@pytest.mark.parametrize("guide", GUIDES)
+@pytest.mark.parametrize("guide", ORDER)
 def test_a_reader_can_follow(guide, world):
     """Each guide goes on from where the previous one has ended."""
-    before = list(GUIDES[: GUIDES.index(guide)])
+    before = list(ORDER[: ORDER.index(guide)])
     assert world.followed == before, "the guides before this one have to pass first"
     if guide == "ci" and shutil.which("micromamba"):  # Runners have buildx.
         plugin = world.reader.home("outside") / ".docker/cli-plugins/docker-buildx"

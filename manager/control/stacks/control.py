@@ -18,6 +18,7 @@ from manager.control.admission import (
 from manager.control.consequences.change import Change, Pair
 from manager.control.consequences.check import admit_change
 from manager.control.networks import NetworkControl
+from manager.control.stacks import defaults
 from manager.control.stacks.apply import apply_deployment, service_named
 from manager.control.stacks.drift import history_of
 from manager.control.stacks.projects import (
@@ -319,6 +320,8 @@ def _deploy(
     remove_unused_parts(tx, stack)
     is_plan = deployment.project is not None and (is_dry_run or not old.services)
     notes = _describe_exposure(tx, stack) if is_plan and len(tx.nodes) > 1 else []
+    if is_plan and is_dry_run:
+        notes += defaults.describe_gains(tx, deployment)
     return Outcome(
         *(number, deployment.restores, view, tx.to_view(), old, new),
         services=tuple(wanted.spec.name for wanted in deployment.services),

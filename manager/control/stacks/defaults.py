@@ -13,6 +13,7 @@ from manager.store.completion import has_completed
 from proto.deployments.stacks import IMAGE_LABEL
 from proto.images.imagestore import stored_digest
 from proto.levels import PROJECTS_LEVEL
+from proto.monitoring.checks import some_of
 from proto.objects import ReplicatedMode, RestartCondition, Service, ServiceSpec, is_job
 from proto.routing.routes import route_labels
 from proto.services.dependencies import ENDS_ON_EXIT, Condition, dependencies_of
@@ -51,6 +52,19 @@ def end_on_exit(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> Se
         task=replace(spec.task, restart=policy),
         left_out=tuple(name for name in spec.left_out or () if name != _POLICY),
     )
+
+
+def describe_gains(view: View, deployment: Deployment) -> list[str]:
+    """Name the services that keep the restart policy of an earlier release, and would end now."""
+    names = {wanted.spec.name for wanted in deployment.services} - list_servers(deployment)
+    kept = sorted(
+        service.spec.name
+        for service in view.services.find("stack", deployment.stack)
+        if service.spec.name in names and not service.is_one_off
+        if end_on_exit(view, service.spec, None) != service.spec
+    )
+    text = "an exit with 0 restarts {}, as before; `restart: on-failure` would end them then"
+    return [text.format(some_of(kept))] if kept else []
 
 
 def has_ended(view: View, service: Service) -> bool:
