@@ -53,6 +53,7 @@ class WireRestoredVolume(_Wire, frozen=True, kw_only=True):
 
     name: str
     node: str
+    warnings: tuple[str, ...] = ()
 
 
 class TrashPurge(_Wire, frozen=True, kw_only=True):

@@ -1,7 +1,7 @@
 """A reader follows the guides, one after another in one lab. The tests build on each other.
 
 `tests/long/migration/test_guides.py` has those on upgrading and on moving from Docker Swarm.
-`SWARM_GUIDES="first-server git three-servers"` follows them in another order.
+`SWARM_GUIDES="first-server git worker"` follows them in another order; `worker` joins a worker.
 """
 
 import os
@@ -13,6 +13,7 @@ import pytest
 from lab.lab import Lab, known_names
 from lab.switch import CLIENT_ADDRESS
 from tests.docs import hub
+from tests.docs.pages import Step
 from tests.docs.reader import Reader
 from tests.long.machines.environments import conda_program
 from tests.support import needs
@@ -52,6 +53,8 @@ def world(tmp_path_factory):
                 "https://monitor.example.com/ping/YOUR-CHECK": f"{URL}/ping",
                 "10G": "256M",
             }
+            if ORDER != GUIDES:  # The guide on git changes the greeting.
+                replacements["We sell tea"] = "…e sell tea"
             identity = {name: text for name, text in ENVIRONMENT.items() if name != "PATH"}
             reader = Reader(lab.name, directory, replacements, identity)
             yield SimpleNamespace(reader=reader, receiver=receiver, followed=[])
@@ -73,6 +76,18 @@ GUIDES = (
 ORDER = tuple(os.environ.get("SWARM_GUIDES", "").split()) or GUIDES
 
 
+def join_worker(reader):
+    """The application still has its data afterwards, also in new tasks."""
+    for step in (
+        Step("m1", "swarm join-token worker", []),
+        Step("m5", "swarm join --token SWMTKN-1-… 192.0.2.1:2377", []),
+        Step("m1", "swarm service update --quiet --force shop_db", []),
+        Step("m1", "swarm service update --quiet --force shop_web", []),
+        Step("m1", "curl https://shop.example.com", ["We sell tea"]),
+    ):
+        reader.carry_out(step)
+
+
 @pytest.mark.parametrize("guide", ORDER)
 def test_a_reader_can_follow(guide, world):
     """Each guide goes on from where the previous one has ended."""
@@ -82,7 +97,10 @@ def test_a_reader_can_follow(guide, world):
         plugin = world.reader.home("outside") / ".docker/cli-plugins/docker-buildx"
         plugin.parent.mkdir(parents=True)
         plugin.symlink_to(conda_program(plugin.name, "0.34"))
-    world.reader.follow(guide)
+    if guide == "worker":
+        join_worker(world.reader)
+    else:
+        world.reader.follow(guide)
     world.followed.append(guide)
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from lab.engine import HostEngine
 from lab.footprint import read_host_footprint
+from proto.volumes.trashwire import TRASH_PATH
 
 CYCLES = int(os.environ.get("SWARM_CYCLES", "120"))
 AT_ONCE = 4
@@ -78,6 +79,15 @@ def run(socket, numbers):
         list(pool.map(cycle, numbers))
 
 
+def purge_trash(engine):
+    """Delete the anonymous volumes with data, which outlive their containers."""
+    engine(
+        "POST",
+        f"{TRASH_PATH}/purge",
+        {"Volumes": [r["ID"] for r in engine("GET", TRASH_PATH)["Volumes"]]},
+    )
+
+
 def things_of(host):
     """Count what containers could leave behind: a name for each kind, and how many there are."""
     inner = host.enter(["sh", "-c", "nft list ruleset | wc -l; ip netns | wc -l"])
@@ -117,9 +127,11 @@ def test_nothing_grows(idle_node, eventually):
 
     run(host.socket, range(WARMING))
     eventually(lambda: not left(), what="all containers are removed")
+    purge_trash(HostEngine(host.socket))
     before, memory = things_of(host), memory_kib(host)
     run(host.socket, range(WARMING, CYCLES))
     eventually(lambda: not left(), what="all containers are removed")
+    purge_trash(HostEngine(host.socket))
 
     def grown():
         now = things_of(host)
