@@ -59,17 +59,20 @@ def _restore(console: Console, flags: Flags, arguments: list[str]) -> None:
 
     def restore(reference: str) -> None:
         body = {"Volume": reference, "Name": flags.text("name"), "Node": flags.text("node")}
-        console.line(console.engine.post(f"{TRASH_PATH}/restore", body)["Name"])
+        restored = console.engine.post(f"{TRASH_PATH}/restore", body)
+        for warning in restored.get("Warnings", ()):
+            console.warn(f"WARNING: {warning}")
+        console.line(restored["Name"])
 
     common.each(arguments, restore)
 
 
 def _purge(console: Console, flags: Flags, arguments: list[str]) -> None:
-    if flags.is_on("all") == bool(arguments):
+    if flags.is_on("all") == bool(arguments) or not all(arguments):
         raise CommandError("name the volumes to purge, or use --all")
     references = arguments or [row["ID"] for row in _fetch_trash(console, flags)]
     if references and not flags.is_on("force"):
-        what = ", ".join(arguments) or f"all {len(references)} volumes in the trash"
+        what = ", ".join(arguments) if arguments else f"all {len(references)} volumes in the trash"
         common.confirm(console, f"{what} for good", "volume trash purge")
     for start in range(0, len(references), _PURGED_AT_ONCE):
         part = references[start : start + _PURGED_AT_ONCE]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 import structlog
 from aiohttp import web
@@ -25,6 +25,7 @@ from engine.trash.nodes import find_entries, send_order
 from gotext.timestamps import rfc3339
 from manager.store import View
 from manager.store.replicated import find_volume, is_up
+from manager.store.volumes import rows
 from proto.errors import (
     InvalidError,
     RuntimeFailedError,
@@ -122,7 +123,20 @@ async def restore(request: web.Request) -> web.StreamResponse:
     if view is not None and find_volume(view, name) is not None:
         raise create_taken_error(name, entry.id)
     await send_order(request, chosen.node_id, RestoreTrashed(entry.id, name, entry.collection))
-    return json_response(WireRestoredVolume(name=name, node=chosen.node_name))
+    warnings = () if view is None else tuple(_warn_of_successors(view, name, chosen))
+    return json_response(WireRestoredVolume(name=name, node=chosen.node_name, warnings=warnings))
+
+
+def _warn_of_successors(view: View, name: str, restored: Found) -> Iterator[str]:
+    """Name the services that go on with a newer volume of that name on another node."""
+    for row in rows.list_named(view, name):
+        is_newer = row.volume_created_at > restored.entry.removed_at
+        if is_newer and row.node_id != restored.node_id:
+            for service in filter(view.shows, rows.list_volume_users(view, row)):
+                yield (
+                    f"service {service.spec.name} keeps its newer volume {name} on another node; "
+                    f"a constraint for node {restored.node_name} gives it this one"
+                )
 
 
 async def _restore_replicated(
