@@ -203,6 +203,7 @@ class FailureDetector:
         """
         self._timeout_seconds = seconds
         self._timeouts.set_timeout(seconds)
+        self._grace.follow_timeout(now + TOLD_SECONDS_MAX, seconds)
         for node_id, presence in self._presence.items():
             if presence in {Presence.CONNECTED, Presence.DISCONNECTED}:
                 self._timeouts.limit(node_id, now + TOLD_SECONDS_MAX + seconds)

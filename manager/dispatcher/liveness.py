@@ -173,6 +173,7 @@ class Grace:
 
     def __init__(self, now: float, timeout_seconds: float, nodes: int = 0) -> None:
         """Begin at the start of a leadership over so many nodes."""
+        self._nodes = nodes
         self._spread_seconds = spread_seconds(nodes)
         attempts = return_seconds(nodes)
         self._timeout_seconds = timeout_seconds + attempts
@@ -187,6 +188,11 @@ class Grace:
         adds to the load. One that loses its session then has to wait for another turn.
         """
         return self.until - self._spread_seconds if self._spread_seconds else float("-inf")
+
+    def follow_timeout(self, now: float, timeout_seconds: float) -> None:
+        """End no later than the grace of a leadership that begins now with another timeout."""
+        other = Grace(now, timeout_seconds, self._nodes)
+        self.until, self._latest = min(self.until, other.until), min(self._latest, other._latest)
 
     def returned(self, now: float) -> None:
         """Record that a node has registered; the others have at least one timeout more from now."""

@@ -191,6 +191,8 @@ def _task_addresses(task: Task) -> tuple[Hashable, ...]:
     """Return the keys for a task's addresses, which it has as long as its container may exist."""
     if not task.networks or task.status.state > TaskState.RUNNING:
         return ()
+    if task.status.state < TaskState.ASSIGNED and task.desired_state > TaskState.RUNNING:
+        return ()  # No node will ever have it.
     return _address_keys(task.networks)
 
 

@@ -5,8 +5,10 @@ from __future__ import annotations
 from overlay.nft import closing_soon, open_nft
 from overlay.ports.tables import Chain, Rule, Table
 from proto.replication.wire import REPLICATION_PORT
+from proto.world import external
 
 
+@external
 def note_replication_port(table_name: str, is_used: bool) -> None:  # noqa: FBT001 -- for a thread
     """Have the port opened in the host's firewalls, or closed. This blocks."""
     chains = [Chain("note", "", (Rule("return", f"port {REPLICATION_PORT}"),))] if is_used else []

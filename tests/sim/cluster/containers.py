@@ -97,6 +97,7 @@ class _Runtime(machine.Runtime):
     async def create(self, config, files=()):
         await self._delay()
         await super().create(config, files)
+        self._ended_at.pop(config.id, None)  # A daemon that has restarted makes it again.
         mounts = {mount.target: mount for mount in config.mounts}
         for file in files:
             if getattr(file, "is_copy", False) and file.target in mounts:

@@ -14,6 +14,7 @@ from node.node import SwarmNode
 from node.settings.config import DaemonConfig
 from node.standin import launch
 from nodeport import endpoints
+from overlay.hostfirewall.notes import note_replication_port
 from proto.system import machine as system
 from proto.world import enter_world
 from tests.sim.node.loop import LoopClock
@@ -151,6 +152,7 @@ class Host:
             jobthread.start_job_thread: self.disk.lane,
             launch._start_program: _refuse_program,
             listen_on: self._listen,
+            note_replication_port: lambda _table, _is_used: None,
             system.create_socket: loop.network.create_socket,
             system.create_socket_pair: loop.network.create_pair,
             system.duplicate_socket: lambda original: original.dup(),

@@ -26,6 +26,7 @@ from .oracles.restarts import RestartDelays
 from .oracles.stability import Stability
 
 QUIET_SECONDS = 20.0
+_WANTED = "-f desired-state=running -f desired-state=ready"
 
 
 class Result(NamedTuple):
@@ -256,7 +257,7 @@ class Player:
                 self.perform(f"{manager}$ service update {options} {name}")
                 yield f"a service cannot be repaired: {name}: {state}"
             elif cluster.data.has_lost_nodes and not cluster.is_of_feature(name):
-                errors = cluster.require(manager, f"service ps --no-trunc {name}")
+                errors = cluster.require(manager, f"service ps --no-trunc {_WANTED} {name}")
                 for command in sorted(set(re.findall(r"`swarm ([^`]+ --empty [^`]+)`", errors))):
                     self.perform(f"{manager}$ {command}")
                     yield f"a service waits for the volume of a removed node: {name}"

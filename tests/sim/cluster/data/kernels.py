@@ -26,7 +26,6 @@ class Kernels:
             "fences.closing_soon": contextlib.nullcontext,
             "host.counting_suspension": self._count_from_boot,
             "host.boot_id": lambda: f"{self._booted_at[get_world().host]:.6f}",
-            "service.note_replication_port": lambda _table, _is_used: None,
         }
         with contextlib.ExitStack() as stack:
             for name, model in models.items():
