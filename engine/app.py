@@ -91,6 +91,7 @@ if TYPE_CHECKING:
     import engine.routes.taskapi
     import engine.routes.tasks
     import engine.routes.volumes
+    import engine.routes.volumeuploads
     import engine.routes.waits
     import engine.scanning.table
     import engine.signin.table
@@ -139,6 +140,7 @@ _GROUPS = (
     RouteGroup(engine.routes.simulation.ROUTES, "doctor"),
     RouteGroup(engine.routes.login.ROUTES, "auth"),
     RouteGroup(engine.routes.volumes.ROUTES, "volumes"),
+    RouteGroup(engine.routes.volumeuploads.ROUTES, "volumes"),
     RouteGroup(engine.routes.networks.ROUTES, "checks", "networks"),
     RouteGroup(engine.routes.files.ROUTES, "configs", "secrets"),
     RouteGroup(engine.routes.stacks.ROUTES, "stacks"),

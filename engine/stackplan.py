@@ -25,7 +25,7 @@ from manager.control.stacks.control import Outcome
 from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.state import ObjectChange, StackState, changes_between
 from manager.store import View
-from proto.deployments.projects import WireProject
+from proto.deployments.projects import MOUNTS_MAX, WireProject
 from proto.deployments.stacks import STACK_OBJECTS_MAX
 from proto.errors import InvalidError, SwarmError
 from proto.objects import (
@@ -91,6 +91,7 @@ async def deployment_of(stack: str, wire: WireDeployment) -> Deployment:
         variables=tuple(sorted(set(wire.variables))[:STACK_OBJECTS_MAX]),
         secret_variables=wire.secret_variables,
         substitutions=dict(sorted(wire.substitutions.items())[:STACK_OBJECTS_MAX]),
+        uploads=tuple(sorted(set(wire.uploads))[:MOUNTS_MAX]),
     )
     refuse(stack, problems)
     return deployment if wire.project is None else _add_project(deployment, wire.project)
@@ -144,6 +145,7 @@ async def plan_of(outcome: Outcome) -> WirePlan:
         list(outcome.warnings),
         outcome.question,
         convert_consequences(outcome.obstacles),
+        list(outcome.uploads),
     )
 
 

@@ -187,6 +187,7 @@ class Engine:
         upload: IO[bytes] | None = None,
         headers: Mapping[str, str] = {},
         more_query: str = "",
+        pieces: Iterable[bytes] | None = None,
     ) -> Iterator[bytes]:
         """Send a request on a connection of its own, and yield the parts of the answer.
 
@@ -198,6 +199,7 @@ class Engine:
             headers: additional headers.
             more_query: more parameters, already encoded, whose names may occur more than once, such
                 as `&names=a&names=b`.
+            pieces: a body that is no tar archive, in place of `upload`.
 
         Raises:
             DaemonError: the daemon refused.
@@ -205,9 +207,9 @@ class Engine:
         """
         connection = connection_with(self.endpoint)
         try:
-            body = None if upload is None else chunks(upload)
+            body = pieces if upload is None else chunks(upload)
             sent = dict(headers)
-            if body is not None:
+            if upload is not None:
                 sent["Content-Type"] = "application/x-tar"
             address = self._address(path, query)
             if more_query:

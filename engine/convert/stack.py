@@ -11,6 +11,7 @@ from proto.deployments.gitwire import CommitResult
 from proto.deployments.projects import WireProject
 from proto.deployments.stacks import Substitution
 from proto.services.consequencewire import WireConsequence
+from proto.volumes.uploads import WireUploadGroup
 
 Spec = dict[str, Any]
 
@@ -42,7 +43,8 @@ class WireDeployment(msgspec.Struct, frozen=True, rename="pascal", forbid_unknow
     `Variables` names those for which the files had values. `SecretVariables` maps the names of
     secrets to the stack's secret variables, whose values become their data. `Commit` counts only
     in the cluster's own deployments from git. `Substitutions` names the variables that do not get
-    their stored or last values.
+    their stored or last values. `Uploads` names the volumes that the client fills: a dry run says
+    where, and a deployment is refused unless its tasks get their data.
     """
 
     networks: list[Spec] = []
@@ -57,6 +59,7 @@ class WireDeployment(msgspec.Struct, frozen=True, rename="pascal", forbid_unknow
     commit: CommitResult | None = None
     project: WireProject | None = None
     substitutions: dict[str, Substitution] = {}
+    uploads: list[str] = []
 
     @override
     def __repr__(self) -> str:
@@ -104,7 +107,8 @@ class WirePlan(msgspec.Struct, frozen=True, rename="pascal"):
 
     `Revision` is the stack's newest afterwards, and `Restores` the one that a rollback returns to.
     `Question` says why it needs `Project.Confirmed`, if it does. A dry run with `ask=1` is not
-    refused for harm, but lists in `Consequences` what the deployment has to accept.
+    refused for harm, but lists in `Consequences` what the deployment has to accept. Its `Uploads`
+    are those that have no data yet.
     """
 
     revision: int
@@ -114,6 +118,7 @@ class WirePlan(msgspec.Struct, frozen=True, rename="pascal"):
     warnings: list[str]
     question: str = ""
     consequences: list[WireConsequence] = []
+    uploads: list[WireUploadGroup] = []
 
 
 class WireDifference(msgspec.Struct, frozen=True, rename="pascal"):

@@ -90,7 +90,7 @@ async def sent_to_named_node(request: web.Request, handler: Handler) -> web.Stre
     mandate = _prepared(request, _mandate(request, node), body)
     if route.action == "container.create" and body is not None:
         return await _created(request, node, mandate, body)
-    if route.place is Place.TASK_NODE:
+    if route.place is Place.TASK_NODE or route.body.is_streamed:
         connection = await backend.connect_node_by_id(node.id)
         return await relayed_to(request, connection, {MANDATE_HEADER: header_of(mandate)})
     async with _repeated(request, node, mandate) as answer:
@@ -130,8 +130,9 @@ def _prepared(request: web.Request, mandate: Mandate, body: Any) -> Mandate:
                 allowances=allowances_of(view, collection),
                 needs_review=bool(policies_for(view, collection)),
             )
-        case "volume.create" if body is not None:
-            return replace(mandate, collection=collection_for(request, action, body.Labels or {}))
+        case "volume.create" if body is not None or "name" in request.match_info:
+            labels = (body and body.Labels) or {}  # The routes of uploads have no such body.
+            return replace(mandate, collection=collection_for(request, action, labels))
         case "volume.move" | "image.create":
             creating = action.replace("move", "create")
             return replace(mandate, collection=collection_for(request, creating))

@@ -17,7 +17,7 @@ from engine.remote.messages import (
     ResponseParser,
     encode_request,
 )
-from nodeport.relay.api import NodeConnection
+from nodeport.relay.api import NodeConnection, enlarge_buffer
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.system.machine import create_socket_pair
 from proto.system.waiting import cancel_tasks
@@ -139,6 +139,7 @@ async def send_upload(
     """
     encoder = RequestEncoder("PUT", target, headers, None)
     async with open_socket(connection, b"") as own:
+        enlarge_buffer(own)  # The relay pauses after each small piece of a bulk transfer.
         sending = asyncio.create_task(_send_body(own, encoder, body))
         receiving = asyncio.create_task(_receive_response(own, has_body=True))
         try:

@@ -42,6 +42,7 @@ from proto.deployments.gitwire import CommitResult
 from proto.deployments.projects import WireStoredProject
 from proto.deployments.stacks import DEPLOYMENT_BYTES_MAX, check_stack_name
 from proto.errors import InvalidError
+from proto.ids import NodeID
 from proto.levels import PROJECTS_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import ServiceSpec, StackRevision
@@ -130,11 +131,20 @@ async def deploy(request: web.Request) -> web.StreamResponse:
         change = partial(change, steps=CommitSteps(row_id, result))
     if not is_dry_run or kind == CREDENTIAL_KIND:  # A commit begins with a dry run.
         await backend_of(request).control().networks.displace_previews(*deployment.networks)
+    if deployment.uploads:
+        from engine.reach.inventory import refresh_names
+
+        await refresh_names(request, deployment.uploads, _list_upload_nodes(request))
     specs = [wanted.spec for wanted in deployment.services]
     mounts = (mount for spec in specs for mount in spec.task.container.mounts)
     if deployment.project is not None and any(mount.type == "bind" for mount in mounts):
         deployment = await _find_paths(request, deployment, None if is_dry_run else change)
     return await _planned(request, partial(change, deployment, is_dry_run=is_dry_run), *specs)
+
+
+def _list_upload_nodes(request: web.Request) -> list[NodeID]:
+    """A large cluster is not asked as a whole, so the client says where it has uploaded."""
+    return [NodeID(key) for key in request.query.get("uploadedTo", "").split(",") if key]
 
 
 async def _find_paths(
@@ -236,6 +246,7 @@ async def diff(request: web.Request) -> web.StreamResponse:
 
 
 _DRY_RUN = {"dryRun": "With 1, return the plan and change nothing."}
+_UPLOADED = {"uploadedTo": "The IDs of the nodes that have the `Uploads`, separated by commas."}
 _VOLUMES = {"volumes": "With 1, replicated volumes return to their data of that revision."}
 _REVISION = {"revision": "The revision's number; by default the previous one that has not failed."}
 ROUTES = (
@@ -251,7 +262,7 @@ ROUTES = (
         audited_query=("dryRun", "accept"),
         doc=Doc(
             "Deploy a stack: all of it, or nothing and an error with all problems.",
-            query=_DRY_RUN | CONSENT_QUERY,
+            query=_DRY_RUN | _UPLOADED | CONSENT_QUERY,
             request=WireDeployment,
             response=WirePlan,
         ),

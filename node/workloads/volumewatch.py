@@ -22,7 +22,7 @@ from proto.system.paths import is_directory
 from proto.world import draw_name
 from worker.diskspace import spare_bytes
 from worker.task.summary import ContainerSummary
-from worker.volume.store import is_in_trash
+from worker.volume.store import UPLOADS, is_in_trash
 
 if TYPE_CHECKING:
     from proto.volumes.trash import TrashEntry
@@ -38,6 +38,7 @@ PROBE_SECONDS = 10.0
 """How soon a volume's first data is noticed."""
 ORDERS_SECONDS_MAX = 4.0
 """How long a prune on a worker waits for the leader, before it goes by the last orders."""
+_UPLOADS_SECONDS = 600.0
 # With many volumes, both pauses grow to these multiples of the time that the last look took.
 _LOOK_REST_FACTOR, _PROBE_REST_FACTOR = 20, 200
 
@@ -71,6 +72,7 @@ class VolumeWatch:
         """Begin to watch."""
         self._supervisor.start("volumes", self._watch)
         self._supervisor.start("trash", self._keep_trash)
+        self._supervisor.start("uploads", self._expire_uploads)
 
     async def close(self) -> None:
         """Stop."""
@@ -110,6 +112,18 @@ class VolumeWatch:
             await self._is_trash_changed.wait()
             self._is_trash_changed.clear()
             self._find_trash()
+
+    async def _expire_uploads(self) -> None:
+        volumes = self._resources.volumes
+        while True:
+            if is_directory(volumes.root / UPLOADS):
+                from worker.upload.staging import remove_abandoned  # noqa: PLC0415 -- only then
+
+                try:
+                    await asyncio.to_thread(remove_abandoned, volumes, self._clock.wall())
+                except OSError as error:
+                    log.warning("uploads_not_removed", error=reason_of(error))
+            await asyncio.sleep(_UPLOADS_SECONDS)
 
     async def make_room(self, directory: Path, needed_bytes: int, collection: str) -> None:
         """Implement `worker.diskspace.MakeRoom`."""

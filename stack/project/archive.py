@@ -89,8 +89,13 @@ def join_path(path: str, name: str) -> str:
 
 def measure_entries(entries: list[Entry]) -> str:
     """Return the number and size of some files, in words."""
-    count = sum(not entry.is_folder for entry in entries)
-    return f"{count} file{'s' * (count != 1)}, {human_size(sum(entry.size for entry in entries))}"
+    sizes = [entry.size for entry in entries if not entry.is_folder]
+    return describe_files(len(sizes), sum(sizes))
+
+
+def describe_files(count: int, size: int) -> str:
+    """Return a number of files and their size, in words."""
+    return f"{count} file{'s' * (count != 1)}, {human_size(size)}"
 
 
 class Packer:

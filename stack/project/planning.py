@@ -13,12 +13,12 @@ from proto.deployments.projects import FILES, HOST, MOUNTS_MAX, WireMount, WireS
 from proto.errors import InvalidError
 from proto.text import printable, system_reason
 from stack.loading import Manifest
-from stack.project import guessing
-from stack.project.archive import Entry, Folder, Packer, join_path, measure_entries, walk
+from stack.project.archive import Entry, Folder, Packer, join_path, walk
 from stack.project.choosing import Chooser
+from stack.project.data import DataPlanner, Seeder, Surveyor, Upload
 from stack.project.files import FilePlanner, ListIgnored, Packing
 from stack.project.rewriting import rewrite_manifest
-from stack.project.sources import EMPTY, Source, find_sources, format_override, read_overrides
+from stack.project.sources import EMPTY, Source, find_sources, read_overrides
 
 _PART_BYTES = 480 * 1024  # Below the limit of a secret.
 _STACK_CHARACTERS = 30  # What a secret's name has left for that of the stack.
@@ -32,6 +32,7 @@ class ProjectPlan:
         manifest: has secrets, volumes and labels in place of them, even if there are problems.
         replaced_binds: the paths of nodes that services give up, as the warnings say.
         inputs: the paths whose change would change the plan.
+        uploads: the data that has to be on a node before the deployment.
     """
 
     manifest: Manifest
@@ -40,6 +41,7 @@ class ProjectPlan:
     problems: list[str] = field(default_factory=list)
     warnings: list[str] = field(default_factory=list)
     inputs: list[str] = field(default_factory=list)
+    uploads: list[Upload] = field(default_factory=list)
 
 
 def plan_project(
@@ -50,13 +52,15 @@ def plan_project(
     folder: Folder,
     *,
     list_ignored: ListIgnored = lambda _path: None,
+    surveyor: Surveyor | None = None,
 ) -> ProjectPlan:
     """Choose what becomes of each mounted path, and pack the files.
 
     With a `TextFolder`, which has only some of a project's files, the others stay as they are.
     `list_ignored` returns the files below a path that git ignores; None outside git.
+    With a `surveyor`, data of any size is planned as uploads.
     """
-    return _Planner(stack, manifest, directory, stored, folder).run(list_ignored)
+    return _Planner(stack, manifest, directory, stored, folder).run(list_ignored, surveyor)
 
 
 class _Planner:
@@ -72,8 +76,6 @@ class _Planner:
         self._directory = directory
         self._stored = stored
         self._folder = folder
-        remembered = {mount.volume for mount in stored.mounts}.difference(stored.removed_volumes)
-        self._volumes = {*stored.volumes, *remembered}
         self._sources = find_sources(manifest, directory)
         self._chooser = Chooser(stack, self._sources, folder, stored)
         self._packer = Packer()
@@ -81,7 +83,7 @@ class _Planner:
         problems, warnings = read_overrides(manifest, directory, self._sources)
         self._plan = ProjectPlan(manifest, problems=problems, warnings=warnings)
 
-    def run(self, list_ignored: ListIgnored) -> ProjectPlan:
+    def run(self, list_ignored: ListIgnored, surveyor: Surveyor | None) -> ProjectPlan:
         plan, chosen = self._plan, self._chooser.chosen
         if len(self._sources) > MOUNTS_MAX:
             plan.problems.append(f"more than {MOUNTS_MAX} paths are mounted: mount their folders")
@@ -98,6 +100,12 @@ class _Planner:
             *(self._stack, self._stored, self._folder, self._sources, packing),
             list_ignored=list_ignored,
         )
+        seeder = Seeder(
+            self._list_skipped, self._packer.admit, self._pack, self._explain, self._warn
+        )
+        self._data = DataPlanner(
+            self._stack, plan.manifest, self._sources, self._stored, self._folder, seeder, surveyor
+        )
         # Files come first, since a volume can do without its first content.
         for path in sorted(chosen, key=lambda path: chosen[path].kind != FILES):
             try:
@@ -108,7 +116,7 @@ class _Planner:
             self._sources[source.path], chosen[source.path] = source, mount
         if len(chosen) > MOUNTS_MAX:
             plan.problems.append(f"more than {MOUNTS_MAX} paths and key files are mounted")
-        plan.mounts = list(chosen.values())
+        plan.mounts, plan.uploads = list(chosen.values()), self._data.uploads
         plan.manifest = rewrite_manifest(plan.manifest, self._sources, chosen, self._contents)
         return plan
 
@@ -141,73 +149,7 @@ class _Planner:
             )
         if mount.kind == FILES:
             return self._files.fill(source, mount, top)
-        return self._fill_volume(source, mount, top)
-
-    def _fill_volume(self, source: Source, mount: WireMount, top: Entry | None) -> WireMount:
-        if mount.volume != f"{self._stack}_{source.name_object(self._stack)}":
-            return replace(mount, note=f"{mount.subpath} in volume {mount.volume}")
-        note = f"volume {mount.volume}"
-        if mount.subpath and guessing.is_database_file(source.name):
-            risk = "a crash loses what the database keeps beside this file, such as SQLite's WAL"
-            self._warn(source, f"{risk}: mount a folder for it instead")
-        has_content = source.override != EMPTY and self._has_content(source, top)
-        if mount.volume in self._volumes:
-            return self._keep_volume(source, mount, has_content=has_content)
-        if top and has_content:
-            self._check_closed(source)
-            remedy = f"to start without it, set {format_override(source.name, EMPTY)}"
-            try:
-                entries = self._list_seed(source, mount, top)
-                parts = self._pack_seed(source, mount, entries)
-            except (OSError, InvalidError) as error:
-                reason = self._explain(error)
-                if source.override:
-                    bind = "to use it on a node, mount its absolute path"
-                    raise InvalidError(f"{reason}: {bind}; {remedy}") from error
-                self._warn(
-                    source, f"its data is NOT uploaded, so its volume starts empty: {reason}"
-                )
-            else:
-                self._warn(source, f"its data is uploaded this once, to fill its volume; {remedy}")
-                return replace(
-                    mount, parts=parts, note=f"new {note}, with {measure_entries(entries)}"
-                )
-        blank = [Entry("", top.mode if top else stat.S_IFREG | 0o600)]
-        parts = self._pack_seed(source, mount, blank) if mount.subpath else []
-        return replace(mount, parts=parts, note=f"new {note}, empty")
-
-    def _keep_volume(self, source: Source, mount: WireMount, *, has_content: bool) -> WireMount:
-        note = f"volume {mount.volume}"
-        if source.name not in self._chooser.stored:
-            remedy = "if that was another project, choose another name"
-            self._warn(source, f"its {note} is left from an earlier stack {self._stack}; {remedy}")
-        if has_content:
-            note += ", which keeps its data; the project's copy is not uploaded"
-            note += (
-                ""
-                if source.override
-                else f" (if it is no data, set {format_override(source.name, FILES)})"
-            )
-        is_dropped = source.override == EMPTY and not mount.subpath
-        return replace(mount, note=note, parts=[] if is_dropped else mount.parts)
-
-    def _check_closed(self, source: Source) -> None:
-        """SQLite keeps committed rows, or a transaction's undo log, beside its database."""
-        for ending in ("-wal", "-journal") if guessing.is_database_file(source.name) else ():
-            if (log := self._folder.find(source.path + ending)) and log.size:
-                raise InvalidError(
-                    f"part of the database is in its {ending} file: stop the program that uses it, "
-                    "or open and close it once with sqlite3"
-                )
-
-    def _has_content(self, source: Source, top: Entry | None) -> bool:
-        if top is None or not top.is_folder:
-            return bool(top and top.size)
-        try:
-            children = self._folder.list_children(source.path)
-        except PermissionError:
-            return True  # A container has written it under its own user.
-        return any(child.name not in guessing.PLACEHOLDERS for child in children)
+        return self._data.fill_volume(source, mount, top)
 
     def _walk(
         self,
@@ -216,6 +158,9 @@ class _Planner:
         top: Entry,
         note_left_out: Callable[[str], None] = lambda _name: None,
     ) -> Iterable[Entry]:
+        return walk(self._folder, source.path, top, self._list_skipped(mount), note_left_out)
+
+    def _list_skipped(self, mount: WireMount) -> set[str]:
         """Leave out data that is kept elsewhere, also that of services which are not deployed."""
         known = {
             posixpath.normpath(posixpath.join(self._directory, name)): other
@@ -227,19 +172,7 @@ class _Planner:
             if other.kind == HOST or (other.kind != FILES and other.volume != mount.volume)
         }
         skipped |= {path for path, other in self._sources.items() if other.override == EMPTY}
-        return walk(self._folder, source.path, top, skipped, note_left_out)
-
-    def _list_seed(self, source: Source, mount: WireMount, top: Entry) -> list[Entry]:
-        entries = self._packer.admit(self._walk(source, mount, top))
-        if not source.override and guessing.has_server_files(entry.name for entry in entries):
-            raise InvalidError("a copy of a database server's files may be torn; restore a dump")
-        return entries
-
-    def _pack_seed(self, source: Source, mount: WireMount, entries: list[Entry]) -> list[str]:
-        if not mount.subpath:
-            return self._pack(source, source.path, entries, "seed")
-        inside = [Entry("", stat.S_IFDIR | 0o755), entries[0]._replace(name=mount.subpath)]
-        return self._pack(source, posixpath.dirname(source.path), inside, "seed")
+        return skipped
 
     def _pack(self, source: Source, path: str, entries: list[Entry], purpose: str) -> list[str]:
         data = self._packer.pack(

@@ -35,7 +35,7 @@ from proto.errors import (
 from proto.ids import ContainerID, ImageID, TaskID, container_id_of
 from proto.names import clean_target
 from proto.objects import Ownership, RegistryAuth, ownership_of
-from proto.services.choices import FILE_SIGNAL
+from proto.services.choices import FILE_SIGNAL, KEEP_VOLUMES
 from proto.sessions.assignments import ISOLATED_LABEL, FileContent
 from proto.volumes.copies import is_copy
 from worker.api import Assignment
@@ -496,10 +496,14 @@ class Runner:
         """Return a container's mounts with their sources; volumes are created if necessary."""
         ownership = ownership_of(assignment.spec.task)
         seeds = list_archive_targets(assignment, is_seed=True)
+        is_project = KEEP_VOLUMES in assignment.spec.task.container.labels
 
         def mounts() -> tuple[ContainerMount, ...]:
             named = (mount.add_origin(f"service {assignment.spec.name}") for mount in planned)
-            return tuple(self._mounted(mount, container_id, ownership, seeds) for mount in named)
+            return tuple(
+                self._mounted(mount, container_id, ownership, seeds, is_project=is_project)
+                for mount in named
+            )
 
         if any(one.volume is not None and self._volumes.is_slow(one.volume) for one in planned):
             # A plugin or a file server may not answer: nobody else waits for this thread.
@@ -512,6 +516,8 @@ class Runner:
         container_id: ContainerID,
         ownership: Ownership,
         seeds: frozenset[str],
+        *,
+        is_project: bool,
     ) -> ContainerMount:
         path = None
         if planned.volume is not None:
@@ -519,7 +525,10 @@ class Runner:
                 planned.volume, container_id, self._clock.wall(), ownership=ownership
             )
         mount = self._volumes.kept_inside(container_mount(planned, path))
-        if path is not None and mount.source == path.path and clean_target(mount.target) in seeds:
+        is_seeded = clean_target(mount.target) in seeds
+        if (is_project or is_seeded) and path is not None and path.is_own:
+            mount = msgspec.structs.replace(mount, claim_record=path.record)
+        if path is not None and mount.source == path.path and is_seeded:
             return msgspec.structs.replace(mount, seed_record=path.record)
         return mount
 

@@ -73,10 +73,14 @@ class PlannedMount(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class VolumePath(msgspec.Struct, frozen=True, kw_only=True):
-    """The path of a volume's content, and the path of the directory with its records."""
+    """The path of a volume's content, and the path of the directory with its records.
+
+    `is_own` says that the daemon has created it, and no host, plugin or file server.
+    """
 
     path: str
     record: str
+    is_own: bool = False
 
 
 def anonymous_volume_name(container_id: ContainerID, target: str) -> str:

@@ -407,7 +407,9 @@ class OciRuntime:
         deadlocks.
         """
         async with contextlib.AsyncExitStack() as stack:
-            filled = {m.source for m in config.mounts if m.fill_record or m.seed_record}
+            filled = {
+                m.source for m in config.mounts if m.fill_record or m.seed_record or m.claim_record
+            }
             # Two volumes may have the same directory.
             for directory in sorted({os.path.realpath(source) for source in filled}):
                 lock = self._volume_locks.get(directory)

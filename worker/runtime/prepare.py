@@ -98,6 +98,7 @@ class Preparation:
                 for target in ("/etc/hosts", *targets, *(file.target for file in self._files)):
                     rootfs.ensure_directory(root_fd, posixpath.dirname(target))
             rootfs.ensure_directory(root_fd, self._config.working_dir)
+            self._claim_volumes(root_fd)
             unpacked = self._unpack_archives()
             rootfs.fill_volumes(root_fd, self._config, self._after_step)
         self._after_step("content")
@@ -120,6 +121,12 @@ class Preparation:
             )
         self._write_bundle(shown, mounts)
         self._after_step("bundle")
+
+    def _claim_volumes(self, root_fd: int) -> None:
+        if any(mount.claim_record for mount in self._config.mounts):
+            from worker.runtime.claiming import claim_volumes  # noqa: PLC0415 -- late
+
+            claim_volumes(root_fd, self._config.mounts, self._identity)
 
     def _unpack_archives(self) -> list[ContainerMount]:
         if not self._archives:

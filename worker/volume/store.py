@@ -57,6 +57,8 @@ _DIRECTORY = "volumes"
 DATA = "_data"
 # No volume's name begins with a dot.
 _DELETING = ".gone-"
+UPLOADS = ".uploads"
+"""The directory of `worker.upload`."""
 TRASHED, PURGED = ".trash-", ".purged-"
 # Held from reading a record until it is written: two collections may want one new name at once,
 # through different stores of one directory.
@@ -289,7 +291,7 @@ class VolumeStore:
                     stored = self._read(volume.name) or volume
                     self._write(msgspec.structs.replace(stored, mountpoint=path))
             return VolumePath(path=path, record=str(directory))
-        return VolumePath(path=volume.path, record=str(directory))
+        return VolumePath(path=volume.path, record=str(directory), is_own=not volume.reaches_host)
 
     def _adopt(self, request: VolumeRequest, ownership: Ownership) -> None:
         """Rename the anonymous volume that a mount takes over; its container may still run."""
@@ -554,7 +556,7 @@ class VolumeStore:
 
     def _directories(self) -> list[Path]:
         found = self._root.iterdir() if is_directory(self._root) else ()
-        return [path for path in found if not is_in_trash(path.name)]
+        return [path for path in found if not is_in_trash(path.name) and path.name != UPLOADS]
 
     def sweep(self) -> None:
         """Remove directories that interrupted creations and removals have left. This blocks.
@@ -627,7 +629,8 @@ def _resolve_replicated(
         raise ConflictError(f"volume {volume.name} already exists with driver {volume.driver}")
     if not is_task:
         raise ConflictError(f"volume {volume.name} is replicated, so only a service can mount it")
-    return VolumePath(path=volume.mountpoint, record=str(Path(volume.mountpoint).parent))
+    record = str(Path(volume.mountpoint).parent)
+    return VolumePath(path=volume.mountpoint, record=record, is_own=True)
 
 
 def _no_volume(name: str) -> NotFoundError:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from http import HTTPStatus
+from typing import Any
 
 from cli.commands.stacks.files import LoadedStack, check, config, load_stack, with_builds
 from cli.commands.stacks.inputs import Inputs
@@ -32,7 +33,7 @@ from cli.errors import CommandError, DaemonError
 from cli.files.contentfile import STDIN
 from cli.parsing.flags import Flags
 from cli.program import Console
-from stack.conversion import Conversion
+from stack.conversion import Body, Conversion
 from stack.hostaccess import allowable
 from stack.warnings import warnings_of
 
@@ -111,7 +112,7 @@ def _deploy(
         return build_images(console, flags, builds, inputs, stack)
 
     body, unresolved = deployment_request(console, flags, stack, loaded, conversion, build=build)
-    plan = send_plan(console, flags, stack_path(stack, "deploy"), body)
+    plan = _send(console, flags, stack, loaded, body)
     warnings = [
         unresolved_warning(service["Name"], unresolved[service["Name"]], service["Image"])
         for service in plan["Services"]
@@ -125,6 +126,18 @@ def _deploy(
     return stack, planned_services(plan)
 
 
+def _send(console: Console, flags: Flags, stack: str, loaded: LoadedStack, body: Body) -> Any:
+    """Upload a project's new data, and then send the deployment; return its plan."""
+    nodes: list[str] = []
+    if loaded.uploads:
+        from cli.commands.stacks.upload import upload_data  # noqa: PLC0415 -- only with new data
+
+        body = body | {"Uploads": [upload.volume for upload in loaded.uploads]}
+        if not flags.is_on("dry-run"):
+            nodes = upload_data(console, flags, stack, loaded.uploads, body)
+    return send_plan(console, flags, stack_path(stack, "deploy"), body, uploaded_to=nodes)
+
+
 def _load(console: Console, flags: Flags, stack: str, inputs: Inputs) -> tuple[str, LoadedStack]:
     loaded = load_stack(console, flags, inputs, stack)
     if not stack and "name" not in loaded.manifest:
@@ -136,7 +149,9 @@ def _load(console: Console, flags: Flags, stack: str, inputs: Inputs) -> tuple[s
 
     # Only a command that chooses Compose's meaning names the stack's project.
     origin = find_origin(loaded.settings.directory) if flags.is_on("compose") else ""
-    return stack, with_project(console, stack, loaded, origin=origin, inputs=inputs)
+    return stack, with_project(
+        console, stack, loaded, origin=origin, inputs=inputs, can_upload=True
+    )
 
 
 def _has_atomic_deployments(console: Console, stack: str) -> bool:

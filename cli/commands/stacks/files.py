@@ -36,6 +36,7 @@ from stack.warnings import warnings_of
 
 if TYPE_CHECKING:
     from stack.builds import ServiceBuild
+    from stack.project.data import Upload
 
 DEFAULT_FILES = (
     *("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"),
@@ -59,6 +60,7 @@ class LoadedStack(NamedTuple):
     project: dict[str, Any] | None = None
     problems: tuple[str, ...] = ()
     feature_level: int = 0
+    uploads: tuple[Upload, ...] = ()
 
 
 def _variables(

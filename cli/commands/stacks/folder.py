@@ -35,12 +35,32 @@ def is_inside(root: Path, path: str) -> bool:
         os.close(descriptor)
 
 
+class Person:
+    """Who runs this command. Under sudo, that is both root and the user who has called it."""
+
+    def __init__(self) -> None:
+        """Read the IDs of the process."""
+        self._groups = {0: 0} if sys.platform == "win32" else {os.geteuid(): os.getegid()}
+        uid, gid = (os.environ.get(name, "") for name in ("SUDO_UID", "SUDO_GID"))
+        if 0 in self._groups and uid.isdecimal() and gid.isdecimal():
+            self._groups[int(uid)] = int(gid)
+
+    def find_owner(self, status: os.stat_result) -> tuple[int, int]:
+        """Return the user and the group of a file, with -1 for this person's own."""
+        group = self._groups.get(status.st_uid)
+        return (
+            status.st_uid if group is None else -1,
+            -1 if status.st_gid == group else status.st_gid,
+        )
+
+
 class LocalFolder:
     """A `stack.project.archive.Folder` on the disk."""
 
     def __init__(self, root: str = "") -> None:
         """With `root`, which nothing changes meanwhile, no path outside it is read."""
         self._root = Path(os.path.realpath(root)) if root else None
+        self._person = Person()
 
     def _check(self, path: str) -> Path:
         if "\0" in path:
@@ -77,13 +97,10 @@ class LocalFolder:
 
     def _describe(self, name: str, status: os.stat_result, link: str = "") -> Entry:
         entry = Entry(name, status.st_mode, status.st_size * stat.S_ISREG(status.st_mode), link)
-        if self._root is not None or sys.platform == "win32":
-            return entry  # Neither git nor Windows has such owners.
-        is_own = status.st_uid == os.geteuid()
-        return entry._replace(
-            uid=-1 if is_own else status.st_uid,
-            gid=-1 if is_own and status.st_gid == os.getegid() else status.st_gid,
-        )
+        if self._root is not None:
+            return entry  # Git has no owners.
+        uid, gid = self._person.find_owner(status)
+        return entry._replace(uid=uid, gid=gid)
 
     def list_ignored(self, path: str) -> set[str] | None:
         """Return the files below a path that git ignores, relative to it; None outside git."""

@@ -33,12 +33,19 @@ def fetch_project(console: Console, stack: str) -> Any:
 
 
 def send_plan(
-    console: Console, flags: Flags, path: str, body: object, revision: str | None = None
+    console: Console,
+    flags: Flags,
+    path: str,
+    body: object,
+    revision: str | None = None,
+    *,
+    uploaded_to: Iterable[str] = (),
 ) -> Any:
     """Send a deployment or a rollback, with --dry-run only to get its plan; return the plan."""
     is_dry_run = flags.is_on("dry-run")
     query = {"dryRun": "1" if is_dry_run else None, "revision": revision}
     query["volumes"] = "1" if flags.is_on("volumes") else None
+    query["uploadedTo"] = ",".join(uploaded_to) or None
     try:
         may_ask = not (is_dry_run or flags.is_on("yes"))
         return post_change(console, path, body, query=query, may_ask=may_ask)

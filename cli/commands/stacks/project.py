@@ -27,8 +27,10 @@ def with_project(
     is_confirmed: bool = False,
     inputs: Inputs | None = None,
     stored: WireStoredProject | None = None,
+    can_upload: bool = False,
 ) -> LoadedStack:
     """Return the stack with its project, and its problems; nothing outside `root` is read."""
+    from cli.commands.stacks.datafolder import LocalSurveyor  # noqa: PLC0415 -- only for projects
     from cli.commands.stacks.folder import LocalFolder  # noqa: PLC0415 -- only for projects
     from stack.project.planning import plan_project  # noqa: PLC0415 -- the same
 
@@ -41,7 +43,9 @@ def with_project(
     assert settings is not None
     folder = LocalFolder(root)
     plan = plan_project(
-        stack, loaded.manifest, settings.directory, stored, folder, list_ignored=folder.list_ignored
+        *(stack, loaded.manifest, settings.directory, stored, folder),
+        list_ignored=folder.list_ignored,
+        surveyor=LocalSurveyor() if can_upload else None,
     )
     for warning in plan.warnings:
         settings.warn(warning)
@@ -53,6 +57,7 @@ def with_project(
         project=msgspec.to_builtins(project),
         problems=(*loaded.problems, *plan.problems, *_find_upgrades(loaded, stored.feature_level)),
         feature_level=stored.feature_level,
+        uploads=tuple(plan.uploads),
     )
 
 

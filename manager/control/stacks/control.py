@@ -53,6 +53,7 @@ from proto.services.consequences import Consent, Consequence
 
 if TYPE_CHECKING:
     from manager.trust.review import Review
+    from proto.volumes.uploads import WireUploadGroup
 
 CHECKED_PER_TURN = 20
 """How many services are validated in one turn of the event loop."""
@@ -70,6 +71,7 @@ class Outcome(NamedTuple):
         question: why it needs a confirmation; "" if it needs none.
         obstacles: in the dry run of a client that asks its user, the harm to be accepted.
         missing_paths: the folders that nodes have to create for a project first.
+        uploads: in a dry run, where the client has to upload a project's data first.
     """
 
     revision: int
@@ -84,6 +86,7 @@ class Outcome(NamedTuple):
     question: str = ""
     obstacles: tuple[Consequence, ...] = ()
     missing_paths: tuple[tuple[NodeID, tuple[str, ...]], ...] = ()
+    uploads: tuple[WireUploadGroup, ...] = ()
 
 
 class Comparison(NamedTuple):
@@ -330,7 +333,19 @@ def _deploy(
         question=applied.question,
         obstacles=tuple(obstacles),
         missing_paths=tuple(homes.missing if homes else ()),
+        uploads=_judge_uploads(tx, deployment, is_dry_run=is_dry_run) if deployment.uploads else (),
     )
+
+
+def _judge_uploads(
+    view: View, deployment: Deployment, *, is_dry_run: bool
+) -> tuple[WireUploadGroup, ...]:
+    from manager.control.stacks import uploads  # noqa: PLC0415 -- only for projects with data
+
+    if is_dry_run:
+        return tuple(uploads.plan_uploads(view, deployment))
+    uploads.check_uploads(view, deployment)
+    return ()
 
 
 def _describe_exposure(view: View, stack: str) -> list[str]:

@@ -57,6 +57,7 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
         replaced_binds: the paths of nodes that such a change may give up.
         paths: what the nodes have at the absolute paths of a project; None if they were not asked.
         substitutions: the variables that do not get their stored or last values.
+        uploads: the volumes that the client fills before it.
     """
 
     stack: str
@@ -78,6 +79,7 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
     consent: Consent = Consent()
     paths: PathReports | None = None
     substitutions: Mapping[str, Substitution] = {}
+    uploads: tuple[str, ...] = ()
 
 
 class Steps(Protocol):

@@ -17,6 +17,7 @@ from manager.control.stacks.request import Deployment
 from manager.store import View
 from manager.store.replicated import list_data_names, list_mounted
 from manager.store.volume_places import list_data_nodes
+from manager.store.volumes.rows import list_named
 from manager.store.volumes.slots import has_run
 from proto.errors import InvalidError
 from proto.ids import NodeID
@@ -109,6 +110,8 @@ class _Group:
     ) -> None:
         self._view, self._specs, self._reports = view, specs, deployment.paths
         self._paths = sorted({p for s in specs for p in list_paths(s, only_written=True)} - shared)
+        mounted = {mount.source for spec in specs for mount in spec.task.container.mounts}
+        self._uploads = mounted.intersection(deployment.uploads)
         names = {spec.name for spec in specs}
         self._names = some_of(sorted(names))
         stack = view.services.find("stack", deployment.stack)
@@ -196,6 +199,7 @@ class _Group:
     def _choose(self) -> Node | None:
         view, rights = self._view, rights_in(self._view)
         near = {node_id for service in self._former for node_id in self._list_volume_nodes(service)}
+        near |= {row.node_id for name in self._uploads for row in list_named(view, name)}
         running = {node_id for service in self._former for node_id in self._list_nodes(service)}
         active = set(eligible(TaskSpec(), view.nodes))
 

@@ -18,7 +18,7 @@ from stack.project.texts import TextFolder
 from stack.variables import Variables
 
 
-def plan(path, *mounts, setup="", stored=None, folder=None, overrides=None):
+def plan(path, *mounts, setup="", stored=None, folder=None, overrides=None, **more):
     """Plan a project with a service for each mount, after a shell command in its folder."""
     subprocess.run(["sh", "-ec", setup], cwd=path, check=True)
     services = {f"s{i}": {"image": "web:1", "volumes": [mount]} for i, mount in enumerate(mounts)}
@@ -28,7 +28,7 @@ def plan(path, *mounts, setup="", stored=None, folder=None, overrides=None):
     )
     manifest = load([("compose.yaml", text)], settings)
     stored, folder = stored or WireStoredProject(), folder or LocalFolder(str(path))
-    return plan_project("shop", manifest, str(path), stored, folder)
+    return plan_project("shop", manifest, str(path), stored, folder, **more)
 
 
 def remember(found):
@@ -97,12 +97,12 @@ def test_data_is_uploaded_once(tmp_path):
     assert all(secret["external"] for secret in second.manifest["secrets"].values())
 
 
-@pytest.mark.parametrize("setup", ["touch data/PG_VERSION", "truncate -s 1T data/huge"])
-def test_data_that_cannot_travel_is_named(tmp_path, setup):
+@pytest.mark.parametrize("setup", ["touch data/postmaster.pid", "truncate -s 1T data/huge"])
+def test_data_that_cannot_travel_is_refused(tmp_path, setup):
     """Nor does it travel with the folder around it."""
     found = plan(tmp_path, ".:/app", "./data:/x", setup=f"mkdir data; {setup}")
-    assert "NOT uploaded" in found.warnings[0]
-    assert (found.problems, found.mounts[1].parts, set(unpack(found))) == ([], [], {""})
+    assert "to start without it, set `x-mounts: {./data: empty}`" in found.problems[0]
+    assert (found.mounts[1].parts, set(unpack(found))) == ([], {""})
 
 
 def test_what_travels(tmp_path):

@@ -39,7 +39,7 @@ def seed_volume(
         with _open_folder(mount.source) as volume:
             if not filling.is_seeded(record) and filling.is_due(mount.source, record):
                 if mount.read_only:
-                    (record / _UNCLAIMED).touch()
+                    (record / _UNCLAIMED).write_text(str(owner.uid))
                 with _open_seed(archive, record, scratch, owner) as content:
                     filling.fill(content, volume, record, after_step)
             if not mount.read_only:
@@ -79,12 +79,13 @@ def _claim_volume(volume: int, mount: ContainerMount, owner: Owner) -> None:
     if filling.is_seeded(record):
         return
     if (record / _UNCLAIMED).exists():
-        reader = os.fstat(volume).st_uid
+        reader = int((record / _UNCLAIMED).read_text() or os.fstat(volume).st_uid)
         for _, folders, files, parent in os.fwalk(dir_fd=volume):
             for name in (*folders, *files):
                 if os.lstat(name, dir_fd=parent).st_uid == reader:
                     os.chown(name, *owner, dir_fd=parent, follow_symlinks=False)
-        os.fchown(volume, *owner)
+        if os.fstat(volume).st_uid == reader:
+            os.fchown(volume, *owner)
         (record / _UNCLAIMED).unlink()
         sync_directory(record)
     if not filling.is_due(mount.source, record):

@@ -1,0 +1,121 @@
+"""Which data a project uploads, and what stops that."""
+
+import os
+import sqlite3
+import subprocess
+import sys
+
+import pytest
+
+from cli.commands.stacks.datafolder import LocalSurveyor
+from proto.deployments.projects import WireMount, WireStoredProject
+from proto.levels import PROJECTS_LEVEL
+from stack.project.sources import Source
+from tests.unit.stack import test_project
+
+CURRENT = WireStoredProject(feature_level=PROJECTS_LEVEL)
+
+
+def plan(path, *mounts, stored=CURRENT, **more):
+    """Plan as `swarm up` does."""
+    return test_project.plan(path, *mounts, stored=stored, surveyor=LocalSurveyor(), **more)
+
+
+def test_plan_has_the_size_and_names_what_is_left_out(tmp_path):
+    """No secret has the data, and the next deployment changes nothing."""
+    setup = "mkdir -p data/.git data/a; truncate -s 1T data/a/big; mkfifo data/pipe; >data/a/.env"
+    first = plan(tmp_path, "./data:/x", setup=setup)
+    assert (first.problems, first.manifest["secrets"], len(first.uploads)) == ([], {}, 1)
+    assert first.mounts[0].note.endswith("with 1 file, 1.1TB")
+    assert all(name in first.warnings[0] for name in (".git", "a/.env", "pipe"))
+    second = plan(tmp_path, "./data:/x", stored=test_project.remember(first))
+    assert (second.manifest, second.uploads) == (first.manifest, [])
+    assert not plan(tmp_path, "./data:/x", overrides={"data": "empty"}).uploads
+
+
+def test_folder_of_which_nothing_travels_is_no_upload(tmp_path):
+    """The cluster would wait for its data."""
+    found = plan(tmp_path, "./data:/x", setup="mkdir data; mkfifo data/pipe")
+    assert (found.problems, found.uploads, "pipe" in found.warnings[0]) == ([], [], True)
+
+
+def test_older_cluster_takes_a_seed_or_nothing(tmp_path):
+    """A folder that does not fit is not started empty."""
+    older = WireStoredProject(feature_level=PROJECTS_LEVEL - 1)
+    small = plan(tmp_path, "./data:/x", setup="mkdir data; echo > data/a", stored=older)
+    assert (small.uploads, set(test_project.unpack(small))) == ([], {"", "/a"})
+    large = plan(tmp_path, "./data:/x", setup="truncate -s 1G data/b", stored=older)
+    assert "upgrade of all managers" in large.problems[0]
+
+
+def test_empty_folder_keeps_its_mode(tmp_path):
+    """An ordinary one needs no secret."""
+    assert not plan(tmp_path, "./data:/x", setup="mkdir -m 755 data").mounts[0].parts
+    assert (
+        test_project.unpack(plan(tmp_path, "./data:/x", setup="chmod 777 data"))[""].mode == 0o777
+    )
+
+
+@pytest.mark.parametrize(
+    ("setup", "is_running"),
+    [
+        ("echo 17 > PG_VERSION", False),
+        ("mkdir 18; echo 1 > 18/postmaster.pid", True),
+        ("echo 1 > WiredTiger; touch mongod.lock", False),
+        ("echo 1 > mongod.lock", True),
+        ("echo > ibdata1", False),
+    ],
+)
+def test_server_folder_goes_up_only_after_a_clean_stop(tmp_path, setup, is_running):
+    """The refusal has the way out."""
+    found = plan(tmp_path, "./data:/x", setup=f"mkdir data; cd data; {setup}")
+    assert len(found.uploads) == (not is_running)
+    assert ["is running" in line and "empty" in line for line in found.problems] == [
+        True
+    ] * is_running
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "c = sqlite3.connect('a'); c.executescript('pragma journal_mode=wal; create table t(a)')",
+        "f = open('ibdata1', 'w'); fcntl.lockf(f, fcntl.LOCK_EX)",
+        "f = open('bolt.db', 'w'); fcntl.flock(f, fcntl.LOCK_EX)",
+    ],
+)
+def test_locked_database_is_refused_until_its_process_has_gone(tmp_path, script):
+    """What a killed process leaves goes up whole, with the WAL."""
+    (tmp_path / "data").mkdir()
+    command = [sys.executable, "-c", f"import fcntl, sqlite3; {script}; print(flush=True); input()"]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen(command, cwd=tmp_path / "data", **pipes) as process:
+        process.stdout.readline()
+        problems = plan(tmp_path, "./data:/x").problems
+        process.kill()
+    assert "a database is running in it" in problems[0]
+    (upload,) = plan(tmp_path, "./data:/x").uploads
+    assert upload.survey.files == len(list((tmp_path / "data").iterdir()))
+
+
+def test_unreadable_file_stops_the_deployment(tmp_path, monkeypatch):
+    """Root can read all files, so the answer of the kernel is replaced."""
+    monkeypatch.setattr(os, "access", lambda path, _mode: not path.endswith("key"))
+    (problem,) = plan(tmp_path, "./data:/x", setup="mkdir data; echo > data/key").problems
+    assert all(text in problem for text in ("cannot read data/key", "sudo", "./data: empty"))
+
+
+def test_single_sqlite_file_is_refused_unless_the_stack_has_it(tmp_path):
+    """Other single files travel."""
+    database = sqlite3.connect(tmp_path / "app.db")
+    database.execute("create table t(a)")
+    database.close()
+    (problem,) = plan(tmp_path, "./app.db:/app/app.db").problems
+    assert "write `- ./data:/app/data` instead" in problem
+    volume = f"shop_{Source('', './app.db').name_object('shop')}"
+    stored = WireStoredProject(
+        "compose", mounts=[WireMount("./app.db", "volume", volume, "app.db")]
+    )
+    assert not plan(tmp_path, "./app.db:/app/app.db", stored=stored).problems
+    assert plan(tmp_path, "./bolt.db:/bolt.db", setup="echo bolt > bolt.db").uploads
+    assert "./new.db: volume" in plan(tmp_path, "./new.db:/new.db").problems[0]
+    assert not plan(tmp_path, "./new.db:/new.db", overrides={"new.db": "volume"}).problems

@@ -1,0 +1,1 @@
+"""Receives the data folders of projects, and makes them volumes."""
