@@ -462,6 +462,7 @@ export interface Deployment {
   Commit: CommitResult | null;
   Project: Project | null;
   Substitutions: Record<string, "shell" | "dotenv" | "secret" | "empty" | "default">;
+  Uploads: string[];
 }
 
 export interface DeploymentMark {
@@ -877,6 +878,7 @@ export interface Plan {
   Warnings: string[];
   Question: string;
   Consequences: Consequence[];
+  Uploads: UploadGroup[];
 }
 
 export interface Platform {
@@ -1511,6 +1513,12 @@ export interface UpdateConfig {
 
 export interface UpdateResult {
   Warnings: string[] | null;
+}
+
+export interface UploadGroup {
+  Volumes: Record<string, Record<string, string>>;
+  Collection: string;
+  Nodes: Record<string, string>;
 }
 
 export interface Usage {
