@@ -43,6 +43,9 @@ class Up(Feature):
         self._editions, self._possible = {"0"}, {"0"}
         self._uploads, self._left = [], set()
         (self._folder / "site").mkdir()
+        (self._folder / "data").mkdir()
+        (self._folder / "data/laptop").write_text("rows")
+        self._had_rows = []
         self.cluster.require("n1", "stack env set up PW --secret", "private-value")
         self.cluster.require("n1", self._edit("0"))
 
@@ -62,6 +65,8 @@ class Up(Feature):
 
     def _see_start(self, host, config):
         for mount in config.mounts if config.name.startswith("up_db.") else ():
+            if mount.target == "/store":
+                self._had_rows.append(Path(mount.source, "laptop").exists())
             if mount.target in _DATA:
                 self.cluster.data.append(host, config, Path(mount.source), f"up{mount.target}")
 
@@ -115,6 +120,8 @@ class Up(Feature):
             if '"paused"' in self.cluster.require(manager, f"service inspect {name}"):
                 self.cluster.require(manager, f"service update -d --force {name}")
         yield from self._check_uploads(manager)
+        if self._had_rows[:1] == [False]:
+            yield "the first task has started without the project's data"
         seen = self.summarize(manager)
         if seen not in [[(name, n, f"private-{n}") for name in names] for n in self._possible]:
             yield f"tasks have the wrong files: {seen}, not those of {sorted(self._possible)}"
