@@ -11,7 +11,9 @@ import posixpath
 import re
 from collections.abc import Iterable
 
+from proto.errors import InvalidError
 from proto.objects import Mount
+from proto.text import quoted
 
 COPY_LABEL = "swarm.volume.copy"
 """Of the mount and the volume of a working copy."""
@@ -52,6 +54,14 @@ def digest_content(chunks: Iterable[bytes | memoryview], *, is_link: bool = Fals
     for chunk in chunks:
         digest.update(chunk)
     return digest.hexdigest()[:32]
+
+
+def check_path(path: str) -> None:
+    """Raise `InvalidError` for a name that a manifest cannot have."""
+    if (shown := path.encode(errors="replace").decode()) != path:
+        raise InvalidError(
+            f"the name {quoted(shown)} is not UTF-8: rename the file, or mount it with :ro"
+        )
 
 
 def is_within(path: str, tops: Iterable[str]) -> bool:

@@ -15,7 +15,7 @@ from proto.errors import InvalidError
 from proto.levels import PROJECTS_LEVEL
 from proto.monitoring.checks import some_of
 from proto.text import printable
-from proto.volumes.copies import FILE, FOLDER, name_copy
+from proto.volumes.copies import FILE, FOLDER, check_path, is_within, name_copy
 from stack.project import editing, guessing
 from stack.project.archive import Entry, Folder, Packer, join_path, measure_entries
 from stack.project.sources import (
@@ -172,12 +172,14 @@ class FilePlanner:
             reason = "its node does not say what tasks have written"
             self._packing.warn(source, f"edits are NOT delivered, since {reason}")
             return self._keep_stored(source, mount)
+        for entry in entries:
+            check_path(entry.name)
         ignored = self._list_ignored(source.path) if entries else None
         entries = [self._hide_private(source, entry) for entry in entries]
         known = state if state and state.is_known else None
-        edits = editing.plan_edits(entries, ignored, known, source.settled, read)
-        if edits.conflicts:
-            raise InvalidError(_explain_conflicts(source, edits.conflicts))
+        kept = [path for path, choice in source.settled.items() if choice == KEEP]
+        edits = editing.plan_edits(entries, ignored, known, kept, read)
+        self._check_conflicts(source, edits.conflicts)
         if edits.left_out:
             reason = "they count as this machine's data, since tasks write there too"
             self._packing.warn(source, f"left out: {_list_paths(edits.left_out)}; {reason}")
@@ -193,6 +195,14 @@ class FilePlanner:
         note += f", merged into volume {state.volume}, which has what tasks wrote" if state else ""
         subpath = FILE if entries and not entries[0].is_folder else FOLDER
         return WireMount(source.name, FILES, name, subpath, parts=parts, note=note)
+
+    def _check_conflicts(self, source: Source, paths: list[str]) -> None:
+        if unsettled := [path for path in paths if not is_within(path, source.settled)]:
+            raise InvalidError(_explain_conflicts(source, unsettled))
+        if paths:
+            names = _list_paths([join_path(source.name, path) for path in paths])
+            where = "it is saved in the volume under `replaced`, and no rollback brings it back"
+            self._packing.warn(source, f"a task's version of {names} is replaced; {where}")
 
     def _hide_private(self, source: Source, entry: Entry) -> Entry:
         """Give a key file a mount of its own, and return the empty file that this covers."""

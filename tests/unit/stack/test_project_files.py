@@ -76,6 +76,14 @@ def test_the_laptops_data_stays_there(ignored, left_out):
     assert not plan_edits(folders + files, ignored, state, ["lib"], lambda _: b"x").conflicts
 
 
+def test_a_name_that_is_not_utf8_is_refused(tmp_path):
+    """A node could not record it."""
+    found = plan(
+        tmp_path, "./site:/x", setup="mkdir site; touch site/$(printf 'a\\377')", stored=NEW
+    )
+    assert '"a?" is not UTF-8' in found.problems[0]
+
+
 def test_git_says_what_it_ignores(tmp_path):
     """Of a folder and of a file."""
     (tmp_path / "site").mkdir()

@@ -90,6 +90,14 @@ def test_a_task_that_is_only_prepared_changes_no_file(tmp_path):
     assert read(tmp_path / "folder") == {"a": "1", "b": "1", "c": "2"}
 
 
+def test_a_file_becomes_a_folder_and_back(tmp_path):
+    """Also one that git ignores."""
+    for files in ({"a": "1"}, {"a/b/c": "2"}, {"a": "3"}):
+        deliver(tmp_path, files, roles={"a": IGNORED})
+        assert read(tmp_path / "folder") == files
+    assert not copies.holds_data(str(tmp_path))
+
+
 def test_what_is_no_data(tmp_path):
     """Owners, modes, times, empty folders and mount points."""
     deliver(tmp_path, {"a": "1"}, targets=["/m/x/secret"])

@@ -23,7 +23,7 @@ from proto.containers.archives import IGNORED, ONCE
 from proto.errors import InvalidError, RuntimeFailedError
 from proto.names import clean_target
 from proto.text import quoted
-from proto.volumes.copies import FILE, FOLDER, digest_content, is_within, list_ancestors
+from proto.volumes.copies import FILE, FOLDER, check_path, digest_content, is_within, list_ancestors
 from worker.files import copies, kernel, tree
 from worker.files.copies import INCOMING, Delivered, Manifest
 from worker.runtime.api import ArchiveEntry, ContainerArchive, ContainerMount
@@ -90,6 +90,7 @@ def _read_archive(archive: ContainerArchive) -> list[_Item]:
     items: list[_Item] = []
 
     def add(entry: ArchiveEntry) -> None:
+        check_path(entry.path)
         chunks = [memoryview(bytes(chunk)) for chunk in entry.chunks]
         is_link = entry.kind == "link"
         digest = digest_content([os.fsencode(entry.link)] if is_link else chunks, is_link=is_link)
@@ -143,6 +144,9 @@ class _Delivery:
             own = {item.entry.path: item for item in items if item.entry.role != ONCE}
             for path, item in own.items():
                 base = manifest.files.get(path)
+                folders = (*list_ancestors(path), *[path] * (item.entry.kind == "folder"))
+                if not manifest.files.keys().isdisjoint(folders):
+                    continue  # A file becomes a folder, and is deleted only at the start.
                 if base is None or base.mode != item.entry.mode:
                     now = copies.read_digest(self._volume, self._top, path)
                     if now == (base.digest if base else ""):
@@ -196,7 +200,7 @@ class _Delivery:
         manifest = self._manifest
         folders = {path for path, item in own.items() if item.entry.kind == "folder"}
         for path, row in list(manifest.files.items()):
-            if (path in own and path not in folders) or row.is_kept:
+            if path not in folders and (path in own or row.is_kept):
                 continue
             del manifest.files[path]
             if copies.read_digest(self._volume, self._top, path) == row.digest:
