@@ -77,9 +77,9 @@ class Chooser:
         return None
 
     def _guess(self, source: Source) -> str:
-        if self._name_volume(source) in self._volumes:
+        if self.name_volume(source) in self._volumes:
             return VOLUME
-        if self._name_volume(source) in self._written:
+        if self.name_volume(source) in self._written:
             return FILES
         holder = self._find_holder(source)
         if holder and self._may_be_written(source):
@@ -103,7 +103,8 @@ class Chooser:
             return VOLUME if guessing.has_data_name(source.name, source.targets) else FILES
         return VOLUME if guessing.is_data_folder(source.name, source.targets, names) else FILES
 
-    def _name_volume(self, source: Source) -> str:
+    def name_volume(self, source: Source) -> str:
+        """Return the name of a source's own volume, or of the family of its working copies."""
         return f"{self._stack}_{source.name_object(self._stack)}"
 
     def _place(self, source: Source, kind: str) -> WireMount:
@@ -113,7 +114,7 @@ class Chooser:
         if kind == HOST:
             paths = [*self.find_binds(source), posixpath.join(parent.host_path, inner)]
             return WireMount(source.name, HOST, host_path=paths[0])
-        volume = self._name_volume(source)
+        volume = self.name_volume(source)
         is_file = self._is_file(source)
         # A missing file could not be mounted from its parent's volume.
         is_inside = parent.kind == VOLUME and not (is_file and not self._folder.find(source.path))

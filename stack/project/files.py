@@ -48,6 +48,8 @@ class FilePlanner:
 
     Attributes:
         private: the key files in working copies so far, which are mounted on their own.
+        new_copies: the folders that become working copies with this deployment.
+        is_full: whether files have exceeded their limits.
     """
 
     def __init__(
@@ -68,6 +70,8 @@ class FilePlanner:
         self._packing = packing
         self._list_ignored = list_ignored
         self.private: list[tuple[Source, WireMount]] = []
+        self.new_copies: list[Source] = []
+        self.is_full = False
 
     def fill(self, source: Source, mount: WireMount, top: Entry | None) -> WireMount:
         """Return a mount with its parts and its note; raises `OSError` and `InvalidError`."""
@@ -78,6 +82,8 @@ class FilePlanner:
         is_folder = not guessing.is_file_name(source.name, source.targets)
         if top is None and (mount.parts or not is_folder):
             raise InvalidError("the project has no such file: add it, or remove the mount")
+        if is_copy and top and top.is_folder and not (mount.volume or source.override):
+            self.new_copies.append(source)
         entries = [] if top is None else self._list_entries(source, mount, top)
         if is_copy:
             return self._fill_copy(source, mount, entries)
@@ -143,6 +149,7 @@ class FilePlanner:
             raise self._explain_size(source, error) from error
 
     def _explain_size(self, source: Source, error: InvalidError) -> InvalidError:
+        self.is_full = True
         choice = format_override(source.name, VOLUME if self._has_copies else EMPTY)
         return InvalidError(f"{error.message}: COPY them into the image, or for data set {choice}")
 

@@ -13,6 +13,7 @@ from proto.deployments.projects import FILES, HOST, MOUNTS_MAX, WireMount, WireS
 from proto.errors import InvalidError
 from proto.text import printable, system_reason
 from stack.loading import Manifest
+from stack.project import nesting
 from stack.project.archive import Entry, Folder, Packer, join_path, walk
 from stack.project.choosing import Chooser
 from stack.project.data import DataPlanner, Seeder, Surveyor, Upload
@@ -60,7 +61,13 @@ def plan_project(
     `list_ignored` returns the files below a path that git ignores; None outside git.
     With a `surveyor`, data of any size is planned as uploads.
     """
-    return _Planner(stack, manifest, directory, stored, folder).run(list_ignored, surveyor)
+    planner = _Planner(stack, manifest, directory, stored, folder)
+    plan = planner.run(list_ignored, surveyor)
+    if surveyor is not None and (inner := planner.find_inner_data(list_ignored)):
+        planner = _Planner(stack, manifest, directory, stored, folder)
+        planner.keep_apart(inner)
+        plan = planner.run(list_ignored, surveyor)
+    return plan
 
 
 class _Planner:
@@ -82,6 +89,40 @@ class _Planner:
         self._contents: dict[str, bytes] = {}
         problems, warnings = read_overrides(manifest, directory, self._sources)
         self._plan = ProjectPlan(manifest, problems=problems, warnings=warnings)
+        self._add_sources(nesting.list_stored(stored, self._sources))
+
+    def keep_apart(self, inner: list[Source]) -> None:
+        """Give folders inside working copies their own volumes."""
+        self._add_sources(inner)
+        for source in inner:
+            self._warn(source, "it is data, with a volume of its own; edits there do not arrive")
+
+    def find_inner_data(self, list_ignored: ListIgnored) -> list[Source]:
+        """Return the data in new working copies that is left from earlier, or does not fit."""
+        found: dict[str, Source] = {}
+        volumes, is_full = set(self._stored.volumes), self._files.is_full
+        for source in self._files.new_copies if volumes or is_full else ():
+            try:
+                candidates = [
+                    inner
+                    for inner in nesting.list_candidates(source, self._folder)
+                    if inner.path not in self._sources
+                ]
+                inner = [c for c in candidates if self._chooser.name_volume(c) in volumes]
+                # Tasks have written to all of an existing copy, which a new volume would hide.
+                if is_full and self._chooser.name_volume(source) not in self._stored.copies:
+                    inner += nesting.select_large(candidates, self._folder, list_ignored)
+            except OSError as error:
+                self._fail(source, error)
+                return []
+            found |= {other.path: other for other in inner}
+        return list(found.values())
+
+    def _add_sources(self, inner: Iterable[Source]) -> None:
+        """Keep the parents first, and the mapping that the chooser has."""
+        merged = {source.path: source for source in inner} | self._sources
+        self._sources.clear()
+        self._sources.update(sorted(merged.items()))
 
     def run(self, list_ignored: ListIgnored, surveyor: Surveyor | None) -> ProjectPlan:
         plan, chosen = self._plan, self._chooser.chosen

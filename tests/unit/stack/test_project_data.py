@@ -6,6 +6,7 @@ import subprocess
 import sys
 
 import pytest
+from msgspec.structs import replace
 
 from cli.commands.stacks.datafolder import LocalSurveyor
 from proto.deployments.projects import WireMount, WireStoredProject
@@ -119,3 +120,30 @@ def test_single_sqlite_file_is_refused_unless_the_stack_has_it(tmp_path):
     assert plan(tmp_path, "./bolt.db:/bolt.db", setup="echo bolt > bolt.db").uploads
     assert "./new.db: volume" in plan(tmp_path, "./new.db:/new.db").problems[0]
     assert not plan(tmp_path, "./new.db:/new.db", overrides={"new.db": "volume"}).problems
+
+
+SITE = "mkdir -p site/uploads site/lib/cache; echo a > site/lib/cache/a; echo b > site/uploads/b"
+LARGE = f"{SITE}; truncate -s 1G site/uploads/b"
+
+
+def test_large_data_in_writable_files_gets_its_own_volume(tmp_path):
+    """It stays mounted once the folder is small or gone, and after `stack rm`."""
+    first = plan(tmp_path, "./site:/x", setup=LARGE)
+    assert (first.problems, [upload.source for upload in first.uploads]) == ([], ["./site/uploads"])
+    assert set(test_project.unpack(first)) == {"", "/lib", "/lib/cache", "/lib/cache/a"}
+    services = first.manifest["services"]
+    assert [mount["target"] for mount in services["s0"]["volumes"]] == ["/x", "/x/uploads"]
+    removed = replace(CURRENT, volumes=[first.uploads[0].volume])
+    again = plan(tmp_path, "./site:/x", setup="rm site/uploads/b", stored=removed)
+    stored = replace(removed, mounts=first.mounts)
+    later = plan(tmp_path, "./site:/x", setup="rmdir site/uploads", stored=stored)
+    assert again.manifest["services"] == later.manifest["services"] == services
+
+
+def test_files_that_fit_or_are_in_git_or_have_been_deployed_stay_files(tmp_path):
+    """Edits to them have to arrive, and a new volume would hide what tasks wrote."""
+    small = plan(tmp_path, "./site:/x", setup=f"{SITE}; truncate -s 2M site/uploads/b")
+    assert (small.problems, len(small.mounts)) == ([], 1)
+    tracked = plan(tmp_path, "./site:/x", setup=LARGE, list_ignored=lambda _path: set())
+    grown = plan(tmp_path, "./site:/x", stored=replace(CURRENT, mounts=small.mounts))
+    assert ["exceed" in found.problems[0] for found in (tracked, grown)] == [True, True]

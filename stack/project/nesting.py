@@ -1,0 +1,58 @@
+"""Finds data inside a mount of writable files, such as its `uploads`, for a volume apart. Pure."""
+
+from __future__ import annotations
+
+import posixpath
+from collections.abc import Iterable, Iterator, Mapping
+
+from proto.deployments.projects import FILES, VOLUME, WireStoredProject
+from stack.project import guessing
+from stack.project.archive import Folder, join_path, walk
+from stack.project.files import ListIgnored
+from stack.project.sources import Source
+
+_LARGE_BYTES = 1024 * 1024
+_LARGE_ENTRIES = 1000
+"""A folder below both is not why files exceed their limits, and may be code with a name of data."""
+
+
+def list_stored(stored: WireStoredProject, sources: Mapping[str, Source]) -> Iterator[Source]:
+    """Yield the data that earlier deployments have kept apart from the sources' working copies."""
+    copies = {mount.source for mount in stored.mounts if mount.kind == FILES and mount.volume}
+    for source in sources.values():
+        for mount in stored.mounts if source.name in copies else ():
+            name = mount.source.removeprefix(f"{source.name}/")
+            if mount.kind == VOLUME and name != mount.source and not name.startswith(".."):
+                yield _nest(source, name)
+
+
+def list_candidates(source: Source, folder: Folder, name: str = "") -> Iterator[Source]:
+    """Yield the topmost folders in a source that have names of data; raises `OSError`."""
+    for child in sorted(folder.list_children(join_path(source.path, name))):
+        if not child.is_folder or child.name in {".git", "node_modules", "vendor"}:
+            continue
+        inner = _nest(source, posixpath.join(name, child.name))
+        if not guessing.has_data_name(inner.name, ()):
+            yield from list_candidates(source, folder, posixpath.join(name, child.name))
+        elif not any(map(guessing.is_server_target, inner.targets)):
+            yield inner
+
+
+def select_large(
+    candidates: Iterable[Source], folder: Folder, list_ignored: ListIgnored
+) -> Iterator[Source]:
+    """Yield the folders that are large and have no files in git; raises `OSError`."""
+    for inner in candidates:
+        top = folder.find(inner.path)
+        files = [e for e in walk(folder, inner.path, top, ()) if not e.is_folder] if top else []
+        if len(files) < _LARGE_ENTRIES and sum(entry.size for entry in files) < _LARGE_BYTES:
+            continue
+        ignored = list_ignored(inner.path)
+        own = (e.name for e in files if ignored is not None and e.name not in ignored)
+        if {posixpath.basename(name) for name in own} <= guessing.PLACEHOLDERS:
+            yield inner
+
+
+def _nest(source: Source, name: str) -> Source:
+    uses = [use._replace(target=posixpath.join(use.target, name)) for use in source.uses]
+    return Source(posixpath.join(source.path, name), posixpath.join(source.name, name), uses)
