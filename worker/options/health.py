@@ -8,6 +8,9 @@ earlier one. In the start period, until the first success, the pause is the star
 Swarm can add *early* checks between these, until the first success. Their failures do not count,
 and they move a regular check only if they are still running when it is due.
 
+Docker Compose ends no container for its health, so its files often lack a start period. Without
+one, a *patient* monitor stays STARTING for some minutes, however many checks fail.
+
 Source: Docker's Dockerfile reference, HEALTHCHECK (30 s, 30 s, 3, 0 s, 5 s).
 """
 
@@ -26,6 +29,7 @@ RETRIES = 3
 START_INTERVAL_SECONDS = 5.0
 EARLY_SECONDS_MIN, EARLY_SECONDS_MAX = 1.0, 5.0
 """The pause before an early check: a tenth of the container's age, within these bounds."""
+PATIENCE_SECONDS = 300.0
 
 
 class Health(Enum):
@@ -86,7 +90,14 @@ class HealthMonitor:
     `next_check_at` is None while a check is running. The result is reported by `finished`.
     """
 
-    def __init__(self, config: HealthConfig, now: float, *, checks_early: bool = False) -> None:
+    def __init__(
+        self,
+        config: HealthConfig,
+        now: float,
+        *,
+        checks_early: bool = False,
+        is_patient: bool = False,
+    ) -> None:
         """Begin in the state STARTING; the first regular check is one interval after `now`."""
         self.argv = command_of(config)
         assert self.argv
@@ -97,6 +108,9 @@ class HealthMonitor:
         self._start_interval = _seconds(config.start_interval_ns, START_INTERVAL_SECONDS)
         self._retries = config.retries or RETRIES
         self._start_period_end = now + config.start_period_ns / NANOSECONDS
+        self._counts_from = self._start_period_end
+        if is_patient and not config.start_period_ns:
+            self._counts_from += PATIENCE_SECONDS
         self._checks_early = checks_early
         self._started_at = self._began_at = now
         self._regular_at = now + self._pause(now)
@@ -132,7 +146,7 @@ class HealthMonitor:
     def _counts_failure(self) -> bool:
         if self.health is not Health.STARTING:
             return True
-        return self._began_at >= self._start_period_end and not self._was_early()
+        return self._began_at >= self._counts_from and not self._was_early()
 
     def _schedule(self, now: float) -> None:
         if not self._was_early():

@@ -105,6 +105,7 @@ __all__ = [
     "full_name",
     "hosts_of",
     "is_checked_early",
+    "is_from_compose",
     "labels_of",
     "limits_of",
     "log_of",
@@ -245,8 +246,13 @@ def labels_of(
 
 
 def is_checked_early(spec: ServiceSpec) -> bool:
-    """Tell whether a service is routed or has Compose's meaning, which sets `KEEP_VOLUMES`."""
-    return bool(route_labels(spec.labels)) or KEEP_VOLUMES in spec.task.container.labels
+    """Tell whether a service is routed or has Compose's meaning."""
+    return bool(route_labels(spec.labels)) or is_from_compose(spec)
+
+
+def is_from_compose(spec: ServiceSpec) -> bool:
+    """Tell whether a service has Compose's meaning, which sets `KEEP_VOLUMES`."""
+    return KEEP_VOLUMES in spec.task.container.labels
 
 
 def prepared_of(

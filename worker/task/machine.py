@@ -43,7 +43,7 @@ from worker.api import Assignment
 from worker.images.api import ImageConfig
 from worker.options.health import Health, HealthMonitor, HealthResult, with_result
 from worker.runtime.api import ContainerState, ExitStatus
-from worker.task.container import is_checked_early, node_network_of, prepared_of
+from worker.task.container import is_checked_early, is_from_compose, node_network_of, prepared_of
 from worker.task.events import (
     Assigned,
     CancelPrepare,
@@ -743,8 +743,11 @@ class TaskMachine:
         assert self.prepared is not None
         config = self.prepared.healthcheck
         # An adopted task that is running has passed its check before.
-        is_early = self.status.state < TaskState.RUNNING and is_checked_early(self.assignment.spec)
-        return None if config is None else HealthMonitor(config, now, checks_early=is_early)
+        is_new, spec = self.status.state < TaskState.RUNNING, self.assignment.spec
+        is_early, is_patient = is_new and is_checked_early(spec), is_new and is_from_compose(spec)
+        if config is None:
+            return None
+        return HealthMonitor(config, now, checks_early=is_early, is_patient=is_patient)
 
     def _next_check(self) -> float | None:
         if self._health is None or self.phase not in {

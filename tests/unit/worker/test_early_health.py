@@ -6,10 +6,11 @@ from proto.objects import NANOSECONDS, HealthConfig
 from worker.options.health import Health, HealthMonitor
 
 
-def run_checks(is_ready, *, checks_early=True, seconds=0.0, **settings):
+def run_checks(is_ready, *, checks_early=True, is_patient=False, seconds=0.0, **settings):
     """Return the time and the resulting health of each check, until ten minutes or a failure."""
     config = HealthConfig(test=("CMD", "true"), **settings)
-    monitor, checks = HealthMonitor(config, 0.0, checks_early=checks_early), []
+    monitor = HealthMonitor(config, 0.0, checks_early=checks_early, is_patient=is_patient)
+    checks = []
     while (now := monitor.next_check_at) < 600 and monitor.health is not Health.UNHEALTHY:
         monitor.begin(now)
         monitor.finished(is_success=is_ready(now), now=now + seconds)
@@ -41,3 +42,13 @@ def test_hanging_early_checks_do_not_displace_the_regular_ones():
     checks = run_checks(lambda _: False, seconds=30.0, retries=2)
     assert [now for now, _ in checks] == [1, 31, 66, 96]
     assert checks[-1][1] is Health.UNHEALTHY
+
+
+def test_patience_lasts_until_the_first_success_unless_there_is_a_start_period():
+    """A slow program gets healthy, and a broken one fails in the end."""
+    settings = {"is_patient": True, "interval_ns": 2 * NANOSECONDS, "retries": 2}
+    assert run_checks(lambda now: now > 200, **settings)[-1][1] is Health.HEALTHY
+    assert run_checks(lambda _: False, **settings)[-1] == (302, Health.UNHEALTHY)
+    assert run_checks(lambda now: now < 2, **settings)[-1] == (5, Health.UNHEALTHY)
+    limited = run_checks(lambda _: False, start_period_ns=10 * NANOSECONDS, **settings)
+    assert limited[-1] == (12, Health.UNHEALTHY)
