@@ -14,7 +14,7 @@ from stack.project import guessing
 from stack.project.archive import Entry
 
 _PRIVATE_NAME = re.compile(
-    r"\.env(\..+)?|.+\.(env|key|p12|pfx|jks|keystore)|id_(rsa|ecdsa|ed25519)|ssh_host_.+_key"
+    r"\.env(\..+)?|.+\.(env|key|pem|p12|pfx|jks|keystore)|id_(rsa|ecdsa|ed25519)|ssh_host_.+_key"
 )
 _PUBLIC_NAME = re.compile(r".*\.(example|sample|dist|template)")
 _KEY_BYTES_MAX = 64 * 1024
@@ -33,12 +33,16 @@ class Edits(NamedTuple):
 
 def is_private(path: str, entry: Entry, read: Read) -> bool:
     """Tell whether a file has variables or a private key, which must reach no node's disk."""
-    name = posixpath.basename(path).lower()
-    if not entry.size or _PUBLIC_NAME.fullmatch(name):
+    if not (entry.size and has_private_name(path)):
         return False
-    if name.endswith(".pem") and entry.size <= _KEY_BYTES_MAX:
-        return b"PRIVATE KEY-----" in read(entry)
-    return _PRIVATE_NAME.fullmatch(name) is not None
+    is_pem = path.lower().endswith(".pem")
+    return not is_pem or (entry.size <= _KEY_BYTES_MAX and b"PRIVATE KEY-----" in read(entry))
+
+
+def has_private_name(path: str) -> bool:
+    """Tell whether a file may be such a one."""
+    name = posixpath.basename(path).lower()
+    return bool(_PRIVATE_NAME.fullmatch(name)) and not _PUBLIC_NAME.fullmatch(name)
 
 
 def is_database_part(path: str) -> bool:
@@ -67,7 +71,8 @@ def plan_edits(
     if state is None:
         return Edits(marked, [], [])
     edits, created = Edits([], [], []), set(state.created)
-    delivered = {*state.files, *state.folders, ""}
+    folders = set(state.folders)
+    delivered = {*state.files, *folders, ""}
     written = {posixpath.dirname(path) for path in created}
     tracked = set[str]()
     for entry in marked if ignored is not None else ():
@@ -86,7 +91,7 @@ def plan_edits(
         edits.entries.append(entry)
         if path in created:
             written.add(path)
-        if not is_within(path, settled) and _is_changed_twice(entry, state, created, read):
+        if not is_within(path, settled) and _is_changed_twice(entry, state, folders, created, read):
             edits.conflicts.append(path)
     return edits
 
@@ -98,9 +103,14 @@ def _add_role(entry: Entry, ignored: Collection[str]) -> Entry:
     return entry._replace(role=role)
 
 
-def _is_changed_twice(entry: Entry, state: CopyState, created: set[str], read: Read) -> bool:
+def _is_changed_twice(
+    entry: Entry, state: CopyState, folders: set[str], created: set[str], read: Read
+) -> bool:
     if entry.name not in state.changed:
-        return entry.name in created
+        if entry.name not in folders:
+            return entry.name in created
+        # A folder that becomes a file has no place for what tasks have put into it.
+        return not entry.is_folder and any(is_within(path, [entry.name]) for path in created)
     content = read(entry) if entry.size else entry.link.encode(errors="surrogateescape")
     digest = digest_content([content], is_link=bool(entry.link))
     return digest not in {state.files.get(entry.name), state.changed[entry.name]}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from typing import NamedTuple
 
@@ -155,14 +155,26 @@ class FilePlanner:
 
     def _keep_stored(self, source: Source, mount: WireMount) -> WireMount:
         """Keep the files of the last deployment, with the key files that are among them."""
-        for other in self._stored.mounts if mount.volume else ():
-            name = other.source.removeprefix(f"{source.name}/")
-            path = join_path(source.path, name)
-            is_inner = name != other.source and not name.startswith("../")
-            if is_inner and other.kind == FILES and other.parts and not other.volume:
-                self._add_private(Source(path, other.source, is_private=True), other)
+        for inner, other in self._list_stored_keys(source) if mount.volume else ():
+            self._add_private(inner, other)
         words = "writable" if mount.volume else "read-only"
         return replace(mount, note=f"{words} files, which stay as they are")
+
+    def _list_stored_keys(self, source: Source) -> Iterator[tuple[Source, WireMount]]:
+        for mount in self._stored.mounts:
+            name = mount.source.removeprefix(f"{source.name}/")
+            is_inner = name != mount.source and not name.startswith("../")
+            is_in_memory = mount.kind == FILES and mount.parts and not mount.volume
+            if is_inner and is_in_memory and editing.has_private_name(name):
+                yield Source(join_path(source.path, name), mount.source, is_private=True), mount
+
+    def _keep_absent_keys(self, source: Source) -> None:
+        """Another clone of the project lacks the keys, and its deployment must not remove them."""
+        for inner, mount in self._list_stored_keys(source):
+            if inner.path not in self._sources and self._folder.find(inner.path) is None:
+                self._add_private(inner, mount)
+                remedy = "to remove it, deploy it once as an empty file"
+                self._packing.warn(inner, f"it is not here, so tasks keep theirs; {remedy}")
 
     def _add_private(self, source: Source, mount: WireMount) -> None:
         if (own := self._sources.get(source.path)) is not None:
@@ -183,6 +195,7 @@ class FilePlanner:
             check_path(entry.name)
         ignored = self._list_ignored(source.path) if entries else None
         entries = [self._hide_private(source, entry) for entry in entries]
+        self._keep_absent_keys(source)
         known = state if state and state.is_known else None
         kept = [path for path, choice in source.settled.items() if choice == KEEP]
         edits = editing.plan_edits(entries, ignored, known, kept, read)
@@ -231,8 +244,9 @@ def _list_paths(paths: list[str]) -> str:
 
 def _explain_conflicts(source: Source, paths: list[str]) -> str:
     names = [join_path(source.name, path) for path in paths]
-    scope = names[0] if len(names) == 1 else source.name
+    each = ", for each of them" * (len(names) > 1)
     return (
         f"both the project and a task have changed {_list_paths(names)}: set "
-        f"{format_override(scope, KEEP)} for the task's version, or `{REPLACE}` for the project's"
+        f"{format_override(names[0], KEEP)} for the task's version, or `{REPLACE}` for the "
+        f"project's{each}"
     )

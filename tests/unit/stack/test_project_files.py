@@ -76,6 +76,22 @@ def test_the_laptops_data_stays_there(ignored, left_out):
     assert not plan_edits(folders + files, ignored, state, ["lib"], lambda _: b"x").conflicts
 
 
+def test_a_clone_without_the_keys_keeps_them(tmp_path):
+    """An empty file removes one."""
+    first = plan(tmp_path, "./site:/x", setup="mkdir site; echo k > site/a.key", stored=NEW)
+    stored = replace(remember(first), feature_level=PROJECTS_LEVEL)
+    second = plan(tmp_path, "./site:/x", setup="mv site/a.key site/b", stored=stored)
+    assert (second.mounts[1], "tasks keep theirs" in second.warnings[0]) == (first.mounts[1], True)
+    assert len(plan(tmp_path, "./site:/x", setup="touch site/a.key", stored=stored).mounts) == 1
+
+
+def test_a_folder_conflicts_only_if_the_project_changes_it():
+    """An entrypoint may replace one with a link."""
+    state = CopyState("v", True, {}, ["", "link", "up"], {}, ["link", "up/own"])
+    entries = [Entry("", 0o40755), Entry("link", 0o40755), Entry("up", 0o100644)]
+    assert plan_edits(entries, set(), state, (), bytes).conflicts == ["up"]
+
+
 def test_a_name_that_is_not_utf8_is_refused(tmp_path):
     """A node could not record it."""
     found = plan(

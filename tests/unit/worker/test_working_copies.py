@@ -132,6 +132,17 @@ def test_a_replaced_file_is_saved(tmp_path, name, place):
     assert name or path.stat().st_ino == inode
 
 
+def test_a_folder_with_data_gives_way_to_a_file_only_on_request(tmp_path):
+    """It is saved then."""
+    deliver(tmp_path, {"d/a": "1"})
+    (tmp_path / "folder/d/own").write_text("task")
+    deliver(tmp_path, {"d": "2"}, starts=False)
+    assert read(tmp_path / "folder") == {"d/a": "1", "d/own": "task"}
+    deliver(tmp_path, {"d": "2"}, replaced=("d",))
+    assert read(tmp_path / "folder") == {"d": "2"}
+    assert list(read(tmp_path / "replaced").values()) == ["task"]
+
+
 def test_no_link_of_a_task_is_followed(tmp_path):
     """It stays, and counts as a change."""
     (volume := tmp_path / "volume").mkdir()

@@ -236,7 +236,7 @@ class _Delivery:
         is_untouched = now in {base.digest if base else "", item.digest}
         is_edited = base is None or base.digest != item.digest
         status = None
-        if is_untouched or (is_edited and now != copies.OTHER and is_within(entry.path, replaced)):
+        if is_untouched or (is_edited and is_within(entry.path, replaced)):
             self._ensure_folders(list_ancestors(entry.path), own)
             status = self._write(entry, saves=bool(now) and not is_untouched)
         self._record(item, status)
@@ -290,6 +290,9 @@ class _Delivery:
         with copies.open_folder(self._volume, copies.REPLACED) as folder:
             place = Path(tempfile.mkdtemp(prefix="", dir=f"/proc/self/fd/{folder}"))
             saved = place / (posixpath.basename(path) or FILE)
+            if stat.S_ISDIR(os.lstat(name, dir_fd=parent).st_mode):
+                os.rename(name, saved, src_dir_fd=parent)
+                return
             if path:
                 os.link(name, saved, src_dir_fd=parent, follow_symlinks=False)
                 return
