@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import posixpath
 import re
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from proto.containers.archives import IGNORED, ONCE
@@ -12,6 +12,7 @@ from proto.deployments.projects import CopyState
 from proto.volumes.copies import digest_content, is_within, list_ancestors
 from stack.project import guessing
 from stack.project.archive import Entry
+from stack.project.sources import KEEP
 
 _PRIVATE_NAME = re.compile(
     r"\.env(\..+)?|.+\.(env|key|pem|p12|pfx|jks|keystore)|id_(rsa|ecdsa|ed25519)|ssh_host_.+_key"
@@ -55,7 +56,7 @@ def plan_edits(
     entries: Iterable[Entry],
     ignored: Collection[str] | None,
     state: CopyState | None,
-    settled: Collection[str],
+    settled: Mapping[str, str],
     read: Read,
 ) -> Edits:
     """Compare a mount's files with its copy, which has a `state` once tasks have written to it.
@@ -71,19 +72,24 @@ def plan_edits(
     if state is None:
         return Edits(marked, [], [])
     edits, created = Edits([], [], []), set(state.created)
-    folders = set(state.folders)
+    folders, kept = set(state.folders), [path for path in settled if settled[path] == KEEP]
     delivered = {*state.files, *folders, ""}
     written = {posixpath.dirname(path) for path in created}
     tracked = set[str]()
     for entry in marked if ignored is not None else ():
         if not entry.is_folder and not entry.role:
             tracked.update((entry.name, *list_ancestors(entry.name)))
-    dropped = set[str]()
+    dropped, present = set[str](), {entry.name for entry in marked}
+    removed = {digest for path, digest in state.files.items() if path not in present}
     for entry in marked:
         path, above = entry.name, posixpath.dirname(entry.name)
         # A new file where tasks write is this machine's own data, unless it is in git.
-        is_beside_data = above in written or above in dropped or path in created
-        if entry.role == ONCE or not (path in delivered or path in tracked or not is_beside_data):
+        is_beside_data = above in dropped or path in created
+        is_beside_data = is_beside_data or (above in written and not entry.is_folder)
+        is_own = path in delivered or path in tracked or is_within(path, settled)
+        if is_beside_data and not is_own and entry.size and removed:
+            is_own = above not in dropped and _digest(entry, read) in removed  # It was renamed.
+        if entry.role == ONCE or (is_beside_data and not is_own):
             dropped.add(path)
             if not entry.is_folder:
                 edits.left_out.append(path)
@@ -91,7 +97,7 @@ def plan_edits(
         edits.entries.append(entry)
         if path in created:
             written.add(path)
-        if not is_within(path, settled) and _is_changed_twice(entry, state, folders, created, read):
+        if not is_within(path, kept) and _is_changed_twice(entry, state, folders, created, read):
             edits.conflicts.append(path)
     return edits
 
@@ -111,6 +117,9 @@ def _is_changed_twice(
             return entry.name in created
         # A folder that becomes a file has no place for what tasks have put into it.
         return not entry.is_folder and any(is_within(path, [entry.name]) for path in created)
+    return _digest(entry, read) not in {state.files.get(entry.name), state.changed[entry.name]}
+
+
+def _digest(entry: Entry, read: Read) -> str:
     content = read(entry) if entry.size else entry.link.encode(errors="surrogateescape")
-    digest = digest_content([content], is_link=bool(entry.link))
-    return digest not in {state.files.get(entry.name), state.changed[entry.name]}
+    return digest_content([content], is_link=bool(entry.link))

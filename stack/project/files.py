@@ -197,12 +197,9 @@ class FilePlanner:
         entries = [self._hide_private(source, entry) for entry in entries]
         self._keep_absent_keys(source)
         known = state if state and state.is_known else None
-        kept = [path for path, choice in source.settled.items() if choice == KEEP]
-        edits = editing.plan_edits(entries, ignored, known, kept, read)
+        edits = editing.plan_edits(entries, ignored, known, source.settled, read)
         self._check_conflicts(source, edits.conflicts)
-        if edits.left_out:
-            reason = "they count as this machine's data, since tasks write there too"
-            self._packing.warn(source, f"left out: {_list_paths(edits.left_out)}; {reason}")
+        self._warn_of_left_out(source, edits.left_out)
         for entry in edits.entries:
             if entry.role == ONCE and entry.size and entry.name.endswith(("-wal", "-journal")):
                 raise InvalidError(
@@ -215,6 +212,18 @@ class FilePlanner:
         note += f", merged into volume {state.volume}, which has what tasks wrote" if state else ""
         subpath = FILE if entries and not entries[0].is_folder else FOLDER
         return WireMount(source.name, FILES, name, subpath, parts=parts, note=note)
+
+    def _warn_of_left_out(self, source: Source, paths: list[str]) -> None:
+        if databases := list(filter(editing.is_database_part, paths)):
+            reason = "a database goes up only with the first copy"
+            self._packing.warn(source, f"left out: {_list_paths(databases)}; {reason}")
+        if others := [path for path in paths if not editing.is_database_part(path)]:
+            choice = format_override(join_path(source.name, others[0]), KEEP)
+            self._packing.warn(
+                source,
+                f"left out: {_list_paths(others)}; tasks write there too, so such files count as "
+                f"this machine's data: to send one, set {choice}",
+            )
 
     def _check_conflicts(self, source: Source, paths: list[str]) -> None:
         if unsettled := [path for path in paths if not is_within(path, source.settled)]:

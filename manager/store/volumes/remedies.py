@@ -24,9 +24,13 @@ def find_backup(
     view: View, node_id: NodeID, row: LocalVolume | ReplicatedVolume
 ) -> BackupEntry | None:
     """Return the last whole backup of this very volume; an inconsistent one only if all are."""
+    sets = view.table(BackupSet)
+    # A server that was removed and has joined again has its volumes under another ID.
+    places = {node_id, *(key for key in sets.keys("node_id") if key not in view.nodes)}
     entries = [
         entry
-        for found in view.table(BackupSet).find("volume", (node_id, row.name))
+        for place in sorted(places, key=str)
+        for found in sets.find("volume", (place, row.name))
         if (found.volume_created_at, found.collection) == (row.volume_created_at, row.collection)
         for entry in found.entries
         if not entry.damage

@@ -71,9 +71,11 @@ def test_the_laptops_data_stays_there(ignored, left_out):
     first, second, own = (digest_content([text]) for text in (b"1", b"2", b"x"))
     delivered, changed = {"lib/a": first, "same": own}, {"lib/a": second, "same": second}
     state = CopyState("v", True, delivered, ["", "lib", "wal"], changed, ["wal/1"])
-    edits = plan_edits(folders + files, ignored, state, (), lambda _: b"x")
+    edits = plan_edits(folders + files, ignored, state, {}, lambda _: b"x")
     assert (edits.left_out, edits.conflicts) == (left_out, ["lib/a"])
-    assert not plan_edits(folders + files, ignored, state, ["lib"], lambda _: b"x").conflicts
+    assert not plan_edits(
+        folders + files, ignored, state, {"lib": "keep"}, lambda _: b"x"
+    ).conflicts
 
 
 def test_a_clone_without_the_keys_keeps_them(tmp_path):
@@ -89,7 +91,17 @@ def test_a_folder_conflicts_only_if_the_project_changes_it():
     """An entrypoint may replace one with a link."""
     state = CopyState("v", True, {}, ["", "link", "up"], {}, ["link", "up/own"])
     entries = [Entry("", 0o40755), Entry("link", 0o40755), Entry("up", 0o100644)]
-    assert plan_edits(entries, set(), state, (), bytes).conflicts == ["up"]
+    assert plan_edits(entries, set(), state, {}, bytes).conflicts == ["up"]
+
+
+def test_renamed_files_and_new_folders_arrive_beside_data():
+    """Outside git too. Any other file arrives on request."""
+    state = CopyState("v", True, {"old": digest_content([b"new"])}, [""], {}, ["debug.log"])
+    entries = [Entry("", 0o40755), Entry("css", 0o40755)]
+    entries += (Entry(name, 0o100644, 1) for name in ("css/a", "new", "other"))
+    for settled, left_out in (({}, ["other"]), ({"other": "keep"}, [])):
+        edits = plan_edits(entries, None, state, settled, lambda entry: entry.name.encode())
+        assert edits.left_out == left_out
 
 
 def test_a_name_that_is_not_utf8_is_refused(tmp_path):

@@ -369,6 +369,9 @@ class Keep(Member):
         self._host = manager
         self.do_answer("restore")
         self._journal.check()
+        # A long wait for a volume pauses the update, and tasks keep the former constraints.
+        if '"paused"' in self._run(f"service inspect keep_{self._service}").output:
+            self._run(f"service update -d --resume keep_{self._service}")
         if len(self.cluster.list_running("keep_")) != 1:
             yield "the database does not run"
 
