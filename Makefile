@@ -211,7 +211,7 @@ floods: setup
 	SWARM_DNS_MESSAGES=$(or $(COUNT),1000000) $(PY) -m pytest tests/netns/resolver/test_floods.py
 
 ##@ Compatibility with other programs and versions (most need micromamba)
-.PHONY: migration upgrade peers same-as-docker registry-peers backup-peers git-peers proxy-peers traefik pythons package-ci engine rust-coreutils
+.PHONY: migration upgrade peers same-as-docker same-as-compose registry-peers backup-peers git-peers proxy-peers traefik pythons package-ci engine rust-coreutils
 
 ## Upgrade a running cluster, and move one in from Docker Swarm (SKIP)
 # SKIP=latest leaves out the tests of `upgrade`.
@@ -230,6 +230,10 @@ peers: setup
 ## Part of `peers`: the same containers, networks, API objects and builds on Docker
 same-as-docker: setup
 	$(PY) -m pytest -rs tests/long/peers/test_same_as_docker.py tests/long/peers/test_same_json.py tests/long/peers/test_same_build.py
+
+## Part of `peers`: the same projects under Docker Compose, fresh and after use (K)
+same-as-compose: setup
+	$(PY) -m pytest -rs tests/long/peers/test_same_project.py tests/long/peers/test_used_project.py -k '$(K)'
 
 ## Part of `peers`: cosign, oras, SeaweedFS, another registry, syft and osv-scanner
 registry-peers: setup

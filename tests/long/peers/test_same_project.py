@@ -54,24 +54,25 @@ class Docker:
         self._engine, self.root = engine, engine.host.state / "projects"
         shutil.copy(BIN / "docker-compose", engine.host.state)
 
-    def _compose(self, name, *words):
+    def compose(self, name, *words):
+        """Run a command of Compose in a project's folder."""
         # Debian's buildx is older than this Compose accepts.
         command = ["env", "-C", f"{INSIDE}/projects/{name}", "DOCKER_BUILDKIT=0"]
         return self._engine.host.exec(*command, f"{INSIDE}/docker-compose", *words, timeout=300)
 
     def deploy(self, name):
         """Bring a project up."""
-        self._compose(name, "up", "-d")
+        self.compose(name, "up", "-d")
 
     def execute(self, name, script):
         """Return the output of a script in the service `app`."""
-        container = self._compose(name, "ps", "-q", "app").stdout.strip()
+        container = self.compose(name, "ps", "-q", "app").stdout.strip()
         address = f"unix://{self._engine.socket}"
         return run("docker", "-H", address, "exec", container, "sh", "-c", script)
 
     def remove(self, name):
         """Take a project down."""
-        self._compose(name, "down")
+        self.compose(name, "down")
 
 
 class Swarm:

@@ -34,7 +34,7 @@ SCRIPT = Suite("soak", ("app",), "MINUTES=1", uses_pytest=False)
 OTHER = Suite("other", ("lib",), uses_pytest=False)
 LEFT_OUT = {
     "in CI": {"unit", "integration"},
-    "part of peers or machines": {"registry-peers", "same-as-docker", "traefik"},
+    "part of peers or machines": {"registry-peers", "same-as-compose", "same-as-docker", "traefik"},
     "no test of the product": {
         "gen",
         "mutants",
