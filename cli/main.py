@@ -49,6 +49,10 @@ if TYPE_CHECKING:
     import cli.commands.network
     import cli.commands.nodes.node
     import cli.commands.nodes.stats
+    import cli.commands.project.down
+    import cli.commands.project.lifecycle
+    import cli.commands.project.logs
+    import cli.commands.project.ps
     import cli.commands.services.create
     import cli.commands.services.explain
     import cli.commands.services.history
@@ -118,6 +122,20 @@ _BASIC_TABLES: dict[str, dict[str, Entry]] = {
             cli.commands.backups.backup.REJOIN, "Reconnect this node to restored or new managers"
         ),
         "up": declare_command(cli.commands.stacks.stack.UP, "Build and deploy a Compose project"),
+        "ps": declare_command(cli.commands.project.ps.PS, "Show the state of a project's services"),
+        "logs": declare_command(
+            cli.commands.project.logs.LOGS, "Show the logs of a project's services"
+        ),
+        "restart": declare_command(
+            cli.commands.project.lifecycle.RESTART, "Restart a project's services"
+        ),
+        "stop": declare_command(cli.commands.project.lifecycle.STOP, "Stop a project's services"),
+        "start": declare_command(
+            cli.commands.project.lifecycle.START, "Start a project's stopped services"
+        ),
+        "down": declare_command(
+            cli.commands.project.down.DOWN, "Remove a project's stack, and keep its data"
+        ),
         "build": _BUILD,
         "builder": Entry("", "builder", "Manage the build cache"),
         "node": Entry("", "node", "Manage Swarm nodes"),

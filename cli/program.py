@@ -308,8 +308,11 @@ class LazyGroup(click.Group):
 
     def _near(self, word: str) -> str:
         """Return which command may be meant: one of this group, or of the same name elsewhere."""
-        near = did_you_mean(word, self.list_commands(click.Context(self)))
-        if near or self._table is not self._tables["swarm"]:
+        from cli.groups.sections import DESTRUCTIVE  # noqa: PLC0415 -- only for this message
+
+        names = self.list_commands(click.Context(self))
+        near = did_you_mean(word, [name for name in names if name not in DESTRUCTIVE])
+        if near or word in DESTRUCTIVE or self._table is not self._tables["swarm"]:
             return near
         paths = [f"swarm {name} {word}" for name, table in self._tables.items() if word in table]
         return f"; did you mean {' or '.join(paths)}?" if paths else ""
@@ -327,9 +330,11 @@ class LazyGroup(click.Group):
         """Return the help, which lists the commands without importing them."""
         names = self.list_commands(ctx)
         width = max(map(len, names)) + 2
-        lines = [f"  {name.ljust(width)}{self.summary_of(name)}" for name in names]
-        options = ""
+        sections, options = {"Commands": names}, ""
         if ctx.parent is None:
+            from cli.groups.sections import SECTIONS  # noqa: PLC0415 -- only for help
+
+            sections = {title: words.split() for title, words in SECTIONS.items()}
             options = (
                 "\n\nGlobal Options:\n"
                 "  -c, --context string   Name of the context to use (overrides SWARM_HOST,\n"
@@ -337,8 +342,12 @@ class LazyGroup(click.Group):
                 "  -H, --host string      Daemon socket to connect to (SWARM_HOST, DOCKER_HOST)\n"
                 "  -v, --version          Print the version and quit"
             )
+        lines = []
+        for title, members in sections.items():
+            lines += ["", f"{title}:"]
+            lines += [f"  {name.ljust(width)}{self.summary_of(name)}" for name in members]
         return (
-            f"Usage:  {ctx.command_path} COMMAND\n\n{self.help}\n\nCommands:\n"
+            f"Usage:  {ctx.command_path} COMMAND\n\n{self.help}\n"
             + "\n".join(lines)
             + options
             + f"\n\nRun '{ctx.command_path} COMMAND --help' for more information on a command."

@@ -88,6 +88,7 @@ _FLAGS = {
     "key": FILES,
     "network": NETWORKS,
     "output": FILES,
+    "project-name": STACKS,
     "secret": SECRETS,
 }
 _CHOICE = re.compile(r"""["']([a-z][a-z-]*)["']""")

@@ -21,7 +21,7 @@ from engine.reach.inventory import refresh_names
 from engine.requests import body_decoder, json_response
 from engine.trash import choice
 from engine.trash.choice import Found
-from engine.trash.nodes import find_entries, send_order
+from engine.trash.nodes import find_entries, find_kept_seconds, send_order
 from gotext.timestamps import rfc3339
 from manager.store import View
 from manager.store.replicated import find_volume, is_up
@@ -101,11 +101,15 @@ def _describe(copies: Sequence[Found]) -> WireTrashedVolume:
 
 async def list_trash(request: web.Request) -> web.StreamResponse:
     """List the removed volumes that the caller may see."""
-    found, silent = await _find(request, None, request.query.get(NODE_PARAMETER, ""))
+    node = request.query.get(NODE_PARAMETER, "")
+    found, silent = await _find(request, None, node)
     groups = choice.group_copies(visibility_of(request).rows(found, _describe_resource))
-    return json_response(
-        WireTrash(volumes=tuple(map(_describe, groups)), unreachable_nodes=tuple(silent))
+    trash = WireTrash(
+        volumes=tuple(map(_describe, groups)),
+        unreachable_nodes=tuple(silent),
+        kept_seconds=await find_kept_seconds(request, node),
     )
+    return json_response(trash)
 
 
 async def restore(request: web.Request) -> web.StreamResponse:

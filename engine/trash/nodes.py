@@ -33,6 +33,7 @@ from proto.objects import Node, TrashedVolume
 from proto.text import printable
 from proto.volumes.trash import TrashEntry
 from worker.inventory.messages import ListTrash, TrashList, TrashOrder
+from worker.volume.orders import read_orders
 
 _DECODER = msgspec.json.Decoder(TrashList)
 _TEXT_CHARACTERS_MAX = 1000
@@ -90,6 +91,14 @@ async def find_entries(
                     Found(node.id, name, replace(entry, collection=heir), node.id in answers)
                 )
     return found, sorted(node.name for node in nodes if node.id in silent and node.id in shown)
+
+
+async def find_kept_seconds(request: web.Request, node_reference: str) -> float:
+    """Return for how long a node, or every node, would keep a removed volume."""
+    if (view := state_of(request)) is None:
+        return read_orders(volume_backend_of(request).volumes).trash_seconds
+    nodes = await _list_nodes(request, view, node_reference)
+    return get_trash_seconds(view) if all(map(has_trash, nodes)) else 0.0
 
 
 async def _list_nodes(request: web.Request, view: View, reference: str) -> list[Node]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from typing import Annotated, Final, Literal
 
 import msgspec
@@ -88,6 +89,14 @@ class WireStoredProject(msgspec.Struct, frozen=True, rename="pascal"):
     read_only_mounts: list[str] = []
     copies: dict[str, CopyState] = {}
     feature_level: int = 0
+
+
+def is_same_project(stored: str, wanted: str, has_same_files: Callable[[], bool]) -> bool:
+    """Tell whether the origin of a stack and that of some files are those of one project."""
+    if wanted in {"", stored}:
+        return True
+    # A folder may have been moved or copied. Two repositories may come from one template.
+    return any(origin[:1] in {"", "/"} for origin in (stored, wanted)) and has_same_files()
 
 
 def name_repository(url: str, directory: str = "") -> str:

@@ -31,10 +31,14 @@ class WireTrashedVolume(_Wire, frozen=True, kw_only=True):
 
 
 class WireTrash(_Wire, frozen=True, kw_only=True):
-    """The trash, newest first. For `UnreachableNodes` it has the named volumes last reported."""
+    """The trash, newest first. For `UnreachableNodes` it has the named volumes last reported.
+
+    `KeptSeconds` is how long a removed volume stays; 0 if the trash is off or a node has none.
+    """
 
     volumes: tuple[WireTrashedVolume, ...]
     unreachable_nodes: tuple[str, ...] = ()
+    kept_seconds: float = 0.0
 
 
 class TrashRestore(_Wire, frozen=True, kw_only=True):

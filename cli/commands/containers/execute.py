@@ -9,14 +9,15 @@ import threading
 from functools import partial
 from typing import Any
 
-from cli.commands.containers.targets import container_of
+from cli.commands.project.locating import FILE, NAME
+from cli.commands.project.targets import find_container
 from cli.connection.transport import CHUNK_BYTES, DuplexStream, Engine, quoted
 from cli.errors import CommandError
 from cli.nodeflag import NODE, with_node
 from cli.output import terminal
 from cli.output.logstream import FrameReader
 from cli.parsing import values
-from cli.parsing.flags import Flag, Flags
+from cli.parsing.flags import Flag, Flags, unsigned
 from cli.program import Console, Spec
 from proto.errors import SwarmError
 
@@ -27,6 +28,10 @@ def _execute(console: Console, flags: Flags, arguments: list[str]) -> None:
         del command[0]
     if not command:
         raise CommandError(f"no command specified: swarm exec {reference} COMMAND")
+    if NODE.name in flags and flags.has_any(NAME.name, FILE.name, "index"):
+        raise CommandError("--node is for a container, not for a service of a project")
+    if flags.is_on("no-tty"):
+        flags = Flags({"interactive": True, **flags, "tty": False})
     is_detached = flags.is_on("detach")
     has_terminal, has_input = (False, False) if is_detached else _streams(console, flags)
     files = [variable for path in flags.many("env-file") for variable in values.read_env_file(path)]
@@ -44,7 +49,9 @@ def _execute(console: Console, flags: Flags, arguments: list[str]) -> None:
     }
     if has_terminal:
         asked["ConsoleSize"] = terminal.size()
-    container = quoted(reference) if NODE.name in flags else container_of(console, reference)
+    container = (
+        quoted(reference) if NODE.name in flags else find_container(console, flags, reference)
+    )
     path = f"/exec/{console.engine.post(f'/containers/{container}/exec', asked)['Id']}"
     start = {"Detach": is_detached, "Tty": has_terminal}
     if is_detached:
@@ -130,6 +137,9 @@ EXEC = with_node(
                 "Keep STDIN open (default: true with a TTY, or if STDIN is not a terminal)",
                 "i",
             ),
+            *(NAME, FILE),
+            Flag("index", "uint", "Slot of the service's task", "", unsigned),
+            Flag("no-tty", "", "Allocate no pseudo-TTY", "T"),
             Flag("privileged", "", "Give extended privileges to the command"),
             Flag("tty", "", "Allocate a pseudo-TTY (default: true when run from a terminal)", "t"),
             Flag("user", "string", 'Username or UID (format: "<name|uid>[:<group|gid>]")', "u"),

@@ -45,6 +45,10 @@ DEFAULT_FILES = (
 """Without --compose-file, the first of these is read. The first four are Docker Compose's."""
 
 
+class NoFilesError(CommandError):
+    """No compose file was named, and the current directory has none."""
+
+
 class LoadedStack(NamedTuple):
     """What the files amount to; `texts` has the compose files as they are written, by name.
 
@@ -153,7 +157,7 @@ def _paths(console: Console, flags: Flags) -> list[str]:
         paths = list(filter(None, variables.get("COMPOSE_FILE", "").split(os.pathsep)))
     paths = paths or find_default_files(lambda name: Path(name).exists())
     if not paths:
-        raise CommandError(
+        raise NoFilesError(
             "specify a Compose file (with --compose-file): the current directory has no "
             f"{DEFAULT_FILES[0]}"
         )
@@ -171,6 +175,19 @@ def working_directory() -> str:
         return str(Path.cwd())
     except FileNotFoundError:
         raise CommandError("the current directory was removed") from None
+
+
+def _find_directory(path: str) -> str:
+    first = Path(path)
+    return str((first if first.is_absolute() else Path(working_directory(), first)).parent)
+
+
+def name_project(console: Console, flags: Flags) -> tuple[str, str]:
+    """Return the stack that `swarm up` would deploy, and the project's folder."""
+    paths = _paths(console, flags)
+    directory, files = _find_directory(paths[0]), [(path, given_text(path)) for path in paths]
+    variables = _variables(console, flags, directory, Inputs(), {})
+    return find_project_name(files, variables, os.path.normpath(directory)), directory
 
 
 def load_stack(
@@ -192,8 +209,7 @@ def load_stack(
     paths = _paths(console, flags)
     for path in paths:
         noted.add_file(path)
-    first = Path(paths[0])
-    directory = str((first if first.is_absolute() else Path(working_directory(), first)).parent)
+    directory = _find_directory(paths[0])
     files = [(path, given_text(path)) for path in paths]
 
     @cache

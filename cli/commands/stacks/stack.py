@@ -47,6 +47,13 @@ def _parse_pull(text: str) -> bool:
 def _up(console: Console, flags: Flags, arguments: list[str]) -> None:
     files = [*flags.many("compose-file"), *flags.many("file")]
     chosen = {"compose": True, "compose-file": files, "detach": flags.is_on("detach")}
+    if "project-name" not in flags:
+        chosen["arguments"] = arguments  # One may be meant as a service.
+    else:
+        # Compose would take the argument for a service.
+        if arguments and not (flags.get("pull") is True and arguments[0] in _PULLS):
+            raise CommandError("swarm up deploys all services: with -p it takes no argument")
+        arguments = [*arguments, flags["project-name"]]
     _deploy(console, Flags({**flags, **chosen}), arguments)
 
 
@@ -165,12 +172,23 @@ def _remove_objects(console: Console, found: Mapping[str, list[Any]]) -> None:
         raise CommandError("\n".join(error.message for error in errors))
 
 
+def is_followed(console: Console, stack: str) -> bool:
+    """Tell whether a stack follows git, as far as the user may know."""
+    try:
+        console.engine.get(f"/stacks/v1/{quoted(stack)}/follow")
+    except DaemonError as error:
+        if error.status not in _NOT_FOLLOWED:
+            raise
+        return False
+    return True
+
+
 def _unfollow(console: Console, stack: str) -> bool:
     """Stop following git, if a stack does. Without the right to, its last service ends that."""
-    path = f"/stacks/v1/{quoted(stack)}/follow"
+    if not is_followed(console, stack):
+        return False
     try:
-        console.engine.get(path)
-        console.engine.delete(path)
+        console.engine.delete(f"/stacks/v1/{quoted(stack)}/follow")
     except DaemonError as error:
         if error.status not in _NOT_FOLLOWED:
             raise
@@ -233,6 +251,7 @@ UP = with_collection(
                 *DEPLOYING[1:],
                 Flag("detach", "", "Exit immediately instead of waiting", "d"),
                 Flag("file", "strings", "Same as --compose-file", "f", many=True),
+                Flag("project-name", "string", "Name of the stack, in place of the argument", "p"),
             ),
             "[OPTIONS] [STACK]",
             most=1,

@@ -3,22 +3,21 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from functools import cache, partial
-from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
 from cli.commands import common
+from cli.commands.stacks.addresses import describe_ports, find_address
 from cli.commands.stacks.files import LoadedStack
 from cli.commands.stacks.objects import stack_filter
 from cli.commands.stacks.plan import fetch_project
 from cli.commands.stacks.preflight import check_before_build
 from cli.commands.stacks.project import describe_mounts
-from cli.errors import CommandError, DaemonError
+from cli.errors import CommandError
 from cli.formats.stack import plan_lines
 from cli.parsing.flags import Flags
 from cli.program import Console
-from proto.services.portaddresses import read_addresses
 from proto.text import printable
 from stack.conversion import Conversion
 from stack.report import LoadError
@@ -44,6 +43,8 @@ def review_project(
     assert loaded.project is not None
     confirmed = loaded._replace(project=loaded.project | {"Confirmed": True})
     stored = fetch_project(console, stack)
+    if not stored["Meaning"] and stack in flags.many("arguments"):
+        _confirm_name(console, flags, stack, loaded)
     is_foreign = stored["Meaning"] and loaded.project["Origin"] not in {"", stored["Origin"]}
     plan: Any = {}
     if is_foreign or builds or loaded.problems or any(conversion.faults()):
@@ -72,37 +73,29 @@ def review_project(
     return confirmed
 
 
+def _confirm_name(console: Console, flags: Flags, stack: str, loaded: LoadedStack) -> None:
+    """Tell a user who has named a service, as in Compose, that this names a new stack."""
+    if stack not in loaded.manifest["services"]:
+        return
+    console.warn(
+        f"warning: this deploys the whole project as a new stack {stack}, not the service {stack}: "
+        f"leave the name out, or write -p {stack}"
+    )
+    asks = console.is_terminal and sys.stdin is not None and sys.stdin.isatty()
+    if asks and not (flags.is_on("yes") or flags.is_on("dry-run")):
+        console.write("Go on? [y/N] ")
+        console.flush()
+        if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
+            raise CommandError("nothing was deployed")
+
+
 def report_services(console: Console, stack: str, deployed: Mapping[str, str]) -> None:
     """Print the published ports, and name the services that the files no longer have."""
     services = console.engine.get("/services", stack_filter(stack))
+    node = cache(partial(find_address, console))
     for service in sorted(services, key=lambda service: service["Spec"]["Name"]):
         name = service["Spec"]["Name"]
         if name not in deployed:
             console.warn(f"warning: service {name} is not in the files: --prune removes it")
-        elif ports := list(_describe_ports(console, service)):
+        elif ports := list(describe_ports(service, node)):
             console.line(f"Service {name} is available at {', '.join(ports)}")
-
-
-def _describe_ports(console: Console, service: Mapping[str, Any]) -> Iterator[str]:
-    ports = [port for port in service["Endpoint"].get("Ports") or () if port.get("PublishedPort")]
-    if not ports:
-        return
-    address_of, node = (
-        read_addresses(service["Spec"]["Labels"]),
-        cache(partial(_find_address, console)),
-    )
-    for port in ports:
-        address = address_of(port["Protocol"], port["PublishedPort"]) or node()
-        host = f"[{address}]" if ":" in address else address
-        number = f"{port['PublishedPort']}/{port['Protocol']}".removesuffix("/tcp")
-        is_local = port.get("PublishMode") == "host"
-        yield f"port {number} of its node" if is_local else f"{host}:{number}"
-
-
-def _find_address(console: Console) -> str:
-    try:
-        return str(console.engine.get("/info")["Swarm"].get("NodeAddr") or "*")
-    except DaemonError as error:
-        if error.status != HTTPStatus.FORBIDDEN:
-            raise
-        return "*"

@@ -24,6 +24,7 @@ from proto.deployments.projects import (
     VOLUME,
     WireMount,
     WireStoredProject,
+    is_same_project,
 )
 from proto.levels import COMPOSE_LEVEL, PROJECTS_LEVEL
 from proto.objects import (
@@ -159,12 +160,12 @@ def _find_question(view: View, stored: StackProject | None, deployment: Deployme
         return ""
     if stored is None:
         return f"stack {stack} has the meaning of docker stack, and would get Compose's"
-    if wanted.origin in {"", stored.origin}:
-        return ""
-    # A folder may have been moved or copied. Two repositories may come from one template.
-    is_folder = any(origin[:1] in {"", "/"} for origin in (stored.origin, wanted.origin))
-    texts = decode_state(revisions_of(view, stack)[0].data).compose_files.values()
-    if is_folder and sorted(texts) == sorted(deployment.compose_files.values()):
+
+    def has_same_files() -> bool:
+        texts = decode_state(revisions_of(view, stack)[0].data).compose_files.values()
+        return sorted(texts) == sorted(deployment.compose_files.values())
+
+    if is_same_project(stored.origin, wanted.origin, has_same_files):
         return ""
     return f"stack {stack} belongs to another project ({stored.origin or 'a pasted file'})"
 

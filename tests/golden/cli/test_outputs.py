@@ -143,6 +143,8 @@ SCRIPTS: dict[str, list[str]] = {
         "service update --back web2",
     ],
     "usage": [
+        "--help",
+        "down --help",
         "service",
         "service foo",
         "foo",

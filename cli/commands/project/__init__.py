@@ -1,0 +1,1 @@
+"""Compose's verbs, which act on the stack of a project."""

@@ -1,0 +1,179 @@
+"""The command `swarm down`."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Collection, Iterator, Sequence
+from http import HTTPStatus
+
+from cli.commands import common
+from cli.commands.project.locating import LOCATING, Project, open_project
+from cli.commands.stacks.objects import stack_filter
+from cli.commands.stacks.stack import REMOVE, is_followed
+from cli.commands.volumetrash import print_removal
+from cli.connection.choice import chosen_context
+from cli.connection.endpoint import DEFAULT_CONTEXT
+from cli.connection.transport import filters, quoted
+from cli.errors import CommandError, DaemonError, DeclinedError, joined
+from cli.parsing.flags import Flag, Flags
+from cli.plans.projects import IN_USE, SHARED, StackVolume, choose_volumes, convert_volume
+from cli.program import Console, Spec
+from proto.errors import SwarmError
+from proto.volumes.trashwire import TRASH_PATH
+
+RELEASE_SECONDS_MAX = 30.0
+"""How long a node may take to remove the containers of tasks that have ended."""
+_TASK_LABEL = "com.docker.swarm.task.id"
+
+
+def _down(console: Console, flags: Flags, _arguments: list[str]) -> None:
+    project = open_project(console, flags)
+    stack, cluster = project.stack, _name_cluster(console)
+    volumes = _plan_volumes(console, project) if flags.is_on("volumes") else []
+    parts = list(_describe_objects(console, project))
+    trashed = [volume for volume in volumes if not volume.kept_because]
+    if parts or trashed:
+        console.line(f"This removes stack {stack} from {cluster}:")
+        console.write("".join(f"  {part}\n" for part in parts))
+        if trashed:
+            names = ", ".join(sorted({volume.name for volume in trashed}))
+            console.line(f"  volumes, into the trash: {names}")
+    else:
+        console.line(f"Stack {stack} has nothing to remove on {cluster}.")
+    if not flags.is_on("volumes"):
+        console.line("Its volumes are kept.")
+    for name, reason in sorted({(v.name, v.kept_because) for v in volumes if v.kept_because}):
+        console.line(f"Volume {name} is kept: {reason}")
+    if (parts or trashed) and not flags.is_on("yes"):
+        console.write("Go on? [y/N] ")
+        console.flush()
+        if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
+            console.line("")
+            raise DeclinedError(f"stack {stack} was not changed: confirm with --yes")
+    if parts:
+        REMOVE.run(console, Flags(wait=True), [stack])
+    if flags.is_on("volumes"):
+        _remove_volumes(console, project, volumes)
+
+
+def _name_cluster(console: Console) -> str:
+    context = chosen_context(console.host, console.context, console.warn)
+    name = "" if context == DEFAULT_CONTEXT else f" {context}"
+    return f"the cluster{name} at {console.engine.endpoint.host}"
+
+
+def _describe_objects(console: Console, project: Project) -> Iterator[str]:
+    if project.services:
+        yield f"services, with their logs and revisions: {', '.join(project.services)}"
+    for kind in ("networks", "secrets", "configs"):
+        if found := console.engine.get(f"/{kind}", stack_filter(project.stack)):
+            yield f"{kind}: {len(found)}"
+    if is_followed(console, project.stack):
+        yield "the deployments from its git repository"
+
+
+def _list_volumes(console: Console) -> tuple[list[StackVolume], set[str]]:
+    """Return the volumes of all nodes, and the IDs of the nodes that have not answered."""
+    found = console.engine.get("/volumes", {"node": "*"})["Volumes"] or ()
+    silent = set(filter(None, console.engine.unreachable_nodes.split(",")))
+    return list(dict.fromkeys(map(convert_volume, found))), silent
+
+
+def _plan_volumes(console: Console, project: Project) -> list[StackVolume]:
+    """Return the stack's volumes.
+
+    Raises:
+        CommandError: one of them cannot go into the trash now.
+    """
+    listed, silent = _list_volumes(console)
+    external = project.folder.list_external_volumes(console) if project.folder else set()
+    volumes = choose_volumes(project.stack, listed, console.engine.get("/services"), external)
+    for volume in volumes:
+        if volume.node_id in silent:
+            node = common.node_names(console).get(volume.node_id, volume.node_id)
+            raise CommandError(
+                f"nothing was removed: volume {volume.name} is on node {node}, which does not "
+                "respond; bring it back or remove it, or leave out --volumes"
+            )
+    _require_trash(console, [volume for volume in volumes if not volume.kept_because])
+    return volumes
+
+
+def _require_trash(console: Console, volumes: Collection[StackVolume]) -> None:
+    for node_id, name in {volume.node_id: volume.name for volume in volumes}.items():
+        try:
+            trash = console.engine.get(TRASH_PATH, {"node": node_id or None})
+        except DaemonError as error:
+            if not error.is_not_found:
+                raise
+            trash = {}
+        if not trash.get("KeptSeconds"):
+            raise CommandError(
+                f"nothing was removed: volume {name} would be deleted for good, since the trash "
+                "is off or its node needs an upgrade; run swarm down, and then swarm volume rm"
+            )
+
+
+def _remove_volumes(console: Console, project: Project, planned: Sequence[StackVolume]) -> None:
+    """Remove the volumes that the user has agreed to, and those that tasks have made since."""
+    listed, silent = _list_volumes(console)
+    kept = {volume.name for volume in planned if volume.kept_because}
+    agreed = {(volume.node_id, volume.name) for volume in planned if not volume.kept_because}
+    errors: list[SwarmError] = []
+    for volume in listed:
+        is_new = volume.stack == project.stack and volume.name in _list_sources(project)
+        if volume.name in kept or not (is_new or (volume.node_id, volume.name) in agreed):
+            continue
+        try:
+            if volume.is_remote or volume.state == IN_USE or not _remove_volume(console, volume):
+                console.line(f"Volume {volume.name} is kept: {SHARED}")
+        except DaemonError as error:
+            errors.append(CommandError(f"volume {volume.name} was not removed: {error.reason}"))
+    if errors:
+        raise joined(errors)
+    if silent:
+        console.warn("warning: some nodes did not respond, but none is known to have a volume")
+
+
+def _list_sources(project: Project) -> set[str]:
+    return {
+        mount.get("Source", "")
+        for service in project.services.values()
+        for mount in service["Spec"]["TaskTemplate"]["ContainerSpec"].get("Mounts") or ()
+        if (mount.get("VolumeOptions") or {}).get("Labels")
+    }
+
+
+def _remove_volume(console: Console, volume: StackVolume) -> bool:
+    """Put a volume into the trash, unless a standalone container has it."""
+    place = {"node": volume.node_id or None}
+    deadline = console.monotonic + RELEASE_SECONDS_MAX
+    while True:
+        try:
+            query = {**place, "report": "1", "force": "true"}
+            removal = console.engine.delete(f"/volumes/{quoted(volume.name)}", query)
+        except DaemonError as error:
+            if error.status != HTTPStatus.CONFLICT or console.monotonic > deadline:
+                raise
+        else:
+            console.line(f"Removing volume {volume.name}")
+            print_removal(console, volume.name, removal)
+            return True
+        query = {**place, "all": "1", "filters": filters({"volume": [volume.name]})}
+        users = console.engine.get("/containers/json", query)
+        if any(_TASK_LABEL not in (user["Labels"] or ()) for user in users):
+            return False
+        time.sleep(common.POLL_SECONDS)
+
+
+DOWN = Spec(
+    _down,
+    (
+        *LOCATING,
+        Flag("remove-orphans", "", "Also remove services that are not in the files (always done)"),
+        Flag("volumes", "", "Also put its volumes into the trash, except external and shared", "v"),
+        Flag("yes", "", "Do not ask for a confirmation", "y"),
+    ),
+    "[OPTIONS]",
+)

@@ -1,0 +1,76 @@
+"""The commands `swarm restart`, `swarm stop` and `swarm start`."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Any
+
+from cli.commands import common
+from cli.commands.project.locating import LOCATING, Project, open_project
+from cli.commands.services import moving
+from cli.commands.stacks.wait import await_stack
+from cli.consent import with_consent
+from cli.output.failures import update_began
+from cli.parsing.flags import Flags
+from cli.plans.projects import is_completed, is_job, is_stopped, order_services
+from cli.program import Console, Run, Spec
+
+_NEW_CONTAINERS = "note: services start again in new containers, and keep only their mounted data"
+
+
+def _stop(console: Console, flags: Flags, arguments: list[str]) -> None:
+    project, wanted = open_project(console, flags), []
+    for name, service in project.select(arguments).items():
+        if is_job(service) and not arguments:
+            if not is_completed(service) or "NextExecution" in service.get("JobStatus", ()):
+                console.warn(f"warning: {name} is a job, which cannot be stopped")
+        elif is_job(service) or not is_completed(service):  # `start` would run it again.
+            wanted.append(service)
+    if wanted:
+        console.warn(_NEW_CONTAINERS)
+    for services in reversed(order_services(project.stack, wanted)):
+        moving.STOP.run(console, flags, [service["Spec"]["Name"] for service in services])
+
+
+def _start(console: Console, flags: Flags, arguments: list[str]) -> None:
+    project = open_project(console, flags)
+    wanted = [
+        service
+        for service in project.select(arguments).values()
+        if is_stopped(service) or (arguments and is_completed(service))
+    ]
+    if not wanted:
+        console.warn("No service needs to be started.")
+    _run_again(console, flags, project, wanted)
+
+
+def _restart(console: Console, flags: Flags, arguments: list[str]) -> None:
+    project = open_project(console, flags)
+    wanted = [
+        service
+        for service in project.select(arguments).values()
+        if arguments or not (is_job(service) or is_completed(service))
+    ]
+    console.warn(_NEW_CONTAINERS if wanted else "No service needs to be restarted.")
+    _run_again(console, flags, project, wanted)
+
+
+def _run_again(console: Console, flags: Flags, project: Project, wanted: Collection[Any]) -> None:
+    """Start the stopped services and restart the others, each after those that it depends on."""
+    from cli.commands.services.create import RESTART as RESTART_SERVICE  # noqa: PLC0415 -- slow
+
+    for services in order_services(project.stack, wanted):
+        for service in services:
+            spec = moving.START if is_stopped(service) else RESTART_SERVICE
+            spec.run(console, Flags(detach=True), [service["Spec"]["Name"]])
+    if wanted and not flags.is_on("detach"):
+        earlier = {service["Spec"]["Name"]: update_began(service) for service in wanted}
+        await_stack(console, project.stack, earlier, quiet=flags.is_on("quiet"))
+
+
+def _declare(run: Run) -> Spec:
+    flags = (*LOCATING, common.DETACH, common.QUIET_PROGRESS)
+    return with_consent(Spec(run, flags, "[OPTIONS] [SERVICE...]", most=None))
+
+
+RESTART, START, STOP = _declare(_restart), _declare(_start), _declare(_stop)

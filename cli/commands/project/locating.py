@@ -1,0 +1,94 @@
+"""Finds the stack that a project's command means, and its services by their short names."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from cli.commands.stacks.objects import checked_name, stack_filter
+from cli.errors import CommandError
+from cli.parsing.flags import Flag, Flags
+from cli.program import Console
+from proto.text import did_you_mean
+
+if TYPE_CHECKING:
+    from cli.commands.project.folder import ProjectFolder
+
+NAME = Flag("project-name", "string", "Name of the stack (default: this folder's project)", "p")
+FILE = Flag("file", "strings", "Path to a Compose file (default compose.yaml)", "f", many=True)
+ENV_FILE = Flag("env-file", "string", 'Environment file of the project, or "none" (default ".env")')
+LOCATING = (NAME, FILE, ENV_FILE)
+
+
+class Project(NamedTuple):
+    """A stack, the JSON of its services by their short names, and the folder that has named it."""
+
+    stack: str
+    services: dict[str, Any]
+    folder: ProjectFolder | None = None
+
+    def check(self, console: Console) -> None:
+        """Refuse a stack that only has the same name as the folder's project."""
+        if self.folder is not None and self.services:
+            self.folder.check_stack(console)
+
+    def select(self, names: Sequence[str]) -> dict[str, Any]:
+        """Return the services with some short or full names; without names, all.
+
+        Raises:
+            CommandError: the stack has no such service, or none at all.
+        """
+        if not self.services:
+            raise CommandError(f"stack {self.stack} has no services: deploy it with swarm up")
+        short = {service["Spec"]["Name"]: name for name, service in self.services.items()}
+        short |= {name: name for name in self.services}
+        for name in names:
+            if name not in short:
+                near = did_you_mean(name, self.services)
+                raise CommandError(f"no such service in stack {self.stack}: {name}{near}")
+        return {short[name]: self.services[short[name]] for name in names} or self.services
+
+
+def locate_project(console: Console, flags: Flags) -> Project | None:
+    """Return the project that the flags or the folder name, unchecked; None if they name none."""
+    folder = None
+    if NAME.name not in flags and (flags.has_any(FILE.name, ENV_FILE.name) or _may_have_files()):
+        from cli.commands.project.folder import find_folder  # noqa: PLC0415 -- slow to load
+
+        folder = find_folder(flags)
+    stack = (
+        folder.stack if folder else flags.get(NAME.name, os.getenv("COMPOSE_PROJECT_NAME") or None)
+    )
+    if stack is None:
+        return None
+    found = console.engine.get("/services", {**stack_filter(checked_name(stack)), "status": "true"})
+    services = {}
+    # A service that was given the stack's label may have the short name of another as its name.
+    for service in sorted(found, key=lambda row: row["Spec"]["Name"].startswith(f"{stack}_")):
+        name = service["Spec"]["Name"]
+        short = name.removeprefix(f"{stack}_")
+        services[name if short in services else short] = service
+    return Project(stack, dict(sorted(services.items())), folder)
+
+
+def open_project(console: Console, flags: Flags) -> Project:
+    """Return the project that the flags or the folder name.
+
+    Raises:
+        CommandError: they name none, or its stack belongs to another project.
+    """
+    if (project := locate_project(console, flags)) is None:
+        raise CommandError(
+            "the current directory has no compose.yaml: run this in a project's folder, or name "
+            "the stack with -p"
+        )
+    project.check(console)
+    return project
+
+
+def _may_have_files() -> bool:
+    """Tell whether loading the reader of compose files can be worth its time."""
+    patterns = ("*.yaml", "*.yml", ".env")
+    return "COMPOSE_FILE" in os.environ or any(any(Path().glob(text)) for text in patterns)

@@ -1,0 +1,132 @@
+"""Decides the order of a project's services, and which volumes are its own. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+from typing import Any, NamedTuple
+
+from proto.names import NAMESPACE_LABEL
+from proto.services import choices
+from proto.services.dependencies import dependencies_of
+
+IN_USE = "in use"
+SHARED = "it is shared"
+_EXTERNAL = "it is external"
+_REMOTE = "its data is outside the cluster's disks"
+_FOREIGN = "this stack has not created it"
+
+
+def is_job(service: Any) -> bool:
+    """Tell whether the JSON of a service is that of a job."""
+    modes = service["Spec"].get("Mode") or {}
+    return any(modes.get(mode) is not None for mode in ("ReplicatedJob", "GlobalJob"))
+
+
+def is_stopped(service: Any) -> bool:
+    """Tell whether a user has stopped a service, and not scaled it up since."""
+    replicated = (service["Spec"].get("Mode") or {}).get("Replicated") or {}
+    return choices.is_stopped(service["Spec"].get("Labels") or {}) and not replicated.get(
+        "Replicas"
+    )
+
+
+def is_completed(service: Any) -> bool:
+    """Tell whether a job or a one-off service has done its work."""
+    status = service["ServiceStatus"]
+    return bool(status.get("CompletedTasks")) and not status["RunningTasks"]
+
+
+def order_services(stack: str, services: Iterable[Any]) -> list[list[Any]]:
+    """Return services in rounds, each after those that it depends on. A cycle is one round."""
+    left, rounds = {service["Spec"]["Name"]: service for service in services}, []
+    while left:
+        free = [
+            name
+            for name, service in left.items()
+            if not any(
+                other in left or f"{stack}_{other}" in left
+                for other in dependencies_of(service["Spec"].get("Labels") or {})
+            )
+        ]
+        rounds.append([left.pop(name) for name in free or list(left)])
+    return rounds
+
+
+class StackVolume(NamedTuple):
+    """A volume, as `down --volumes` sees it.
+
+    Attributes:
+        node_id: "" for a replicated volume.
+        stack: the stack that has created it.
+        is_remote: whether it has a plugin or mount options, so that the trash would not keep it.
+        state: `IN_USE` if `users` mount it; otherwise they once did.
+        kept_because: "" if it is to be removed.
+    """
+
+    name: str
+    node_id: str = ""
+    stack: str = ""
+    is_remote: bool = False
+    state: str = ""
+    users: tuple[str, ...] = ()
+    kept_because: str = ""
+
+
+def convert_volume(volume: Any) -> StackVolume:
+    """Read a row of the list of all nodes' volumes."""
+    is_replicated, use = volume["Driver"] == "replicated", volume.get("Use") or {}
+    return StackVolume(
+        name=volume["Name"],
+        node_id="" if is_replicated else volume["NodeID"],
+        stack=(volume.get("Labels") or {}).get(NAMESPACE_LABEL, ""),
+        is_remote=not is_replicated
+        and (volume["Driver"] != "local" or bool(volume.get("Options"))),
+        state=use.get("State", ""),
+        users=tuple(use.get("Services") or ()),
+    )
+
+
+def choose_volumes(
+    stack: str, volumes: Iterable[StackVolume], services: Iterable[Any], external: Collection[str]
+) -> list[StackVolume]:
+    """Return the volumes that concern a stack, each with the reason to keep it if there is one.
+
+    Args:
+        stack: the stack's name.
+        volumes: those of all nodes.
+        services: the JSON of all services, also of other stacks.
+        external: the names that the project's files call external.
+    """
+    own, declared, borrowed, shared = set[str](), set[str](), set(external), set[str]()
+    for service in services:
+        is_own = (service["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL) == stack
+        if is_own:
+            own.add(service["Spec"]["Name"])
+        for name, is_declared in _list_mounts(service):
+            (shared if not is_own else declared if is_declared else borrowed).add(name)
+
+    def find_reason(volume: StackVolume) -> str:
+        if volume.name in borrowed:
+            return _EXTERNAL
+        if volume.name in shared or (volume.state == IN_USE and not own.issuperset(volume.users)):
+            return SHARED
+        is_taken = not volume.stack and volume.name in declared and own.intersection(volume.users)
+        if volume.stack != stack and not is_taken:
+            return _FOREIGN
+        return _REMOTE if volume.is_remote else ""
+
+    return [
+        volume._replace(kept_because=find_reason(volume))
+        for volume in volumes
+        if volume.stack == stack
+        or own.intersection(volume.users)
+        or (not volume.stack and volume.name.startswith(f"{stack}_"))
+    ]
+
+
+def _list_mounts(service: Any) -> Iterator[tuple[str, bool]]:
+    """Yield the name of each mounted volume, and whether a stack declares it."""
+    for mount in (service["Spec"]["TaskTemplate"].get("ContainerSpec") or {}).get("Mounts") or ():
+        if mount.get("Type") == "volume" and mount.get("Source"):
+            labels = (mount.get("VolumeOptions") or {}).get("Labels") or {}
+            yield mount["Source"], NAMESPACE_LABEL in labels

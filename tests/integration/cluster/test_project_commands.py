@@ -1,0 +1,236 @@
+"""Compose's verbs in a project's folder, on real nodes."""
+
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cluster.conftest import _eventually as until
+
+_PROGRAM = str(Path(sys.executable).with_name("swarm"))
+
+
+@pytest.fixture(scope="module")
+def cluster(make_cluster, rootfs):
+    """Two servers, with the image plain:1."""
+    cluster = make_cluster("verbs", 1, 1, is_formed=True)
+    for host in ("m1", "w1"):
+        cluster.docker(host, "import", str(rootfs), "plain:1")
+    return cluster
+
+
+class _Folder:
+    """A project's folder, in which an administrator or the owner of a certificate types."""
+
+    def __init__(self, cluster, path, services, certificate=None, **top):
+        self.cluster, self.path = cluster, path
+        self.variables = {"SWARM_HOST": f"unix://{cluster.host('m1').socket}"}
+        if certificate:
+            self.variables = {"SWARM_HOST": "tcp://m1:2377", "SWARM_CERT_PATH": str(certificate)}
+        common = {"image": "plain:1", "init": True, "command": _say("hello")}
+        common["deploy"] = {"update_config": {"monitor": "100ms"}}
+        listed = {name: common | keys for name, keys in services.items()}
+        path.mkdir(parents=True)
+        (path / "compose.yaml").write_text(json.dumps({"services": listed, **top}))
+
+    def begin(self, *words):
+        command = ["env", "-C", str(self.path), _PROGRAM, *words]
+        is_remote = "SWARM_CERT_PATH" in self.variables
+        return subprocess.Popen(
+            self.cluster.host("w1").enter(command) if is_remote else command,
+            env=os.environ | self.variables,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+
+    def __call__(self, *words, code=0, data=""):
+        with self.begin(*words) as process:
+            try:
+                output = process.communicate(data, timeout=120)[0]
+            finally:
+                process.kill()
+        assert process.returncode == code, output
+        return output
+
+    def up(self, *words):
+        return self("up", "-q", "--resolve-image=never", *words)
+
+    def sh(self, service, script):
+        return self("exec", "-T", service, "sh", "-c", script)
+
+    def ps(self, field="State"):
+        rows = (json.loads(x) for x in self("ps", "--format=json").splitlines() if x[0] == "{")
+        return {row["Service"]: row[field] for row in rows}
+
+
+def _say(word):
+    return ["sh", "-c", f"echo {word}; exec sleep 1000"]
+
+
+def test_ps_logs_exec_and_the_life_of_services(cluster, tmp_path):
+    """A completed migration runs again only when it is named."""
+    migrate = {"restart": "no", "command": "echo migrated"}
+    web = {"ports": ["8093:80"], "depends_on": {"db": {"condition": "service_started"}}}
+    web["depends_on"]["migrate"] = {"condition": "service_completed_successfully"}
+    services = {"web": web, "db": {"tty": True, "command": _say("ready")}, "migrate": migrate}
+    shop = _Folder(cluster, tmp_path / "shop", services)
+    shop.up()
+    running = {"db": "Running", "migrate": "Completed", "web": "Running"}
+    assert shop.ps() == running
+    assert shop.ps("Address")["web"] == f"{cluster.host('m1').address}:8093"
+    lines = ["db         | ready", "migrate-1  | migrated", "web-1      | hello"]
+    assert shop("logs").splitlines() == lines
+    assert shop("logs", "--no-log-prefix", "-t", "web").split()[1:] == ["hello"]
+    with shop.begin("logs", "-f") as follower:
+        try:
+            assert sorted(follower.stdout.readline().rstrip() for _ in lines) == lines
+        finally:
+            follower.kill()
+    assert "did you mean web?" in shop("logs", "web2", code=1)
+    assert shop("exec", "--index=1", "web", "sh", "-c", "cat; exit 3", data="in", code=3) == "in"
+
+    first = shop.sh("shop_web", "hostname")
+    stopped = [name for name in shop("stop").split() if name.startswith("shop_")]
+    assert stopped == ["shop_web", "shop_db"]
+    assert shop.ps() == running | {"db": "Stopped", "web": "Stopped"}
+    shop("start")
+    assert shop.ps() == running
+    assert "No service needs" in shop("start")
+    second = shop.sh("web", "hostname")
+    shop("restart")
+    assert len({first, second, shop.sh("web", "hostname")}) == 3
+    assert shop("logs", "migrate").count("migrated") == 1
+    shop("start", "migrate")
+    assert shop("logs", "migrate").count("migrated") == 2
+    shop("stop", "db")
+    shop.up()
+    assert shop.ps() == running
+
+    create = ("service", "create", "-q", "--name=web", "--no-resolve-image", "--hostname=namesake")
+    shop(*create, "--update-monitor=100ms", "--init", "plain:1", "sleep", "1000")
+    warning, name = shop.sh("web", "hostname").splitlines()
+    assert (name, "add -p shop" in warning) == ("namesake", True)
+    assert "namesake" not in shop("exec", "-p", "shop", "web", "hostname")
+    (shop.path / "compose.yaml").write_text("services: [")
+    assert shop.sh("web", "hostname") == "namesake\n"
+    shop("service", "rm", "web")
+    shop("down", "-p", "shop", "--yes")
+
+
+def test_ps_says_why_and_another_project_is_refused(cluster, tmp_path):
+    """A copy of the folder is the same project."""
+    services = {
+        "crash": {"command": ["sh", "-c", "exit 7"], "restart": "always"},
+        "stuck": {"deploy": {"placement": {"constraints": ["node.hostname==none"]}}},
+    }
+    site = _Folder(cluster, tmp_path / "a/site", services)
+    site.up("-d")
+    until(lambda: site.ps() == {"crash": "Failing", "stuck": "Waiting"})
+    until(lambda: "(7)" in site.ps("Reason")["crash"])
+    assert "no suitable node" in site.ps("Reason")["stuck"]
+    assert _Folder(cluster, tmp_path / "b/site", services).ps().keys() == services.keys()
+    other = _Folder(cluster, tmp_path / "c/site", {"crash": {}})
+    for words in ("ps", "logs", "stop", "start", "restart", "down -vy", "exec crash true"):
+        assert "belongs to another project" in other(*words.split(), code=1)
+    assert "takes no argument" in other("up", "-p", "second", "crash", code=1)
+    assert "not the service crash" in other(
+        "up", "--dry-run", "--resolve-image=never", "crash", code=2
+    )
+    other.up("-p", "second")
+    assert other("ps", "-p", "second", "--services") == "crash\n"
+    for name in ("site", "second"):
+        other("down", "-y", "-p", name)
+
+
+def test_down_keeps_data_and_with_volumes_starts_afresh(cluster, tmp_path):
+    """Named, anonymous and seeded volumes and working copies go; external and shared ones stay."""
+    mounts = ["named:/named", "/anonymous", "./data:/data", "./site:/site"]
+    web = {"volumes": [*mounts, "outer:/outer", "common:/common"]}
+    place = {"constraints": ["node.hostname==w1"]}
+    web["deploy"] = {"placement": place, "update_config": {"monitor": "100ms"}}
+    volumes = {"named": {}, "common": {}, "outer": {"external": True}}
+    blog = _Folder(cluster, tmp_path / "blog", {"web": web}, volumes=volumes)
+    for name in ("data", "site"):
+        (blog.path / name).mkdir()
+        (blog.path / name / "seed").write_text(name)
+    blog("volume", "create", "--node=w1", "--label=com.docker.stack.namespace=blog", "outer")
+    blog.up()
+    folders = "named anonymous data site outer common"
+    blog.sh("web", f"for d in {folders}; do echo $d > /$d/row; done")
+    look = f"for d in {folders}; do cat /$d/row 2>/dev/null; done; true"
+    reader = ("--name=reader", "--mount=src=blog_common,dst=/c", "--replicas=0", "plain:1")
+    blog("service", "create", "-d", "--no-resolve-image", *reader)
+
+    question = blog("down", "-v", code=1, data="n\n")
+    assert cluster.host("m1").socket.name in question
+    assert "blog_common is kept: it is shared" in question
+    blog("update", "--volume-trash=0s")
+    assert "deleted for good" in blog("down", "-vy", code=1)
+    blog("update", "--volume-trash=48h")
+    blog("down", data="y\n")
+    assert blog.ps() == {}
+    blog.up()
+    assert blog.sh("web", look).split() == folders.split()
+
+    blog("down", "-vy")
+    assert len(blog("volume", "trash", "ls", "-q").split()) == 4
+    blog.up()
+    assert blog.sh("web", f"{look}; cat /data/seed /site/seed") == "outer\ncommon\ndatasite"
+    blog.sh("web", "touch /named/row")
+    blog("down", "-y")
+    said = blog("down", "-vy")
+    assert ("Removing volume blog_named" in said, "outer is kept" in said) == (True, True)
+
+
+def test_a_restricted_user_has_all_verbs_and_only_her_stacks(cluster, tmp_path):
+    """From a client with a certificate."""
+    cluster.swarm("m1", "user", "create", "alice", "--password-stdin", data="correct horse battery")
+    cluster.swarm("m1", "collection", "create", "/Shared/team")
+    role = ("--role=restricted-control", "--collection=/Shared/team")
+    cluster.swarm("m1", "grant", "create", "--subject=alice", *role)
+    cluster.swarm("m1", "role", "create", "use-images", "--action=image.use")
+    cluster.swarm("m1", "grant", "create", "--subject=alice", "--role=use-images", "--collection=/")
+    bundle = cluster.lab.data / "alice"
+    cluster.swarm("m1", "client", "create", "laptop", "--user=alice", "-o", str(bundle))
+    services = {"web": {"volumes": ["rows:/rows"]}}
+    hidden = _Folder(cluster, tmp_path / "hidden", services, volumes={"rows": {}})
+    hidden.up()
+    team = _Folder(cluster, cluster.lab.data / "team", services, bundle, volumes={"rows": {}})
+    team.up("--collection=/Shared/team")
+    assert team("ps").split()[5:] == ["web", "Running", "1/1"]
+    assert team("logs") == "web-1  | hello\n"
+    assert "container.exec" in team("exec", "web", "true", code=1)
+    cluster.swarm("m1", "role", "create", "debug", "--action=container.exec")
+    cluster.swarm("m1", "grant", "create", "--subject=alice", "--role=debug", role[1])
+    team.sh("web", "touch /rows/row")
+    for verb in ("stop", "start", "restart"):
+        team(verb)
+    assert team.sh("web", "ls /rows") == "row\n"
+    assert "nothing to remove" in team("down", "-vy", "-p", "hidden")
+    assert hidden.ps() == {"web": "Running"}
+    assert "Volume team_rows stays in the trash" in team("down", "-vy")
+    team.up("--collection=/Shared/team")
+    assert team.sh("web", "ls /rows") == ""
+
+
+def test_down_with_volumes_spares_containers_and_needs_the_nodes(cluster, tmp_path):
+    """With a node away, the next deployment would find old data."""
+    place = {"constraints": ["node.hostname==w1"]}
+    deploy = {"placement": place, "update_config": {"monitor": "100ms"}}
+    services = {"web": {"volumes": ["own:/own", "lent:/lent"], "deploy": deploy}}
+    away = _Folder(cluster, tmp_path / "away", services, volumes={"own": {}, "lent": {}})
+    away.up()
+    cluster.docker("w1", "create", "-v", "away_lent:/lent", "plain:1", "true")
+    said = away("down", "-vy")
+    assert ("Removing volume away_own" in said, "away_lent is kept" in said) == (True, True)
+    away.up()
+    cluster.lab.kill("w1")
+    until(lambda: cluster.nodes("m1")["w1"]["Status"]["State"] == "down")
+    assert away.ps()["web"] in {"Waiting", "Failing"}
+    assert "is on node w1, which does not respond" in away("down", "-vy", code=1)
+    assert away("ps", "--services") == "web\n"
