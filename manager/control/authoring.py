@@ -86,9 +86,10 @@ def authored(
         InvalidError: the same for a secret, config or service account.
     """
     if any(mount.volume_labels or mount.is_unwritten for mount in spec.task.container.mounts):
+        from manager.proxy.overlap import has_overlap  # noqa: PLC0415 -- only then
         from manager.store.volumes.unwritten import settle_mounts  # noqa: PLC0415 -- only then
 
-        spec = settle_mounts(view, spec, former)
+        spec = settle_mounts(view, spec, former, has_overlap)
     owned = _owned(view, spec, former, is_rollback=is_rollback)
     is_restricted = owned.task.ownership is not None and bool(owned.task.container.mounts)
     if is_restricted and any(node.kept_volumes for node in view.nodes):

@@ -36,6 +36,12 @@ def starts_first(
     )
 
 
+def has_overlap(spec: ServiceSpec) -> bool:
+    """Tell whether an update runs tasks of both versions at the same time."""
+    is_single = isinstance(spec.mode, ReplicatedMode) and spec.mode.replicas <= 1
+    return not is_single or starts_first(spec, spec.update)
+
+
 def has_gap(spec: ServiceSpec) -> bool:
     """Tell whether an update stops all tasks of a routed service at the same time."""
     if not route_labels(spec.labels) or starts_first(spec, spec.update):

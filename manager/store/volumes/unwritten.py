@@ -18,8 +18,16 @@ from proto.volumes.copies import find_family, is_copy
 from proto.volumes.databases import is_database_path
 
 
-def settle_mounts(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> ServiceSpec:
-    """Return a spec that mounts the copies with data, and says which volumes have none yet."""
+def settle_mounts(
+    view: View,
+    spec: ServiceSpec,
+    former: ServiceSpec | None,
+    overlaps: Callable[[ServiceSpec], bool] = lambda _spec: True,
+) -> ServiceSpec:
+    """Return a spec that mounts the copies with data, and says which volumes have none yet.
+
+    `overlaps` tells whether tasks of two versions of a service run at once.
+    """
     container = spec.task.container
     known = {m.source: m.is_unwritten for m in former.task.container.mounts} if former else {}
     stack = spec.labels.get(NAMESPACE_LABEL, "")
@@ -27,6 +35,8 @@ def settle_mounts(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> 
     def settle(mount: Mount) -> Mount:
         if is_copy(mount) and (name := find_written(view, stack, mount.source, former)):
             return replace(mount, source=name, is_unwritten=False)
+        if is_copy(mount):
+            mount = replace(mount, source=_choose_copy(view, spec, mount.source, overlaps))
         is_unwritten = (
             view.feature_level >= PROJECTS_LEVEL
             and _may_lack_data(container, mount)
@@ -37,6 +47,25 @@ def settle_mounts(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> 
         return replace(mount, is_unwritten=is_unwritten)
 
     return _map_mounts(spec, settle)
+
+
+def _choose_copy(
+    view: View, spec: ServiceSpec, name: str, overlaps: Callable[[ServiceSpec], bool]
+) -> str:
+    """Keep a copy unless old tasks need theirs, since a program may write only when it stops."""
+    peers = view.services.find("stack", spec.labels.get(NAMESPACE_LABEL, ""))
+    users = [
+        (service, mount.source)
+        for service in sorted(peers, key=lambda row: row.spec.name)
+        for mount in service.spec.task.container.mounts
+        if is_copy(mount) and find_family(mount.source) == find_family(name)
+    ]
+    for service, present in users:
+        if isinstance(view, Transaction) and service.spec_version == view.version:
+            return present  # The same deployment has chosen it.
+    specs = (spec, *(service.spec for service, _ in users))
+    names = {present for _, present in users}
+    return names.pop() if len(names) == 1 and not any(map(overlaps, specs)) else name
 
 
 def find_written(view: View, stack: str, name: str, own: ServiceSpec | None = None) -> str:

@@ -143,3 +143,14 @@ def test_a_failed_update_leaves_the_running_task_its_files(cluster, tmp_path):
         until(lambda: project.list_tasks("CurrentState")[:1] == ["Running"])
         assert project.run("cat /site/index") == "good"
     assert project.run("ls /site").split() == ["index", "upload"]
+
+
+def test_what_a_program_writes_as_it_stops_is_kept(cluster, tmp_path):
+    """Its copy has had no data when the edit was deployed."""
+    script = "trap 'echo -n saved >> /app/state; exit' TERM; sleep 1000 & wait"
+    web = {"volumes": ["./app:/app"], "command": ["sh", "-c", script], "restart": "always"}
+    project = _Project(cluster, tmp_path, "stops", web=web, reader={"volumes": ["./app:/app:ro"]})
+    for edition in "12":
+        project.write({"app/code": edition})
+        project.up()
+    assert project.run("cat /app/code /app/state", "reader") == "2saved"

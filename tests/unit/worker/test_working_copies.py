@@ -114,6 +114,7 @@ def test_what_is_no_data(tmp_path):
 def test_databases_come_once_and_ignored_files_stay(tmp_path):
     """Another clone of the project lacks both."""
     roles = {"app.db": ONCE, "photo": IGNORED}
+    deliver(tmp_path, {"photo": "p"}, roles=roles)
     deliver(tmp_path, {"app.db": "1", "photo": "p"}, roles=roles)
     assert copies.holds_data(str(tmp_path))
     deliver(tmp_path, {"app.db": "2"}, roles=roles)

@@ -68,7 +68,10 @@ def merge_files(
     """Apply what the project has changed since the last delivery; raises `SwarmError`."""
     items = _read_archive(archive)
     with _open_copy(items, mount) as volume:
-        _Delivery(volume, mount.subpath, after_step).merge(items, archive.replaced)
+        has_databases = any(item.entry.role == ONCE for item in items)
+        is_first = has_databases and not copies.holds_data(mount.source)
+        delivery = _Delivery(volume, mount.subpath, after_step)
+        delivery.merge(items, archive.replaced, adds_databases=is_first)
 
 
 @contextlib.contextmanager
@@ -152,12 +155,17 @@ class _Delivery:
                     if now == (base.digest if base else ""):
                         self._update(item, own, ())
 
-    def merge(self, items: list[_Item], replaced: Iterable[str]) -> None:
+    def merge(self, items: list[_Item], replaced: Iterable[str], *, adds_databases: bool) -> None:
         with self._change_manifest():
             own = {item.entry.path: item for item in items if item.entry.role != ONCE}
             self._delete_dropped(own)
             for item in own.values():
                 self._update(item, own, replaced)
+            for entry in (item.entry for item in items if adds_databases):
+                if entry.role == ONCE and not copies.find_status(
+                    self._volume, self._top, entry.path
+                ):
+                    self._write(entry, saves=False)
 
     @contextlib.contextmanager
     def _change_manifest(self) -> Iterator[Manifest]:
