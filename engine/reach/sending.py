@@ -90,7 +90,8 @@ async def sent_to_named_node(request: web.Request, handler: Handler) -> web.Stre
     mandate = _prepared(request, _mandate(request, node), body)
     if route.action == "container.create" and body is not None:
         return await _created(request, node, mandate, body)
-    if route.place is Place.TASK_NODE or route.body.is_streamed:
+    is_upload = route.body.is_streamed and route.action == "volume.create"
+    if route.place is Place.TASK_NODE or is_upload:
         connection = await backend.connect_node_by_id(node.id)
         return await relayed_to(request, connection, {MANDATE_HEADER: header_of(mandate)})
     async with _repeated(request, node, mandate) as answer:

@@ -84,6 +84,10 @@ def _has_led_to(
     view: View, update: Update, former: ServiceSpec | None, stored: ServiceSpec
 ) -> bool:
     spec = completed_spec(view, with_ownership(update.spec, stored.task.ownership), stored)
+    if any(mount.is_unwritten for mount in stored.task.container.mounts):
+        from manager.store.volumes.unwritten import settle_mounts  # noqa: PLC0415 -- only then
+
+        spec = settle_mounts(view, spec, stored)
     if spec == stored or pinned(view, spec, stored) == stored:
         return True
     # The leader may have added a digest, from the image store or for a policy.

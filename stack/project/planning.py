@@ -101,14 +101,18 @@ class _Planner:
         """Return the data in new working copies that is left from earlier, or does not fit."""
         found: dict[str, Source] = {}
         volumes, is_full = set(self._stored.volumes), self._files.is_full
-        for source in self._files.new_copies if volumes or is_full else ():
+        unused = volumes.difference(map(self._chooser.name_volume, self._sources.values()))
+        for source in self._files.new_copies if unused or is_full else ():
             try:
                 candidates = [
                     inner
                     for inner in nesting.list_candidates(source, self._folder)
                     if inner.path not in self._sources
                 ]
-                inner = [c for c in candidates if self._chooser.name_volume(c) in volumes]
+                absent = nesting.list_absent(source, self._folder, unused) if unused else ()
+                inner = [
+                    c for c in (*candidates, *absent) if self._chooser.name_volume(c) in unused
+                ]
                 # Tasks have written to all of an existing copy, which a new volume would hide.
                 if is_full and self._chooser.name_volume(source) not in self._stored.copies:
                     inner += nesting.select_large(candidates, self._folder, list_ignored)

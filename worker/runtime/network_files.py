@@ -33,7 +33,8 @@ def hosts(config: ContainerConfig, hostname: str, host_text: str) -> str:
     for line in config.hosts:
         address, _, names = line.partition(" ")
         # A reverse lookup takes the first line with an address, which has to be the host name's.
-        (aliases if address == own else lines).append(f"{address}\t{names.strip()}")
+        is_alias = address == own and hostname not in names.split()
+        (aliases if is_alias else lines).append(f"{address}\t{names.strip()}")
     if config.address:
         short = hostname.partition(".")[0]
         names = hostname if short == hostname else f"{hostname} {short}"

@@ -138,6 +138,7 @@ def test_large_data_in_writable_files_gets_its_own_volume(tmp_path):
     stored = replace(removed, mounts=first.mounts)
     later = plan(tmp_path, "./site:/x", setup="rmdir site/uploads", stored=stored)
     assert again.manifest["services"] == later.manifest["services"] == services
+    assert plan(tmp_path, "./site:/x", stored=removed).manifest["services"] == services
 
 
 def test_files_that_fit_or_are_in_git_or_have_been_deployed_stay_files(tmp_path):
