@@ -176,7 +176,7 @@ class DataPlanner:
             self._seeder.warn(source, describe_leftover(self._stack, mount.volume))
         if has_content:
             note += ", which keeps its data; the project's copy is not uploaded"
-            if not source.override:
+            if not (source.override or any(map(guessing.is_server_target, source.targets))):
                 note += f" (if it is no data, set {format_override(source.name, FILES)})"
         is_dropped = source.override == EMPTY and not mount.subpath
         return replace(mount, note=note, parts=[] if is_dropped else mount.parts)

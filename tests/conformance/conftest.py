@@ -215,13 +215,13 @@ class Backend:
             manager=new_join_token(CERTIFICATE, self.rng),
         )
 
+        spec = msgspec.structs.replace(request.spec, refuses_harm=False)  # It has the first level.
+
         def create(tx: Transaction) -> None:
             tx.create(
                 Cluster(
                     id=ClusterID(new_id(self.rng)),
-                    spec=msgspec.structs.replace(
-                        request.spec, auto_lock_managers=False, refuses_harm=False
-                    ),
+                    spec=msgspec.structs.replace(spec, auto_lock_managers=False),
                     root_ca_certificate_pem=CERTIFICATE,
                     root_ca_key_pem=ROOT.key_pem,
                     join_tokens=tokens,
@@ -233,7 +233,7 @@ class Backend:
         self.store = store
         if request.auto_lock:
             cluster = self.control().cluster.get()
-            await self.control().cluster.update(cluster.version, request.spec)
+            await self.control().cluster.update(cluster.version, spec)
         self.pretender = asyncio.create_task(pretend(store, self.node_id, self.rng))
         return self.node_id
 
