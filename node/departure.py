@@ -144,12 +144,15 @@ class HostShutdown:
         try:
             if self._agent is not None and self._agent.has_session:
                 await asyncio.wait([announcing], timeout=ORDER_SECONDS)
-            await self._until(
-                lambda: self._agent is None or not is_any_serving(self._agent.tasks), float("inf")
-            )
+            await self._until(self._is_withdrawn, float("inf"))
         finally:
             announcing.cancel()
             await asyncio.wait([announcing])
+
+    def _is_withdrawn(self) -> bool:
+        """An agent that a failed `swarm leave` has halted stops no task."""
+        agent = self._agent
+        return agent is None or agent.is_halted or not is_any_serving(agent.tasks)
 
     async def _announce(self) -> None:
         if await _announce(self._parts, Departure.SHUTDOWN):

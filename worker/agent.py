@@ -491,6 +491,11 @@ class Agent:
         """Return the tasks that run, and have not been told to stop."""
         return frozenset(one.task_id for one in self.tasks if one.phase is Phase.RUNNING)
 
+    @property
+    def is_halted(self) -> bool:
+        """Whether it takes no further orders."""
+        return self._is_closing
+
     def shut_down(self, waited_seconds: float) -> None:
         """Take no new tasks, and stop those that are due after waiting so long for the managers."""
         self._is_shutting_down = True
