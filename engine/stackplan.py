@@ -24,6 +24,7 @@ from manager.control.stacks.apply import service_named
 from manager.control.stacks.control import Outcome
 from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.state import ObjectChange, StackState, changes_between
+from manager.control.stacks.verdicts import is_settled
 from manager.store import View
 from proto.deployments.projects import MOUNTS_MAX, WireProject
 from proto.deployments.stacks import STACK_OBJECTS_MAX
@@ -112,9 +113,9 @@ def _add_project(deployment: Deployment, wire: WireProject) -> Deployment:
 
 def _wanted_service(wire: WireService) -> WantedService:
     auth = registry_auth_in(wire.registry_auth) if wire.registry_auth else AuthSource.SPEC
-    return WantedService(
-        service_spec_of(wire.spec), auth, wire.keep_image, wire.unbuilt, wire.hold_image
-    )
+    spec, update = service_spec_of(wire.spec), wire.spec.get("UpdateConfig") or {}
+    is_named = any(key.lower() == "failureaction" and value for key, value in update.items())
+    return WantedService(spec, auth, wire.keep_image, wire.unbuilt, wire.hold_image, is_named)
 
 
 async def plan_of(outcome: Outcome) -> WirePlan:
@@ -129,7 +130,11 @@ async def plan_of(outcome: Outcome) -> WirePlan:
             continue  # It was removed before a retried request was answered.
         status = old.update_status if old else None
         began = rfc3339(status.started_at) if status and status.started_at else ""
-        services.append(WireDeployed(name, new.id, new.spec.task.container.image, began))
+        is_same = old is not None and (old.spec, old.spec_version) == (new.spec, new.spec_version)
+        is_done = is_same and is_settled(after, new, outcome.now)
+        services.append(WireDeployed(name, new.id, new.spec.task.container.image, began, is_done))
+        if len(services) % CONVERTED_PER_TURN == 0:
+            await asyncio.sleep(0)
         if old is not None and name not in changed:
             changes += _unseen_changes(old, new)
     for service_id in outcome.followers:
@@ -146,6 +151,7 @@ async def plan_of(outcome: Outcome) -> WirePlan:
         outcome.question,
         convert_consequences(outcome.obstacles),
         list(outcome.uploads),
+        outcome.deployment,
     )
 
 

@@ -130,6 +130,8 @@ CAUSES_LEVEL = 20
 """From this level on rows have typed causes beside their messages."""
 BIND_BACKUPS_LEVEL = 20
 """From this level on bind mounts are backed up, and the tasks of a trial restore are isolated."""
+OUTCOMES_LEVEL = 20
+"""From this level on, a deployment records its rollout."""
 PROJECTS_LEVEL = 20
 """From this level on, a project's mounts are writable, and its services behave as under Compose."""
 CONSEQUENCES_LEVEL = 20
@@ -331,6 +333,10 @@ LEVELS: Mapping[int, FeatureLevel] = {
             "ReplicatedVolume.rollback_lost_at",
             # Writable files of projects.
             *("Mount.is_unwritten", "ProjectMount.follows_mode"),
+            # The outcomes of deployments.
+            *("GitDeployment.rollout", "GitDeployment.user", "GitDeployment.restores"),
+            *("Rollout", "RolloutFailure", "RolloutCause", "DeploymentOutcome", "OnFailure"),
+            *("SourceSpec.on_failure", "Service.reverting_version"),
         ),
         worker_level_min=1,
         unneeded_by_workers=(

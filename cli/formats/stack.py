@@ -40,8 +40,12 @@ def _detail_lines(change: Change) -> Iterator[str]:
     yield from (f"  {name}: new content" for name in change.get("NewContents", ()))
 
 
-def applied_lines(stack: str, plan: Mapping[str, Any]) -> Iterator[str]:
-    """Yield what a deployment has done. Like Docker, it names unchanged services too."""
+def applied_lines(
+    stack: str, plan: Mapping[str, Any], *, has_unchanged: bool = True
+) -> Iterator[str]:
+    """Yield what a deployment has done. Like Docker, it may name unchanged services too."""
+    if not has_unchanged and not plan["Changes"]:
+        yield f"Stack {stack} is up to date"
     actions = {}
     for change in plan["Changes"]:
         if change["Kind"] == "service" and change["Action"] != "remove":
@@ -52,7 +56,9 @@ def applied_lines(stack: str, plan: Mapping[str, Any]) -> Iterator[str]:
         action = actions.pop(service["Name"], "")
         if action == "create":
             yield f"Creating service {service['Name']}"
-        elif action or not plan["Restores"]:
+        elif action == "run" and not has_unchanged:
+            yield f"Running service {service['Name']} again"
+        elif action or (has_unchanged and not plan["Restores"]):
             yield f"Updating service {service['Name']} (id: {service['ID']})"
     yield from (f"Updating service {name} with new contents" for name in actions)
     if plan["Restores"]:

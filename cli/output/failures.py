@@ -11,8 +11,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from cli.output.convergence import ServiceSnapshot, may_complete
+from proto.deployments.outcomes import FAILURES_MAX as FAILURES_MAX  # noqa: PLC0414 -- released
 
-FAILURES_MAX = 4
 _FAILED = frozenset({"failed", "rejected"})
 _WANTED = frozenset({"ready", "running", "complete"})
 _SPARE_SECONDS = 5.0

@@ -94,12 +94,16 @@ class WireChange(msgspec.Struct, frozen=True, rename="pascal", omit_defaults=Tru
 
 
 class WireDeployed(msgspec.Struct, frozen=True, rename="pascal"):
-    """A service of a deployment, with the start of the last update that it had before."""
+    """A service of a deployment, with the start of the last update that it had before.
+
+    With `IsSettled` it is unchanged, and its tasks have outlived their monitoring time.
+    """
 
     name: str
     id: str = msgspec.field(name="ID")
     image: str
     earlier_update: str
+    is_settled: bool = False
 
 
 class WirePlan(msgspec.Struct, frozen=True, rename="pascal"):
@@ -108,7 +112,7 @@ class WirePlan(msgspec.Struct, frozen=True, rename="pascal"):
     `Revision` is the stack's newest afterwards, and `Restores` the one that a rollback returns to.
     `Question` says why it needs `Project.Confirmed`, if it does. A dry run with `ask=1` is not
     refused for harm, but lists in `Consequences` what the deployment has to accept. Its `Uploads`
-    are those that have no data yet.
+    are those that have no data yet. `Deployment` is the number of its record; 0 without one.
     """
 
     revision: int
@@ -119,6 +123,7 @@ class WirePlan(msgspec.Struct, frozen=True, rename="pascal"):
     question: str = ""
     consequences: list[WireConsequence] = []
     uploads: list[WireUploadGroup] = []
+    deployment: int = 0
 
 
 class WireDifference(msgspec.Struct, frozen=True, rename="pascal"):

@@ -2,24 +2,32 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from msgspec.structs import replace
 
+from manager.access.caller import rights_in
+from manager.access.places import stack_collections
 from manager.alerts.messages import format_time
+from manager.control.stacks.drift import history_of
+from manager.control.stacks.outcomes import decide_outcome, find_live, find_rollout
+from manager.control.stacks.rollouts import is_return_due
 from manager.git.previews import find_expiry, has_compose_meaning, list_hosts
 from manager.git.specs import list_fingerprints
 from manager.proxy.table import proxy_settings
 from manager.store import View
 from manager.store.backups import awaits_takeover
-from manager.store.sources import list_deployments, list_previews
+from manager.store.sources import list_all_deployments, list_deployments, list_previews
 from proto.access.collections import ROOT
 from proto.deployments.gitwire import (
     DEPLOYED,
     WEBHOOK_PATH,
     WireGitDeployment,
     WirePreview,
+    WireRolloutFailure,
     WireSource,
 )
-from proto.objects import GitDeployment, NodeRole, StackSource
+from proto.objects import GitDeployment, NodeRole, Rollout, RolloutFailure, StackSource
 
 _HTTPS_PORT = 443
 
@@ -44,6 +52,48 @@ def convert_deployment(row: GitDeployment, failed: frozenset[int]) -> WireGitDep
         opened_ports=row.opened_ports,
         files=row.files,
         mounts=row.mounts,
+    )
+
+
+def describe_deployments(
+    view: View, stack: str, rows: Iterable[GitDeployment]
+) -> list[WireGitDeployment]:
+    """Describe deployments of a stack with their outcomes, as the view's caller may see them."""
+    live, rights = find_live(view, stack), rights_in(view)
+    reads_logs = all(rights.allows("service.logs", path) for path in stack_collections(view, stack))
+    failed = frozenset(row.number for row in history_of(view, stack) if row.has_failed)
+    of_live = (r for r in list_all_deployments(view, stack) if r.revision == live.revision > 0)
+    live_id = next((row.id for row in of_live), "")
+
+    def describe(row: GitDeployment) -> WireGitDeployment:
+        rollout = find_rollout(view, row) or Rollout(ended_at=row.finished_at)
+        return replace(
+            convert_deployment(row, failed),
+            outcome=decide_outcome(view, row),
+            ended_at=format_time(rollout.ended_at and max(rollout.ended_at, row.finished_at)),
+            user=row.user,
+            restores=row.restores,
+            is_live=row.id == live_id,
+            failures=tuple(_convert_failure(f, reads_logs=reads_logs) for f in rollout.failures),
+            is_returning=is_return_due(rollout),
+            returned_to=rollout.returned_to,
+            return_error=rollout.return_error,
+        )
+
+    return list(map(describe, rows))
+
+
+def _convert_failure(failure: RolloutFailure, *, reads_logs: bool) -> WireRolloutFailure:
+    return WireRolloutFailure(
+        service=failure.service,
+        service_id=failure.service_id,
+        cause=failure.cause,
+        message=failure.message,
+        task_id=failure.task_id,
+        node=failure.node,
+        task_error=failure.task_error if reads_logs else "",
+        exit_code=failure.exit_code,
+        rolled_back=failure.is_rolled_back,
     )
 
 
@@ -88,8 +138,13 @@ def _list_warnings(source: StackSource) -> list[str]:
     return warnings
 
 
-def convert_source(view: View, source: StackSource, failed: frozenset[int]) -> WireSource:
+def convert_source(
+    view: View,
+    source: StackSource,
+    failed: frozenset[int] = frozenset(),  # noqa: ARG001 -- released; the view tells it now
+) -> WireSource:
     """Describe what a stack follows, without its drift and its webhook's secret."""
+    live = find_live(view, source.id)
     spec = replace(source.spec, compose=has_compose_meaning(view, source))
     credentials = source.credentials
     account, rows = view.accounts.get(source.account_id), list_deployments(view, source.id)
@@ -108,7 +163,9 @@ def convert_source(view: View, source: StackSource, failed: frozenset[int]) -> W
         failing_since=format_time(source.failing_since),
         commit=source.deployed_commit,
         revision=source.revision,
-        last_deployment=convert_deployment(rows[0], failed) if rows else None,
+        last_deployment=describe_deployments(view, source.id, rows[:1])[0] if rows else None,
+        live_revision=live.revision,
+        live_commit=live.commit,
         preview_stacks=[_convert_preview(view, source, p) for p in list_previews(view, source.id)],
         waiting_branches=source.waiting,
         parent=source.parent,

@@ -5,9 +5,10 @@ from __future__ import annotations
 import msgspec
 from aiohttp import web
 
+from engine.gate.call import principal_of
 from engine.gate.rights import rights_of
-from engine.gate.state import transact, view_of
-from engine.git.convert import convert_deployment, convert_source
+from engine.gate.state import transact
+from engine.git.convert import convert_source, describe_deployments
 from engine.git.keys import PendingKeys, name_owner
 from engine.git.variables import get_stack_name
 from engine.requests import (
@@ -20,16 +21,15 @@ from engine.requests import (
 )
 from engine.shared import SHARED
 from engine.stackplan import described
-from manager.control.admission import knows_stack
-from manager.control.stacks.drift import history_of
+from manager.control.admission import knows_stack, require_on_stack
+from manager.control.stacks.rollouts import record_failed_build
 from manager.control.stacks.state import decode_state, state_of
 from manager.git import settings
 from manager.git.deployments import read_log, wake
 from manager.git.webhooks import is_signed
-from manager.store import View
 from manager.store.revisions import revisions_of
-from manager.store.sources import get_source, list_deployments
-from proto.deployments.gitwire import FollowChange, WireGitLog
+from manager.store.sources import get_source, list_all_deployments, list_deployments
+from proto.deployments.gitwire import FailedBuild, FollowChange, WireGitLog
 from proto.errors import NotFoundError, UnauthorizedError
 from proto.objects import StackSource
 from proto.text import printable
@@ -38,17 +38,13 @@ from proto.world import get_world
 _INSPECT = "stack.inspect"
 
 
-def _find_failed_revisions(view: View, stack: str) -> frozenset[int]:
-    return frozenset(row.number for row in history_of(view, stack) if row.has_failed)
-
-
 async def list_sources(request: web.Request) -> web.StreamResponse:
     """List the stacks that follow git, and their previews."""
-    view, rights = view_of(request), rights_of(request)
+    view, rights = backend_of(request).control().view(), rights_of(request)
     rows = sorted(view.table(StackSource), key=lambda row: row.id)
     return json_response(
         [
-            convert_source(view, row, _find_failed_revisions(view, row.id))
+            convert_source(view, row)
             for row in rows
             if rights.allows(_INSPECT, row.collection) and knows_stack(view, row.id)
         ]
@@ -58,7 +54,7 @@ async def list_sources(request: web.Request) -> web.StreamResponse:
 async def _describe(request: web.Request, action: str) -> web.StreamResponse:
     view, stack = backend_of(request).control().view(), get_stack_name(request)
     source, rights = settings.find_source(view, stack, action), rights_of(request)
-    wire = convert_source(view, source, _find_failed_revisions(view, stack))
+    wire = convert_source(view, source)
     revision = next((r for r in revisions_of(view, stack) if r.number == source.revision), None)
     drift = []
     if revision is not None and rights.allows(_INSPECT, source.collection):
@@ -110,27 +106,37 @@ async def redeploy(request: web.Request) -> web.StreamResponse:
 
 
 async def list_history(request: web.Request) -> web.StreamResponse:
-    """List the deployments of a stack's commits."""
+    """List the deployments of a stack's commits, or all."""
     view, stack = backend_of(request).control().view(), get_stack_name(request)
-    try:
-        settings.find_source(view, stack, _INSPECT)
-    except NotFoundError:
+    if not knows_stack(view, stack):
         return json_response([])
-    failed = _find_failed_revisions(view, stack)
-    return json_response([convert_deployment(row, failed) for row in list_deployments(view, stack)])
+    require_on_stack(view, stack, _INSPECT)
+    rows = (list_all_deployments if flag(request, "all") else list_deployments)(view, stack)
+    return json_response(describe_deployments(view, stack, rows))
 
 
 async def inspect_deployment(request: web.Request) -> web.StreamResponse:
     """Describe a deployment with its log."""
     view, stack = backend_of(request).control().view(), get_stack_name(request)
-    settings.find_source(view, stack, _INSPECT)
+    rows = list_all_deployments(view, stack) if knows_stack(view, stack) else []
+    if not rows:
+        settings.find_source(view, stack, _INSPECT)
+    require_on_stack(view, stack, _INSPECT)
     number = request.match_info["id"]
-    row = next((row for row in list_deployments(view, stack) if str(row.number) == number), None)
+    row = next((row for row in rows if str(row.number) == number), None)
     if row is None:
         message = f"stack {stack} has no deployment {printable(number, 40)}"
         raise NotFoundError("deployment", number, message)
-    fields = msgspec.structs.asdict(convert_deployment(row, _find_failed_revisions(view, stack)))
+    fields = msgspec.structs.asdict(describe_deployments(view, stack, [row])[0])
     return json_response(WireGitLog(**fields, log=read_log(row), log_offset=row.log_offset))
+
+
+async def record_failure(request: web.Request) -> web.StreamResponse:
+    """Record a client's deployment whose build has failed."""
+    stack, failed = get_stack_name(request), await body_decoder(FailedBuild)(request)
+    user = principal_of(request).name
+    await transact(request, lambda tx: record_failed_build(tx, stack, user, failed.error))
+    return web.Response(status=204)
 
 
 async def receive_webhook(request: web.Request) -> web.StreamResponse:

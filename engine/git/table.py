@@ -20,6 +20,7 @@ from proto.deployments.gitwire import (
     SOURCES_PATH,
     WEBHOOK_BYTES_MAX,
     WEBHOOK_PATH,
+    FailedBuild,
     FollowChange,
     ReviewRequest,
     VariablesChange,
@@ -31,7 +32,7 @@ from proto.deployments.gitwire import (
 )
 from proto.deployments.stacks import check_stack_name
 from proto.late import LateName, call_late
-from proto.objects import StackSource
+from proto.objects import GitDeployment, StackSource
 
 if TYPE_CHECKING:
     import engine.git.review
@@ -75,6 +76,14 @@ def _if_followed(handler: Handler, *, is_list: bool = False) -> Handler:
             return json_response([])
         check_stack_name(request.match_info["name"])
         raise create_unfollowed_error(request.match_info["name"])
+
+    return handle
+
+
+def _if_deployed(handler: Handler) -> Handler:
+    async def handle(request: web.Request) -> web.StreamResponse:
+        has_rows = len(view_of(request).table(GitDeployment))
+        return await handler(request) if has_rows else json_response([])
 
     return handle
 
@@ -175,16 +184,29 @@ ROUTES = (
     ),
     Route(
         *("GET", f"{_STACK}/deployments"),
-        _if_followed(call_late(engine.git.sources.list_history), is_list=True),
+        _if_deployed(call_late(engine.git.sources.list_history)),
         *("stack.inspect", ANY_STACK),
         consistency=Consistency.FRESH,
-        doc=Doc("List the deployments of commits, newest first.", response=list[WireGitDeployment]),
+        doc=Doc(
+            "List the deployments of commits with their outcomes, newest first.",
+            query={"all": "With 1, also the deployments and rollbacks of clients."},
+            response=list[WireGitDeployment],
+        ),
+    ),
+    Route(
+        *("POST", f"{_STACK}/deployments", call_late(engine.git.sources.record_failure)),
+        *("stack.deploy", ANY_STACK),
+        place=Place.LEADER,
+        retry=Kind.ONCE,
+        body=Body(body_decoder(FailedBuild)),
+        audit_details=lambda _request, _body: {"build": "failed"},
+        doc=Doc("Record a deployment whose build has failed.", request=FailedBuild, status=204),
     ),
     Route(
         *("GET", f"{_STACK}/deployments/{{id}}", call_late(engine.git.sources.inspect_deployment)),
         *("stack.inspect", ANY_STACK),
         consistency=Consistency.FRESH,
-        doc=Doc("Describe the deployment of a commit, with its log.", response=WireGitLog),
+        doc=Doc("Describe a deployment; that of a commit has a log.", response=WireGitLog),
     ),
     Route(
         *("POST", f"{WEBHOOK_PATH}{{name}}", call_late(engine.git.sources.receive_webhook)),

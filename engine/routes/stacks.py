@@ -37,8 +37,9 @@ from engine.routes.volumerefresh import check_image_volumes, refresh_volumes
 from engine.schema.write import to_json
 from engine.trust.hooks import with_review
 from gotext.timestamps import rfc3339
-from manager.store.sources import CREDENTIAL_KIND
+from manager.store.sources import CREDENTIAL_KIND, get_source
 from proto.deployments.gitwire import CommitResult
+from proto.deployments.outcomes import OnFailure
 from proto.deployments.projects import WireStoredProject
 from proto.deployments.stacks import DEPLOYMENT_BYTES_MAX, check_stack_name
 from proto.errors import InvalidError
@@ -83,6 +84,13 @@ def _origin(request: web.Request) -> Origin:
     return Origin(principal_of(request).name, attempt_of(request).object_id)
 
 
+def _read_on_failure(request: web.Request) -> OnFailure:
+    text = request.query.get("onFailure") or OnFailure.PAUSE
+    if text not in set(OnFailure):
+        raise InvalidError(f"invalid onFailure {printable(text, 40)}: use {', '.join(OnFailure)}")
+    return OnFailure(text)
+
+
 @once_per_request
 async def _deployment_in(request: web.Request) -> Deployment:
     from engine.stackplan import deployment_of
@@ -122,13 +130,17 @@ async def deploy(request: web.Request) -> web.StreamResponse:
     """Deploy a stack as one change."""
     stacks = backend_of(request).control().stacks
     deployment, is_dry_run = await _deployment_in(request), flag(request, "dryRun")
-    change = partial(stacks.deploy, origin=_origin(request))
+    origin = _origin(request)._replace(on_failure=_read_on_failure(request))
+    change = partial(stacks.deploy, origin=origin)
     kind, _, row_id = principal_of(request).credential.partition(":")
     if kind == CREDENTIAL_KIND:
         from manager.git.commits import CommitSteps
 
         result = (await asked_of(request, WireDeployment)).commit or CommitResult()
-        change = partial(change, steps=CommitSteps(row_id, result))
+        source = get_source(backend_of(request).control().view(), deployment.stack)
+        on_failure = OnFailure.REVERT if source is None else source.spec.on_failure
+        origin = origin._replace(on_failure=on_failure, deployment_id=row_id)
+        change = partial(change, origin=origin, steps=CommitSteps(row_id, result))
     if not is_dry_run or kind == CREDENTIAL_KIND:  # A commit begins with a dry run.
         await backend_of(request).control().networks.displace_previews(*deployment.networks)
     if deployment.uploads:
@@ -247,6 +259,10 @@ async def diff(request: web.Request) -> web.StreamResponse:
 
 _DRY_RUN = {"dryRun": "With 1, return the plan and change nothing."}
 _UPLOADED = {"uploadedTo": "The IDs of the nodes that have the `Uploads`, separated by commas."}
+_ON_FAILURE = {
+    "onFailure": "What follows a failed rollout: `pause` (default), `revert` for the old version "
+    "of a service without data, or `rollback` for the whole stack."
+}
 _VOLUMES = {"volumes": "With 1, replicated volumes return to their data of that revision."}
 _REVISION = {"revision": "The revision's number; by default the previous one that has not failed."}
 ROUTES = (
@@ -259,10 +275,10 @@ ROUTES = (
         place=Place.LEADER,
         retry=Kind.REPEATABLE,
         body=Body(_deployment_in, DEPLOYMENT_BYTES_MAX),
-        audited_query=("dryRun", "accept"),
+        audited_query=("dryRun", "accept", "onFailure"),
         doc=Doc(
             "Deploy a stack: all of it, or nothing and an error with all problems.",
-            query=_DRY_RUN | _UPLOADED | CONSENT_QUERY,
+            query=_DRY_RUN | _UPLOADED | _ON_FAILURE | CONSENT_QUERY,
             request=WireDeployment,
             response=WirePlan,
         ),

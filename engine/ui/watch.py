@@ -67,7 +67,7 @@ _ANNOUNCED: dict[type[Object], str] = {
     objects.Network: "network",
     objects.Secret: "secret",
     objects.Config: "config",
-    objects.StackRevision: "stack",
+    **dict.fromkeys((objects.StackRevision, objects.GitDeployment), "stack"),
     objects.DomainAssignment: "domain",
     **dict.fromkeys((objects.Alert, objects.AlertChannel, objects.AlertSilence), "alert"),
     objects.AlertSettings: "alert",

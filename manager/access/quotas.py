@@ -12,6 +12,7 @@ from typing import NamedTuple, assert_never
 
 from manager.access.places import collection_of_service
 from manager.store import View
+from manager.store.history import is_revertible
 from manager.store.sources import find_preview_in, find_preview_of
 from proto.access.collections import ROOT, ancestors, is_within
 from proto.errors import DeniedError
@@ -71,8 +72,10 @@ def usage_of_service(view: View, service: Service) -> Usage:
     spec, previous, status = service.spec, service.previous_spec, service.update_status
     usage = _usage_of_spec(view, spec)
     may_return = (
-        spec.update is not None
-        and spec.update.failure_action == "rollback"
+        (
+            (spec.update is not None and spec.update.failure_action == "rollback")
+            or is_revertible(service)
+        )
         and service.previous_spec_version != service.spec_version
         and (status is None or status.state.is_active or status.state.is_paused)
     )

@@ -11,6 +11,7 @@ from proto.objects import (
     Cluster,
     ClusterImage,
     Delivery,
+    GitDeployment,
     LocalVolume,
     Node,
     PrivateCA,
@@ -124,6 +125,16 @@ def _load_git() -> Loop:
     return keep_following
 
 
+def _load_rollouts() -> Loop:
+    from manager.controllers.rollouts.loop import keep_rollouts
+
+    return keep_rollouts
+
+
+def _has_rollouts(view: View) -> bool:
+    return bool(view.table(GitDeployment).count("is_watched", True))
+
+
 def _load_tags() -> Loop:
     from manager.controllers.git.tags import keep_polling
 
@@ -150,6 +161,7 @@ FOLLOWING = Controller("following volumes", (Service,), _load_following, is_need
 VOLUMES = Controller("volumes", (Node, LocalVolume), _load_volumes, is_needed=_has_volumes)
 SPREADING = Controller("spreading", (Node, Service), _load_spreading, is_needed=_can_spread)
 GIT = Controller("git", (StackSource,), _load_git)
+ROLLOUTS = Controller("rollouts", (GitDeployment,), _load_rollouts, is_needed=_has_rollouts)
 TAGS = Controller(
     "tags", (Service,), _load_tags, is_needed=lambda view: bool(view.services.count("polled", True))
 )
@@ -157,4 +169,5 @@ TAGS = Controller(
 CONTROLLERS = (
     *(IMAGES, REGISTRY, SCANNING, STORAGE, CACHE, CERTIFICATES),
     *(ALERTS, LOCAL_ALERTS, BACKUPS, REPLICATION, FOLLOWING, VOLUMES, SPREADING, GIT, TAGS),
+    ROLLOUTS,
 )

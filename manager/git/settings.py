@@ -14,6 +14,7 @@ from manager.control.access.lookup import refuse_full
 from manager.control.admission import check_deployment_place, knows_stack, require_on_stack
 from manager.control.stacks.holders import require_source_rights
 from manager.control.stacks.projects import LEVEL_PROBLEM
+from manager.control.stacks.rollouts import check_on_failure
 from manager.control.stacks.variables import STACKS_COLLECTION, get_variables, store_variables
 from manager.git import accounts, previews
 from manager.git.deployments import SOURCES_MAX, delete_source, wake
@@ -23,10 +24,12 @@ from manager.store.sources import (
     cancel_deployment,
     create_unfollowed_error,
     get_source,
+    list_all_deployments,
     list_previews,
 )
 from proto.access.collections import ROOT, parse_collection
 from proto.deployments.gitwire import FOLLOW, FORCE, REDEPLOY, FollowChange
+from proto.deployments.outcomes import ROLLBACK, OnFailure
 from proto.errors import InvalidError, PreconditionError
 from proto.levels import COMPOSE_LEVEL
 from proto.objects import GitCredentials, SourceSpec, StackSource
@@ -71,6 +74,7 @@ def follow(
         raise PreconditionError(f"stack {stack} is a preview: change stack {old.parent} instead")
     spec = apply_change(SourceSpec() if old is None else old.spec, change)
     _check_level(tx, spec)
+    check_on_failure(tx, stack, change.on_failure or OnFailure.REVERT)
     if old is None:
         old = _create_source(tx, stack, rng)
     require_source_rights(tx, old)
@@ -101,6 +105,8 @@ def follow(
 def _check_level(view: View, spec: SourceSpec) -> None:
     if spec.compose and view.feature_level < COMPOSE_LEVEL:
         raise PreconditionError(LEVEL_PROBLEM)
+    if spec.on_failure is OnFailure.PAUSE:
+        raise InvalidError("OnFailure is revert or rollback; a file can name failure_action: pause")
 
 
 def _get_requested(view: View) -> str:
@@ -211,5 +217,20 @@ def redeploy(tx: Transaction, stack: str, *, is_forced: bool = False) -> None:
     require_source_rights(tx, source)
     if source.ending_since:
         raise PreconditionError(f"preview {stack} is being removed: push to its branch instead")
+    if not is_forced:
+        _refuse_undone_rollback(tx, source)
     tx.update(replace(source, pending=FORCE if is_forced else REDEPLOY, is_stopped=False))
     wake(tx, source.parent or stack, clears_error=True)
+
+
+def _refuse_undone_rollback(view: View, source: StackSource) -> None:
+    """Who redeploys for a new variable does not expect the commit that they have rolled back."""
+    last = next((row for row in list_all_deployments(view, source.id) if row.rollout), None)
+    if last is None or last.cause != ROLLBACK or last.commit == source.commit:
+        return
+    is_for_variable = get_variables(view, source.collection, source.id).updated_at > last.created_at
+    if is_for_variable and view.require_cluster().spec.refuses_harm:
+        raise PreconditionError(
+            f"stack {source.id} was rolled back, and this would deploy commit {source.commit[:12]} "
+            "again: push a fix or a revert, which gets the new variables, or use --force"
+        )

@@ -52,6 +52,16 @@ def has_served(service: Service, task: Task, now: float) -> bool:
     return bool(status.running_at) and end - status.running_at > monitor
 
 
+def is_revertible(service: Service) -> bool:
+    """Tell whether a failure of the present version may bring back one that has served."""
+    previous = service.previous_spec
+    if previous is None or service.reverting_version != service.spec_version:
+        return False
+    mounts = (*previous.task.container.mounts, *service.spec.task.container.mounts)
+    has_served_before = service.served_version == service.previous_spec_version
+    return has_served_before and not any(mount.keeps_writes for mount in mounts)
+
+
 def find_served_version(view: View, service: Service, now: float) -> int:
     """Return the last version of a service that served; 0 if none is known."""
     status = service.update_status

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from manager.store.sources import stop_if_removed
+from manager.store.sources import forget_deployments, stop_if_removed
 from manager.store.tables import View
 from proto.names import NAMESPACE_LABEL
 from proto.objects import StackRevision
@@ -34,5 +34,6 @@ def forget_removed_stack(tx: Transaction, labels: Mapping[str, str]) -> None:
     if stack:
         stop_if_removed(tx, stack)
     if stack and not has_objects(tx, stack):
+        forget_deployments(tx, stack)
         for revision in revisions_of(tx, stack):
             tx.delete(StackRevision, revision.id)

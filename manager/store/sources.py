@@ -8,6 +8,7 @@ import msgspec
 
 from manager.store.tables import View
 from proto.deployments.gitwire import CANCELLED, RETRY, RUNNING
+from proto.deployments.outcomes import DEPLOY, ROLLBACK, DeploymentOutcome
 from proto.errors import NotFoundError
 from proto.names import NAMESPACE_LABEL
 from proto.objects import GitDeployment, ServiceSpec, StackSource, ownership_of
@@ -55,9 +56,19 @@ def find_preview_of(view: View, spec: ServiceSpec) -> StackSource | None:
     return source if source and source.id == spec.labels.get(NAMESPACE_LABEL) else None
 
 
+def is_of_commit(row: GitDeployment) -> bool:
+    """Tell whether the cluster has begun a deployment for a commit, and not a client."""
+    return row.cause not in {DEPLOY, ROLLBACK}
+
+
+def list_all_deployments(view: View, stack: str) -> list[GitDeployment]:
+    """Return the deployments and rollbacks of a stack, the newest first."""
+    return sorted(view.table(GitDeployment).find("stack", stack), key=lambda row: -row.number)
+
+
 def list_deployments(view: View, stack: str) -> list[GitDeployment]:
     """Return the deployments of a stack's commits, the newest first."""
-    return sorted(view.table(GitDeployment).find("stack", stack), key=lambda row: -row.number)
+    return list(filter(is_of_commit, list_all_deployments(view, stack)))
 
 
 def find_git_account(view: View, row_id: str) -> str:
@@ -71,14 +82,33 @@ def find_git_account(view: View, row_id: str) -> str:
 
 
 def add_deployment(tx: Transaction, stack: str, commit: str, cause: str) -> GitDeployment:
-    """Create the next row of a stack's deployments, and delete the oldest."""
-    earlier = list_deployments(tx, stack)
-    for row in earlier[DEPLOYMENTS_KEPT - 1 :]:
-        tx.delete(GitDeployment, row.id)
+    """Create the next row of a stack's deployments, and delete the oldest of its kind."""
+    earlier = list_all_deployments(tx, stack)
     number = earlier[0].number + 1 if earlier else 1
     # With the version, no deployment of an earlier source of this name has had the ID.
     row_id = f"{stack}/{number}/{tx.version}"
-    return tx.create(GitDeployment(row_id, stack=stack, number=number, commit=commit, cause=cause))
+    new = GitDeployment(row_id, stack=stack, number=number, commit=commit, cause=cause)
+    alike = [row for row in earlier if is_of_commit(row) == is_of_commit(new)]
+    for row in alike[DEPLOYMENTS_KEPT - 1 :]:
+        tx.delete(GitDeployment, row.id)
+    return tx.create(new)
+
+
+def end_rollouts(tx: Transaction, stack: str, outcome: DeploymentOutcome) -> None:
+    """Stop watching a stack's rollout; one that has not ended gets an outcome."""
+    for row in list_all_deployments(tx, stack):
+        if (rollout := row.rollout) is not None and rollout.versions:
+            if not rollout.ended_at:
+                rollout = replace(rollout, outcome=outcome, ended_at=tx.now)
+            tx.update(replace(row, rollout=replace(rollout, versions={})))
+
+
+def forget_deployments(tx: Transaction, stack: str) -> None:
+    """Delete the deployments of a removed stack. Those of commits stay while it follows git."""
+    end_rollouts(tx, stack, DeploymentOutcome.CANCELLED)
+    for row in list_all_deployments(tx, stack):
+        if not is_of_commit(row):
+            tx.delete(GitDeployment, row.id)
 
 
 def cancel_deployment(tx: Transaction, stack: str, reason: str) -> None:

@@ -554,6 +554,7 @@ GIT_DEPLOYMENTS = TableSpec(
     (
         Index("stack", lambda row: (row.stack,)),
         Index("is_open", lambda row: () if row.finished_at else (True,)),
+        Index("is_watched", lambda row: (True,) if row.rollout and row.rollout.versions else ()),
     ),
 )
 POLLED_TAGS = TableSpec(63, "polled_tags", "polled tag", PolledTag)

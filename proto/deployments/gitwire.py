@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 from typing_extensions import override
 
+from proto.deployments.outcomes import DeploymentOutcome, OnFailure, RolloutCause
 from proto.deployments.projects import WireStoredProject
 
 SOURCES_PATH = "/git/v1/stacks"
@@ -107,6 +108,7 @@ class FollowChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
     preview_seconds: float | None = None
     preview_alerts: bool | None = None
     compose: bool | None = None
+    on_failure: OnFailure | None = None
 
     @override
     def __repr__(self) -> str:
@@ -114,9 +116,35 @@ class FollowChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
         return "FollowChange()"
 
 
-class WireGitDeployment(_Wire, frozen=True, kw_only=True):
-    """A deployment of a commit: `running`, `deployed`, `unchanged`, `failed` or `cancelled`.
+class WireRolloutFailure(_Wire, frozen=True, kw_only=True):
+    """A service that has failed a deployment; `RolledBack` if it has got its old version back.
 
+    `TaskError` is only for those who may read its logs, which have the task's last lines.
+    """
+
+    service: str
+    service_id: str = msgspec.field(name="ServiceID")
+    cause: RolloutCause
+    message: str
+    task_id: str = msgspec.field(name="TaskID")
+    node: str
+    task_error: str
+    exit_code: int | None
+    rolled_back: bool
+
+
+class FailedBuild(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """Why a client's deployment has ended before it was sent."""
+
+    error: str
+
+
+class WireGitDeployment(_Wire, frozen=True, kw_only=True):
+    """A deployment of a commit, or with the `Cause` `deploy` or `rollback` that of a `User`.
+
+    `State` and `FinishedAt` say whether and when it was stored: `running`, `deployed`, `unchanged`,
+    `failed` or `cancelled`. `Outcome` and `EndedAt` include its rollout. `ReturnedTo` is the
+    revision to which its failure has taken the stack; with `IsReturning`, that is still to come.
     `LeftVolumes` are those that the stack no longer mounts; they keep their data. `Files` are the
     compose files that were read, and `Mounts` says what became of each mounted path.
     """
@@ -138,6 +166,15 @@ class WireGitDeployment(_Wire, frozen=True, kw_only=True):
     opened_ports: tuple[str, ...] = ()
     files: tuple[str, ...] = ()
     mounts: tuple[str, ...] = ()
+    outcome: DeploymentOutcome = DeploymentOutcome.SUCCEEDED
+    ended_at: str = ""
+    user: str = ""
+    restores: int = 0
+    is_live: bool = False
+    failures: tuple[WireRolloutFailure, ...] = ()
+    is_returning: bool = False
+    returned_to: int = 0
+    return_error: str = ""
 
 
 class WireGitLog(WireGitDeployment, frozen=True, kw_only=True):
@@ -196,6 +233,9 @@ class WireSource(_Wire, frozen=True, kw_only=True):
     preview_seconds: float
     preview_alerts: bool = False
     compose: bool = False
+    on_failure: OnFailure = OnFailure.REVERT
+    live_revision: int = 0
+    live_commit: str = ""
     preview_stacks: list[WirePreview]
     waiting_branches: tuple[str, ...]
     parent: str

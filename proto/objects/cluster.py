@@ -495,6 +495,8 @@ class Service(Stored, frozen=True):
     is_one_off: bool = False
     # The version of a one-off service that counts as completed without a run.
     skipped_version: int = 0
+    # The version that gives way to the previous one if none of its tasks outlives its monitoring.
+    reverting_version: int = 0
 
     @property
     def is_skipped(self) -> bool:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from typing_extensions import override
 
 from proto.deployments.gitwire import INTERVAL_SECONDS, PREVIEW_SECONDS, PREVIEWS, RUNNING
+from proto.deployments.outcomes import DeploymentOutcome, OnFailure, RolloutCause
 from proto.objects.spec import Stored
 
 
@@ -50,6 +51,7 @@ class SourceSpec(Stored, frozen=True):
     preview_seconds: float = PREVIEW_SECONDS
     preview_alerts: bool = False
     compose: bool = False
+    on_failure: OnFailure = OnFailure.REVERT
 
 
 class GitCredentials(Stored, frozen=True):
@@ -121,14 +123,49 @@ class StackSource(Stored, frozen=True):
         return f"StackSource({self.id!r})"
 
 
+class RolloutFailure(Stored, frozen=True):
+    """What is kept of a service that has failed its deployment. The lines stay on the node."""
+
+    service: str
+    service_id: str
+    cause: RolloutCause
+    message: str = ""
+    task_id: str = ""
+    node: str = ""
+    task_error: str = ""
+    exit_code: int | None = None
+    is_rolled_back: bool = False
+
+
+class Rollout(Stored, frozen=True):
+    """What has become of a deployment since it was stored.
+
+    Attributes:
+        versions: the spec versions of the services to watch, by ID; empty after a later deployment.
+        account_id: with whose rights the stack is rolled back; "" for an administrator's.
+        returned_to, return_error: the revision of that rollback, or why there was none.
+    """
+
+    outcome: DeploymentOutcome = DeploymentOutcome.ROLLING_OUT
+    started_at: float = 0.0
+    ended_at: float = 0.0
+    versions: Mapping[str, int] = {}
+    failures: tuple[RolloutFailure, ...] = ()
+    on_failure: OnFailure = OnFailure.PAUSE
+    account_id: str = ""
+    returned_to: int = 0
+    return_error: str = ""
+
+
 class GitDeployment(Stored, frozen=True):
-    """One attempt to deploy a commit.
+    """One attempt to deploy a commit, or a client's deployment or rollback of a stack.
 
     Attributes:
         cause, state: words of `proto.deployments.gitwire`.
         log: the end of its output, compressed; `log_offset` characters came before that.
         warnings, removed_services, left_volumes, opened_ports: see `manager.git.results`.
         files, mounts: the compose files that were read, and what became of each mounted path.
+        user, restores: who has asked for one that is not a commit's; the revision of a rollback.
     """
 
     id: str
@@ -153,6 +190,9 @@ class GitDeployment(Stored, frozen=True):
     opened_ports: tuple[str, ...] = ()
     files: tuple[str, ...] = ()
     mounts: tuple[str, ...] = ()
+    rollout: Rollout | None = None
+    user: str = ""
+    restores: int = 0
 
 
 class PolledTag(Stored, frozen=True):

@@ -3,19 +3,32 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Mapping
 from typing import Any
 
 from cli.commands import common
 from cli.commands.images.repo import ago
-from cli.commands.stacks.objects import checked_name
+from cli.commands.stacks.evidence import read_last_lines
+from cli.commands.stacks.objects import checked_name, stack_filter
 from cli.commands.stacks.plan import stack_path
 from cli.connection.transport import quoted
+from cli.formats.deployment import describe_aftermath, describe_failure, is_open
+from cli.formats.deployment import describe_result as describe_result  # noqa: PLC0414 -- released
 from cli.output.views import Listing, Row
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
+from proto.deployments.outcomes import DeploymentOutcome
 
-_COLUMNS = ("ID", "Commit", "Author", "Result", "Revision", "Started", "Subject")
-_FIELDS = ("Cause", "State", "Error", "RolloutFailed", "StartedAt", "FinishedAt")
+_COLUMNS = ("ID", "Commit", "Author", "Result", "Revision", "Started", "Live", "Subject")
+_FIELDS = ("Cause", "State", "Error", "RolloutFailed", "StartedAt", "FinishedAt", "Outcome")
+_ENDINGS: Mapping[str, str] = {
+    DeploymentOutcome.SUCCEEDED: " is rolled out",
+    DeploymentOutcome.UNCHANGED: " stays as it is",
+    DeploymentOutcome.PAUSED: " is paused: see swarm ps",
+    DeploymentOutcome.FAILED: " has failed",
+    DeploymentOutcome.REPLACED: " was replaced before its rollout had ended",
+    DeploymentOutcome.CANCELLED: " was taken back before its rollout had ended",
+}
 _NOTES = {
     "Files": "Compose file",
     "Mounts": "Mount",
@@ -37,16 +50,18 @@ def format_notes(deployment: Any, indent: str = "") -> str:
 
 
 def print_log(console: Console, stack: str, number: str) -> Any:
-    """Print the log of a deployment until that has ended, and return the deployment.
+    """Print the log of a deployment until its rollout has ended, and return the deployment.
 
     The notes of its result are above the log, or below one that was printed as it grew.
     """
     shown = ""
     end = 0
+    is_stored = False
     while True:
         row = console.engine.get(stack_path(stack, f"deployments/{quoted(number)}"))
         log, offset = row["Log"], row["LogOffset"]
-        notes = format_notes(row) if row["FinishedAt"] else ""
+        notes = format_notes(row) if row["FinishedAt"] and not is_stored else ""
+        is_stored = bool(row["FinishedAt"])
         if notes and not end:
             console.write(f"{notes}\n")
         if offset > end:
@@ -59,14 +74,25 @@ def print_log(console: Console, stack: str, number: str) -> Any:
             console.write(f"\n{notes}")
         console.flush()
         shown, end = log, offset + len(log)
-        if row["FinishedAt"]:
+        if not is_open(row):
+            _print_outcome(console, stack, row)
             return row
         time.sleep(common.POLL_SECONDS)
 
 
-def describe_result(deployment: Any) -> str:
-    """Return the state of a deployment, unless its tasks have failed since."""
-    return "rollout failed" if deployment["RolloutFailed"] else str(deployment["State"])
+def _print_outcome(console: Console, stack: str, row: Any) -> None:
+    """Print what has become of a deployment that was stored, with the evidence of a failure."""
+    if not row["Revision"] or "Outcome" not in row:
+        return
+    if row["Outcome"] == DeploymentOutcome.FAILED:
+        for failure in row["Failures"]:
+            console.line(describe_failure(failure))
+            if failure["TaskID"]:
+                for line in read_last_lines(console, failure["Service"], failure["TaskID"]):
+                    console.line(line)
+        for line in describe_aftermath(stack, row):
+            console.line(line)
+    console.line(f"Revision {row['Revision']}{_ENDINGS.get(row['Outcome'], '')}")
 
 
 def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -78,10 +104,14 @@ def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
     def convert(row: Any) -> Row:
         result = describe_result(row)
         shown = {"Commit": row["Commit"][:12], "Revision": row["Revision"] or "", "Result": result}
-        return {**row, **shown, "Started": ago(console, row["StartedAt"])}
+        shown["Author"] = row["Author"] or row.get("User", "")
+        shown["Live"] = "yes" if row.get("IsLive") else ""
+        if row.get("Restores"):
+            shown["Subject"] = f"rollback to revision {row['Restores']}"
+        return {"Outcome": "", **row, **shown, "Started": ago(console, row["StartedAt"])}
 
-    rows = console.engine.get(stack_path(stack, "deployments"))
-    if not rows:
+    rows = console.engine.get(stack_path(stack, "deployments"), {"all": "1"})
+    if not rows and not console.engine.get("/services", stack_filter(stack)):
         console.engine.get(stack_path(stack, "follow"))  # This fails if it follows nothing.
     common.show(console, flags, _DEPLOYMENTS, [convert(row) for row in rows])
 

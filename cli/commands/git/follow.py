@@ -11,6 +11,7 @@ from cli.commands.git.deployments import describe_result, format_notes, print_lo
 from cli.commands.images.repo import ago
 from cli.commands.stacks.objects import checked_name
 from cli.commands.stacks.plan import stack_path
+from cli.commands.stacks.stack import ON_FAILURE
 from cli.errors import CommandError
 from cli.files.contentfile import given_text
 from cli.formats.stack import difference_lines
@@ -20,6 +21,7 @@ from cli.program import Console, Spec
 from cli.signin.prompts import secrets_from_stdin
 from proto.deployments import gitwire
 from proto.deployments.gitwire import DEPLOYED, SOURCES_PATH, UNCHANGED
+from proto.deployments.outcomes import DeploymentOutcome
 from proto.units.durations import parse_positive_duration
 
 _COLUMNS = ("Stack", "URL", "Ref", "State", "Commit", "Result")
@@ -44,6 +46,7 @@ _FIELDS = {
     "Host": Flag("host", "string", "Host name to route, if the files have no route"),
     "Port": Flag("port", "uint", "Container port for --host (default: as exposed)", parse=unsigned),
     "Service": Flag("service", "string", "Service for --host, if there are several"),
+    "OnFailure": ON_FAILURE,
     "Previews": Flag("previews", "pattern", "Branches that get previews, such as 'feature/*'"),
     "PreviewAlerts": Flag("preview-alerts", "", "Raise alerts for previews too"),
     "PreviewDomain": Flag("preview-domain", "string", "Domain of previews (default: the host)"),
@@ -53,7 +56,9 @@ _FIELDS = {
     ),
 }
 _DETACH = Flag("detach", "", "Exit immediately instead of showing the deployment", "d")
-_FORCE = Flag("force", "", "Accept a missing compose file or variable, or a new meaning or project")
+_FORCE = Flag(
+    "force", "", "Accept a missing file or variable, a new meaning, or an undone rollback"
+)
 
 
 def _follow(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -104,8 +109,9 @@ def _await_deployment(console: Console, source: Any, *, is_due: bool = False) ->
         source = console.engine.get(stack_path(stack, "follow"))
     if is_due and source["LastDeployment"]:
         row = print_log(console, stack, str(source["LastDeployment"]["ID"]))
-        if row["State"] not in {DEPLOYED, UNCHANGED}:
-            raise CommandError(f"deployment {row['ID']} of stack {stack}: {row['State']}")
+        has_failed = row.get("Outcome") in {DeploymentOutcome.FAILED, DeploymentOutcome.CANCELLED}
+        if has_failed or row["State"] not in {DEPLOYED, UNCHANGED}:
+            raise CommandError(f"deployment {row['ID']} of stack {stack}: {describe_result(row)}")
 
 
 def _unfollow(console: Console, _flags: Flags, arguments: list[str]) -> None:
@@ -124,7 +130,15 @@ def _describe_ref(source: Any) -> str:
 
 def _describe_result(source: Any) -> str:
     last = source["LastDeployment"]
-    return "unreachable" if source["Error"] else last["State"] if last else ""
+    return "unreachable" if source["Error"] else describe_result(last) if last else ""
+
+
+def _describe_live(source: Any) -> str:
+    """Name what runs, if that is not the commit."""
+    revision, commit = source.get("LiveRevision", 0), source.get("LiveCommit", "")
+    if revision in {0, source["Revision"]}:
+        return ""
+    return f"{commit}, revision {revision}" if commit else f"revision {revision}"
 
 
 def _show(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -149,6 +163,8 @@ def _show(console: Console, flags: Flags, arguments: list[str]) -> None:
         "State": source["State"],
         "Error": source["Error"] and f"{source['Error']} (first {ago(console, since)})",
         "Commit": source["Commit"] and f"{source['Commit']}, revision {source['Revision']}",
+        "Live": _describe_live(source),
+        "On failure": "the stack is rolled back" if source.get("OnFailure") == "rollback" else "",
         "Last deployment": last and f"{last['ID']}, {describe_result(last)}",
         "Account": f"{source['Account']}, in collection {source['Collection']}",
         "Deploy key": source["DeployKey"],

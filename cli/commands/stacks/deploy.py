@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from http import HTTPStatus
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.commands.stacks.files import LoadedStack, check, config, load_stack, with_builds
 from cli.commands.stacks.inputs import Inputs
@@ -33,9 +34,14 @@ from cli.errors import CommandError, DaemonError
 from cli.files.contentfile import STDIN
 from cli.parsing.flags import Flags
 from cli.program import Console
+from proto.deployments.outcomes import LEVEL_PROBLEM, OnFailure
+from proto.levels import OUTCOMES_LEVEL
 from stack.conversion import Body, Conversion
 from stack.hostaccess import allowable
 from stack.warnings import warnings_of
+
+if TYPE_CHECKING:
+    from stack.builds import ServiceBuild
 
 __all__ = [
     "ALWAYS",
@@ -86,6 +92,8 @@ def _deploy(
 ) -> tuple[str, Mapping[str, str]]:
     """Deploy once; return the stack's name, and its services as `await_stack` takes them."""
     stack, loaded = _load(console, flags, stack, inputs)
+    if flags.text("on-failure") == OnFailure.ROLLBACK and loaded.feature_level < OUTCOMES_LEVEL:
+        raise CommandError(LEVEL_PROBLEM)
     loaded, builds = with_builds(stack, loaded)
     allowed: list[str] = []
     if allowable(loaded.manifest["services"].values()):
@@ -104,13 +112,7 @@ def _deploy(
         console.warn(STEPWISE_WARNING)
         return stack, _deploy_stepwise(console, flags, stack, loaded, conversion)
 
-    def build() -> Mapping[str, str]:
-        if not builds:
-            return {}
-        from cli.commands.stacks.build import build_images  # noqa: PLC0415 -- few stacks build
-
-        return build_images(console, flags, builds, inputs, stack)
-
+    build = partial(_build, console, flags, stack, loaded, builds=builds, inputs=inputs)
     body, unresolved = deployment_request(console, flags, stack, loaded, conversion, build=build)
     plan = _send(console, flags, stack, loaded, body)
     warnings = [
@@ -120,10 +122,40 @@ def _deploy(
     ]
     for warning in dict.fromkeys(warnings):
         console.warn(warning)
-    report_plan(console, flags, stack, plan)
+    reported = report_plan(console, flags, stack, plan, is_up="on-failure" in flags)
     if loaded.project and not flags.is_on("dry-run"):
-        report_services(console, stack, planned_services(plan))
+        report_services(console, stack, planned_services(plan), reported)
     return stack, planned_services(plan)
+
+
+def _build(
+    console: Console,
+    flags: Flags,
+    stack: str,
+    loaded: LoadedStack,
+    *,
+    builds: Mapping[str, ServiceBuild],
+    inputs: Inputs,
+) -> Mapping[str, str]:
+    if not builds:
+        return {}
+    from cli.commands.stacks.build import build_images  # noqa: PLC0415 -- few stacks build
+
+    try:
+        return build_images(console, flags, builds, inputs, stack)
+    except CommandError as error:
+        if loaded.feature_level >= OUTCOMES_LEVEL and not flags.is_on("dry-run"):
+            _record_failed_build(console, stack, error)
+        raise
+
+
+def _record_failed_build(console: Console, stack: str, error: CommandError) -> None:
+    """Only the first line is stored, since the rest may be the build's output."""
+    try:
+        body = {"Error": error.message.partition("\n")[0]}
+        console.engine.post(stack_path(stack, "deployments"), body)
+    except (CommandError, DaemonError) as other:
+        console.warn(f"warning: the failed build was not recorded: {other.message}")
 
 
 def _send(console: Console, flags: Flags, stack: str, loaded: LoadedStack, body: Body) -> Any:

@@ -45,6 +45,7 @@ def send_plan(
     is_dry_run = flags.is_on("dry-run")
     query = {"dryRun": "1" if is_dry_run else None, "revision": revision}
     query["volumes"] = "1" if flags.is_on("volumes") else None
+    query["onFailure"] = flags.text("on-failure") or None
     query["uploadedTo"] = ",".join(uploaded_to) or None
     try:
         may_ask = not (is_dry_run or flags.is_on("yes"))
@@ -60,16 +61,36 @@ def send_plan(
         ) from error
 
 
-def report_plan(console: Console, flags: Flags, stack: str, plan: Mapping[str, Any]) -> None:
-    """Print what was done or would be done, and wait for the tasks if the flags ask for that."""
+def report_plan(
+    console: Console, flags: Flags, stack: str, plan: Mapping[str, Any], *, is_up: bool = False
+) -> set[str]:
+    """Print what was done or would be done, and wait for the tasks if the flags ask for that.
+
+    With `is_up`, leave out what has not changed, and print addresses as they answer. Return the
+    services whose ports were printed.
+    """
     common.print_warnings(console, plan)
     if flags.is_on("dry-run"):
         has_changes = any(change["Action"] != "run" for change in plan["Changes"])
         report_dry_run(console, plan_lines(plan["Changes"]), has_changes=has_changes)
-        return
-    console.write("".join(f"{line}\n" for line in applied_lines(stack, plan)))
+        return set()
+    lines = applied_lines(stack, plan, has_unchanged=not is_up)
+    console.write("".join(f"{line}\n" for line in lines))
     console.flush()
-    await_if_asked(console, flags, stack, planned_services(plan))
+    if not _waits(flags):
+        return set()
+    from cli.commands.stacks.rollout import RolloutReport  # noqa: PLC0415 -- only for waiting
+    from cli.commands.stacks.wait import await_stack  # noqa: PLC0415
+
+    report = RolloutReport(console, stack, plan.get("Deployment", 0), has_addresses=is_up)
+    settled = [row["Name"] for row in plan["Services"] if is_up and row.get("IsSettled")]
+    services, quiet = planned_services(plan), flags.is_on("quiet")
+    await_stack(console, stack, services, quiet=quiet, report=report, settled=settled)
+    return report.with_ports
+
+
+def _waits(flags: Flags) -> bool:
+    return flags.is_on("wait") or not flags.get("detach", True)
 
 
 def planned_services(plan: Mapping[str, Any]) -> dict[str, str]:
@@ -87,7 +108,7 @@ def report_dry_run(console: Console, lines: Iterable[str], *, has_changes: bool)
 
 def await_if_asked(console: Console, flags: Flags, stack: str, services: Mapping[str, str]) -> None:
     """Wait with --wait or --detach=false; `services` is as for `await_stack`."""
-    if flags.is_on("wait") or not flags.get("detach", True):
+    if _waits(flags):
         from cli.commands.stacks.wait import await_stack  # noqa: PLC0415 -- only for waiting
 
         await_stack(console, stack, services, quiet=flags.is_on("quiet"))

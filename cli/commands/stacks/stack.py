@@ -17,7 +17,8 @@ from cli.consent import with_consent
 from cli.errors import CommandError, DaemonError
 from cli.parsing.flags import Flag, Flags, boolean
 from cli.program import Console, Spec
-from proto.errors import SwarmError
+from proto.deployments.outcomes import OnFailure
+from proto.errors import InvalidError, SwarmError
 from proto.names import NAMESPACE_LABEL
 
 _NOT_FOLLOWED = frozenset({HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED})
@@ -44,9 +45,16 @@ def _parse_pull(text: str) -> bool:
     return _PULLS[text] if text in _PULLS else boolean(text)
 
 
+def _parse_on_failure(text: str) -> str:
+    if text not in {OnFailure.REVERT, OnFailure.ROLLBACK}:
+        raise InvalidError("use revert or rollback")
+    return text
+
+
 def _up(console: Console, flags: Flags, arguments: list[str]) -> None:
     files = [*flags.many("compose-file"), *flags.many("file")]
     chosen = {"compose": True, "compose-file": files, "detach": flags.is_on("detach")}
+    chosen["on-failure"] = flags.get("on-failure", OnFailure.REVERT)
     if "project-name" not in flags:
         chosen["arguments"] = arguments  # One may be meant as a service.
     else:
@@ -224,6 +232,12 @@ DEPLOYING = (
 WITH_REGISTRY_AUTH = Flag(
     "with-registry-auth", "", "Send registry authentication details to Swarm agents"
 )
+ON_FAILURE = Flag(
+    "on-failure",
+    "string",
+    'What a failed rollout takes back: "revert" its service (default), "rollback" the stack',
+    parse=_parse_on_failure,
+)
 _COMPOSE = Flag("compose", "", "Read the files as Docker Compose does, like swarm up")
 _FROM_FILES = (
     _FILES,
@@ -251,6 +265,7 @@ UP = with_collection(
                 *DEPLOYING[1:],
                 Flag("detach", "", "Exit immediately instead of waiting", "d"),
                 Flag("file", "strings", "Same as --compose-file", "f", many=True),
+                ON_FAILURE,
                 Flag("project-name", "string", "Name of the stack, in place of the argument", "p"),
             ),
             "[OPTIONS] [STACK]",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
@@ -89,13 +89,23 @@ def _confirm_name(console: Console, flags: Flags, stack: str, loaded: LoadedStac
             raise CommandError("nothing was deployed")
 
 
-def report_services(console: Console, stack: str, deployed: Mapping[str, str]) -> None:
-    """Print the published ports, and name the services that the files no longer have."""
+def report_services(
+    console: Console, stack: str, deployed: Collection[str], skipped: Collection[str] = ()
+) -> None:
+    """Print the published ports, and name the services that the files no longer have.
+
+    Of the `skipped` ones there is nothing more to say.
+    """
     services = console.engine.get("/services", stack_filter(stack))
     node = cache(partial(find_address, console))
     for service in sorted(services, key=lambda service: service["Spec"]["Name"]):
         name = service["Spec"]["Name"]
+        if name in skipped:
+            continue
         if name not in deployed:
-            console.warn(f"warning: service {name} is not in the files: --prune removes it")
+            console.warn(
+                f"warning: service {name} is not in the files, or only in an inactive profile: "
+                "--prune removes it"
+            )
         elif ports := list(describe_ports(service, node)):
             console.line(f"Service {name} is available at {', '.join(ports)}")

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
 from cli.commands import common
 from cli.commands.stacks.objects import stack_filter
-from cli.errors import CommandError
+from cli.commands.stacks.rollout import RolloutReport
+from cli.errors import CommandError, DaemonError, UnreachableError
 from cli.output.convergence import (
     Convergence,
     Line,
@@ -21,6 +22,7 @@ from cli.output.failures import Failures, rollback_reason
 from cli.output.progress import ProgressDisplay
 from cli.program import Console
 from cli.specs.routes import has_routes
+from proto.errors import SwarmError
 
 
 class _Watch:
@@ -35,9 +37,9 @@ class _Watch:
         self.has_routes = False
 
     def observe(self, view: ServiceSnapshot, now: float) -> None:
+        self.has_routes = has_routes(view.service["Spec"])
         if self.step.is_done:
             return
-        self.has_routes = has_routes(view.service["Spec"])
         advice = (
             f"Use `swarm service ps --no-trunc {self._name}` to see its tasks, and "
             f"`swarm service logs {self._name}` for their output."
@@ -56,7 +58,15 @@ class _Watch:
             raise CommandError(f"{self._name}: {error.message}") from error
 
 
-def await_stack(console: Console, stack: str, services: Mapping[str, str], *, quiet: bool) -> None:
+def await_stack(
+    console: Console,
+    stack: str,
+    services: Mapping[str, str],
+    *,
+    quiet: bool,
+    report: RolloutReport | None = None,
+    settled: Collection[str] = (),
+) -> None:
     """Wait for all services at once, and show the progress of one after the other.
 
     An interrupt ends the command, and the services go on.
@@ -67,30 +77,40 @@ def await_stack(console: Console, stack: str, services: Mapping[str, str], *, qu
         services: the names of the services, each with when its last update had begun before it was
             deployed (see `update_began`).
         quiet: whether to show no progress.
+        report: prints failures and addresses as they appear, and follows the deployment's record.
+        settled: the services for which there is nothing to wait.
 
     Raises:
         SwarmError: a service fails or is rolled back, its update paused, or the daemon cannot be
             reached any more.
     """
     watches = {name: _Watch(name, earlier) for name, earlier in services.items()}
+    for name in settled:
+        watches[name].step = ProgressStep([], is_done=True)
+    report = report or RolloutReport(console, stack, 0, has_addresses=False)
+
+    def look() -> bool:
+        views = _read_services(console, stack, watches)
+        has_printed = report.observe(views, set(settled))
+        _observe(console, watches, views)
+        report.check_record()
+        return has_printed
+
     try:
+        look()
         for name, watch in watches.items():
-            display = ProgressDisplay(is_terminal=console.is_terminal)
-            lines = [Line("", f"Service {name}")]
-            while True:
-                if not watch.step.is_done:
-                    _observe(console, stack, watches)
-                if not quiet:
-                    console.control("".join(map(display.show, [*lines, *watch.step.lines])))
-                    console.flush()
-                if watch.step.is_done:
-                    break
-                lines = []
-                time.sleep(common.POLL_SECONDS)
-        if routed := {name for name, watch in watches.items() if watch.has_routes}:
+            if name not in settled:
+                _show_progress(console, name, watch, look, quiet=quiet)
+        routed = {name for name, watch in watches.items() if watch.has_routes}
+        if routed := routed - report.with_routes:
             from cli.commands.services.route import print_addresses  # noqa: PLC0415 -- only with routes
 
             print_addresses(console, routed)
+        report.conclude()
+    except SwarmError as error:
+        if not isinstance(error, DaemonError | UnreachableError):
+            report.explain_failure()
+        raise
     except KeyboardInterrupt:
         if not quiet:
             console.line("Operation continuing in background.")
@@ -98,18 +118,45 @@ def await_stack(console: Console, stack: str, services: Mapping[str, str], *, qu
         raise
 
 
+def _show_progress(
+    console: Console, name: str, watch: _Watch, look: Callable[[], bool], *, quiet: bool
+) -> None:
+    display = ProgressDisplay(is_terminal=console.is_terminal)
+    lines = [Line("", f"Service {name}")]
+    while True:
+        if not quiet:
+            console.control("".join(map(display.show, [*lines, *watch.step.lines])))
+        console.flush()
+        if watch.step.is_done:
+            return
+        lines = []
+        time.sleep(common.POLL_SECONDS)
+        if look() and console.is_terminal:  # Other lines have moved those that change in place.
+            display = ProgressDisplay(is_terminal=True)
+            lines = [Line("", f"Service {name}")]
+
+
 def convergence_of(console: Console, stack: str, services: Mapping[str, str]) -> Callable[[], bool]:
     """Return a function that looks once whether `await_stack` would return, and raises like it."""
     watches = {name: _Watch(name, earlier) for name, earlier in services.items()}
 
     def has_converged() -> bool:
-        _observe(console, stack, watches)
+        _observe(console, watches, _read_services(console, stack, watches))
         return all(watch.step.is_done for watch in watches.values())
 
     return has_converged
 
 
-def _observe(console: Console, stack: str, watches: dict[str, _Watch]) -> None:
+def _observe(
+    console: Console, watches: Mapping[str, _Watch], views: Mapping[str, ServiceSnapshot]
+) -> None:
+    for name, watch in watches.items():
+        watch.observe(views[name], console.monotonic)
+
+
+def _read_services(
+    console: Console, stack: str, names: Collection[str]
+) -> dict[str, ServiceSnapshot]:
     """Look at all services of the stack once."""
     services = console.engine.get("/services", stack_filter(stack))
     tasks = console.engine.get("/tasks", stack_filter(stack, **common.UP_TO_DATE))
@@ -118,8 +165,9 @@ def _observe(console: Console, stack: str, watches: dict[str, _Watch]) -> None:
     by_service: defaultdict[str, list[Any]] = defaultdict(list)
     for task in tasks:
         by_service[task["ServiceID"]].append(task)
-    for name, watch in watches.items():
+    for name in names:
         if name not in found:
             raise CommandError(f"service {name} was removed during the deployment")
-        own = by_service[found[name]["ID"]]
-        watch.observe(ServiceSnapshot(found[name], own, active), console.monotonic)
+    return {
+        name: ServiceSnapshot(found[name], by_service[found[name]["ID"]], active) for name in names
+    }

@@ -55,6 +55,19 @@ def find_git_problems(situation: Situation) -> Iterator[Condition]:
                 hold_seconds=choose_hold(is_planned=is_retried, seconds=0.0),
                 has_failed=not is_retried,
             )
+        if last is not None and last.rollout is not None and last.rollout.returned_to:
+            yield Condition(
+                rule="git-deployment-failed",
+                identity=stack,
+                subject=f"stack/{stack}",
+                collection=source.collection,
+                summary=f"Commit {last.commit[:12]} of stack {stack} has failed",
+                affects=f"The stack was rolled back to revision {last.rollout.returned_to}.",
+                advice=f"See swarm stack deployments {stack} --logs {last.number}",
+                since=last.rollout.ended_at,
+                items=(last.commit,),
+                has_failed=True,
+            )
         if source.failing_since and not source.parent:
             yield Condition(
                 rule="git-unreachable",

@@ -37,13 +37,14 @@ from manager.control.stacks.revisions import (
     revision_numbered,
     trim,
 )
+from manager.control.stacks.rollouts import begin_rollout, check_on_failure
 from manager.control.stacks.specs import SpecChecks
 from manager.control.stacks.state import StackState, decode_state, state_of
 from manager.control.stacks.variables import fill_secrets
 from manager.store import Store, Transaction, View
 from manager.store.replicated import list_stack_volumes, list_users
 from manager.store.revisions import has_objects, revisions_of
-from manager.store.sources import cancel_deployment, get_source
+from manager.store.sources import cancel_deployment, get_source, list_all_deployments
 from proto.deployments.projects import WireStoredProject
 from proto.errors import InvalidError, NotImplementedYetError, PreconditionError
 from proto.ids import NodeID, ServiceID
@@ -87,6 +88,8 @@ class Outcome(NamedTuple):
     obstacles: tuple[Consequence, ...] = ()
     missing_paths: tuple[tuple[NodeID, tuple[str, ...]], ...] = ()
     uploads: tuple[WireUploadGroup, ...] = ()
+    deployment: int = 0
+    now: float = 0.0
 
 
 class Comparison(NamedTuple):
@@ -207,6 +210,7 @@ class StackControl:
         review: Review | None = None,
         restores_volumes: bool = False,
         consent: Consent = Consent(),  # noqa: B008 -- frozen
+        steps: Steps | None = None,
     ) -> Outcome:
         """Deploy a revision again, as a new one; 0 means the previous one.
 
@@ -228,6 +232,7 @@ class StackControl:
             action="stack.rollback",
             is_dry_run=is_dry_run,
             review=review,
+            steps=steps,
             restores_volumes=restores_volumes,
         )
 
@@ -276,8 +281,12 @@ class StackControl:
             outcome = outcome._replace(warnings=(*outcome.warnings, *notes))
             if steps is not None:
                 steps.record(target, outcome.revision)
-            if deployment.restores:
+            # The commit that is being built may be the fix for what has rolled back by itself.
+            if deployment.restores and steps is None:
                 cancel_deployment(target, stack, "the stack was rolled back")
+            check_on_failure(target, stack, origin.on_failure)
+            row = None if is_dry_run else begin_rollout(target, view, deployment, origin)
+            outcome = outcome._replace(deployment=row.number if row else 0, now=tx.now)
             require_on_stack(target, stack, action)
             if is_dry_run:
                 finish_admission(target)
@@ -394,5 +403,8 @@ def _earlier_attempt(view: View, stack: str, origin: Origin) -> Outcome | None:
             earlier = revisions[position + 1 :]
             old = decode_state(earlier[0].data) if earlier else StackState()
             new = decode_state(row.data)
-            return Outcome(row.number, 0, view, view, old, new, tuple(sorted(new.services)))
+            rows = list_all_deployments(view, stack)
+            number = next((r.number for r in rows if r.rollout and r.revision == row.number), 0)
+            services = tuple(sorted(new.services))
+            return Outcome(row.number, 0, view, view, old, new, services, deployment=number)
     return None

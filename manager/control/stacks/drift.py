@@ -17,6 +17,8 @@ from manager.store import View
 from manager.store.completion import find_final_failure, has_completed, is_global_run_due
 from manager.store.history import has_served
 from manager.store.revisions import revisions_of
+from manager.store.sources import list_all_deployments
+from proto.deployments.outcomes import DeploymentOutcome
 from proto.objects import (
     Service,
     ServiceSpec,
@@ -69,6 +71,10 @@ def has_failed(view: View, revision: StackRevision, *, is_replaced: bool = False
 
     Once it `is_replaced`, a migration that has not completed yet counts too.
     """
+    rows = list_all_deployments(view, revision.stack)
+    rollout = next((r.rollout for r in rows if r.rollout and r.revision == revision.number), None)
+    if rollout is not None and rollout.outcome is DeploymentOutcome.FAILED:
+        return True
     known = decode_state(revision.data)
     if is_failing(view, revision.stack, known):
         return True

@@ -30,6 +30,7 @@ class WantedService(msgspec.Struct, frozen=True):
         keeps_image: whether it keeps its digest if the compose file names the same image as before.
         is_unbuilt: whether its image is still to be built, so that a dry run does not check it.
         holds_image: whether `keeps_image` applies if the service has data.
+        names_failure_action: whether its file says what follows a failed update.
     """
 
     spec: ServiceSpec
@@ -37,6 +38,7 @@ class WantedService(msgspec.Struct, frozen=True):
     keeps_image: bool = False
     is_unbuilt: bool = False
     holds_image: bool = False
+    names_failure_action: bool = False
 
 
 class Deployment(msgspec.Struct, frozen=True, kw_only=True):

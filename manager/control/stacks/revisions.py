@@ -24,6 +24,7 @@ from manager.control.stacks.state import (
 )
 from manager.store import Transaction, View
 from manager.store.revisions import revisions_of
+from proto.deployments.outcomes import OnFailure
 from proto.deployments.stacks import REVISIONS_KEPT
 from proto.errors import PreconditionError
 from proto.ids import ConfigID, SecretID
@@ -47,11 +48,16 @@ replace = msgspec.structs.replace
 
 
 class Origin(NamedTuple):
-    """Who asks for a deployment, the ID of all attempts at the request, and what it deploys."""
+    """Who asks for a deployment, the ID of all attempts at the request, and what it deploys.
+
+    `deployment_id` is the row of a commit's deployment.
+    """
 
     user: str = ""
     request_id: str = ""
     description: str = "deployment"
+    on_failure: OnFailure = OnFailure.PAUSE
+    deployment_id: str = ""
 
 
 def record_found(tx: Transaction, stack: str, found: StackState, before: View) -> None:

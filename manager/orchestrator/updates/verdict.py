@@ -20,6 +20,7 @@ from manager.orchestrator.rollout import (
     is_unanswered,
 )
 from manager.orchestrator.updates.status import get_status, set_state
+from manager.store.history import has_served, is_revertible
 from proto.objects import RestartCondition, Task, UpdateCause, UpdateState
 from proto.services.choices import UPDATE_TIMEOUT
 from proto.states import TaskState
@@ -64,7 +65,7 @@ def stop_if_failed(draft: Draft, failed: list[Task], stuck: list[Task], slot_cou
     cause, detail = _find_cause(draft, failed, stuck)
     if status.state is UpdateState.ROLLBACK_STARTED:
         set_state(draft, UpdateState.ROLLBACK_PAUSED, cause, detail)
-    elif config.failure_action == "rollback" and service.previous_spec:
+    elif service.previous_spec and (config.failure_action == "rollback" or _reverts(draft, cause)):
         draft.service = replace(
             service,
             spec=service.previous_spec,
@@ -79,6 +80,18 @@ def stop_if_failed(draft: Draft, failed: list[Task], stuck: list[Task], slot_cou
     else:
         set_state(draft, UpdateState.PAUSED, cause, detail)
     return True
+
+
+def _reverts(draft: Draft, cause: UpdateCause) -> bool:
+    """Tell whether a version that its deployment has put on trial has never worked."""
+    service, status = draft.service, get_status(draft)
+    assert service is not None
+    if not is_revertible(service) or not status.is_first_batch:
+        return False
+    if cause is UpdateCause.REQUESTS_FAILED or is_unanswered(draft):
+        return True  # Its tasks run, but their monitoring does not end without an answer.
+    tasks = chain(draft.tasks(), draft.closed.quiet.values())
+    return not any(draft.is_present(t) and has_served(service, t, draft.now) for t in tasks)
 
 
 def _find_cause(draft: Draft, failed: list[Task], stuck: list[Task]) -> tuple[UpdateCause, str]:

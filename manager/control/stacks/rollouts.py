@@ -1,0 +1,169 @@
+"""Begins the record of a rollout with its deployment, and ends it with a rollback. Pure."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from manager.access.caller import rights_in
+from manager.control.admission import require_on_stack
+from manager.control.stacks.outcomes import find_commit, iterate_good_revisions
+from manager.control.stacks.request import Deployment
+from manager.control.stacks.revisions import Origin
+from manager.control.stacks.verdicts import is_settled
+from manager.store import Transaction, View
+from manager.store.revisions import has_objects, revisions_of
+from manager.store.sources import (
+    add_deployment,
+    end_rollouts,
+    forget_deployments,
+    list_all_deployments,
+)
+from proto.deployments.gitwire import DEPLOYED, FAILED
+from proto.deployments.outcomes import DEPLOY, LEVEL_PROBLEM, ROLLBACK, DeploymentOutcome, OnFailure
+from proto.errors import PreconditionError
+from proto.levels import OUTCOMES_LEVEL
+from proto.objects import GitDeployment, Rollout, Service
+from proto.text import printable
+
+ERROR_CHARACTERS_MAX = 1_000
+
+
+def check_on_failure(view: View, stack: str, on_failure: OnFailure) -> None:
+    """Reject a rollback after a failure that the cluster or the caller could not make.
+
+    Raises:
+        SwarmError: the cluster is too old, or the caller may not roll the stack back.
+    """
+    if on_failure is OnFailure.ROLLBACK:
+        if view.feature_level < OUTCOMES_LEVEL:
+            raise PreconditionError(LEVEL_PROBLEM)
+        require_on_stack(view, stack, "stack.rollback")
+
+
+def begin_rollout(
+    tx: Transaction, before: View, deployment: Deployment, origin: Origin
+) -> GitDeployment | None:
+    """Record a deployment that `tx` has applied to `before`; None if it has changed nothing."""
+    stack = deployment.stack
+    if tx.feature_level < OUTCOMES_LEVEL:
+        return None
+    revision = next(iter(revisions_of(tx, stack)), None)
+    if revision is None:
+        forget_deployments(tx, stack)
+        return None
+    services = sorted(tx.services.find("stack", stack), key=lambda row: row.spec.name)
+    changed = {row.id for row in services if _is_changed(before.services.get(row.id), row)}
+    row = tx.table(GitDeployment).get(origin.deployment_id)
+    if row is None and not changed and revision.id in before.stack_revisions:
+        return None
+    versions = {str(row.id): row.spec_version for row in services if row.id in changed}
+    versions |= _list_unfinished(tx, stack, [row for row in services if row.id not in changed])
+    end_rollouts(tx, stack, DeploymentOutcome.REPLACED)
+    if row is None:
+        commit = find_commit(tx, stack, deployment.restores) if deployment.restores else ""
+        row = replace(
+            add_deployment(tx, stack, commit, ROLLBACK if deployment.restores else DEPLOY),
+            subject="" if revision.id in before.stack_revisions else revision.summary,
+            state=DEPLOYED,
+            revision=revision.number,
+            finished_at=tx.now,
+            user=origin.user,
+            restores=deployment.restores,
+        )
+    if origin.on_failure is not OnFailure.PAUSE:
+        _put_on_trial(tx, before, deployment, services)
+    rights = rights_in(tx)
+    rollout = Rollout(
+        started_at=tx.now,
+        versions=versions,
+        on_failure=origin.on_failure,
+        account_id=rights.account_id,
+    )
+    if not versions:
+        rollout = replace(rollout, outcome=DeploymentOutcome.SUCCEEDED, ended_at=tx.now)
+    return tx.update(replace(row, rollout=rollout))
+
+
+def _is_changed(old: Service | None, new: Service) -> bool:
+    return old is None or (old.spec_version, old.spec.mode) != (new.spec_version, new.spec.mode)
+
+
+def _list_unfinished(tx: Transaction, stack: str, services: list[Service]) -> dict[str, int]:
+    """Return the unchanged services that an earlier deployment has left unsettled."""
+    rollouts = (row.rollout for row in list_all_deployments(tx, stack) if row.rollout)
+    earlier = {
+        service_id
+        for rollout in rollouts
+        if rollout.outcome is not DeploymentOutcome.SUCCEEDED
+        for service_id in rollout.versions
+    }
+    return {
+        row.id: row.spec_version
+        for row in services
+        if row.id in earlier and not is_settled(tx, row, tx.now)
+    }
+
+
+def _put_on_trial(
+    tx: Transaction, before: View, deployment: Deployment, services: list[Service]
+) -> None:
+    """Let the new versions give way to the old ones, unless those would meet a newer schema."""
+    one_offs = [row for row in services if row.is_one_off and not row.is_skipped]
+    newest_run = max((row.spec_version for row in one_offs), default=0)
+    named = {wanted.spec.name for wanted in deployment.services if wanted.names_failure_action}
+    for service in services:
+        old = before.services.get(service.id)
+        if old is None or old.spec_version == service.spec_version or service.spec.name in named:
+            continue
+        # Spec versions are versions of the store, so they order the changes of all services.
+        is_updating = old.update_status is not None and old.update_status.state.is_paused
+        since = service.previous_spec_version + 1 if is_updating else service.spec_version
+        if newest_run < since:
+            tx.update(replace(service, reverting_version=service.spec_version))
+
+
+def record_failed_build(tx: Transaction, stack: str, user: str, error: str) -> None:
+    """Record a client's deployment that has ended with its build. A new stack gets no record."""
+    require_on_stack(tx, stack, "stack.deploy")
+    if tx.feature_level >= OUTCOMES_LEVEL and has_objects(tx, stack):
+        row = add_deployment(tx, stack, "", DEPLOY)
+        error = printable(error, ERROR_CHARACTERS_MAX)
+        tx.update(replace(row, state=FAILED, error=error, finished_at=tx.now, user=user))
+
+
+def is_return_due(rollout: Rollout) -> bool:
+    """Tell whether a failed rollout still has to take its stack back."""
+    is_asked = rollout.on_failure is OnFailure.ROLLBACK and bool(rollout.versions)
+    return is_asked and rollout.outcome is DeploymentOutcome.FAILED and not rollout.return_error
+
+
+def find_good_revision(view: View, row: GitDeployment) -> int:
+    """Return the last revision before a deployment's that has not failed.
+
+    Raises:
+        PreconditionError: there is none.
+    """
+    for number in iterate_good_revisions(view, row.stack):
+        if number < row.revision:
+            return number
+    raise PreconditionError("the stack has no earlier revision that has worked")
+
+
+class ReturnSteps:
+    """A `manager.control.stacks.request.Steps` for the rollback after a failed rollout."""
+
+    def __init__(self, row_id: str) -> None:
+        """Take the ID of the failed deployment."""
+        self._row_id = row_id
+
+    def admit(self, tx: Transaction, deployment: Deployment) -> str:
+        """Check that no later deployment has come, and note where the stack returns to."""
+        row = tx.table(GitDeployment).get(self._row_id)
+        if row is None or row.rollout is None or not is_return_due(row.rollout):
+            raise PreconditionError("a later deployment has replaced it")
+        rollout = replace(row.rollout, returned_to=deployment.restores, versions={})
+        tx.update(replace(row, rollout=rollout))
+        return ""
+
+    def record(self, tx: Transaction, revision: int) -> None:
+        """Record nothing more; the rollback is a deployment of its own."""

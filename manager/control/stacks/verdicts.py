@@ -1,0 +1,258 @@
+"""Decides how far the rollout of a deployment has come, from the present state. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from enum import Enum, auto
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from manager.control.service_changes import is_up_to_date
+from manager.store import View
+from manager.store.completion import find_final_failure, has_completed, is_global_run_due
+from manager.store.history import has_served
+from manager.store.taskslots import is_wanted, slot_of
+from proto.deployments.outcomes import FAILURES_MAX, DeploymentOutcome, RolloutCause
+from proto.objects import (
+    NANOSECONDS,
+    ReplicatedMode,
+    RestartCondition,
+    Rollout,
+    RolloutFailure,
+    Service,
+    Task,
+    UpdateCause,
+    UpdateConfig,
+    UpdateState,
+    UpdateStatus,
+    is_job,
+)
+from proto.services.causes import read_closed_ports, read_update_report
+from proto.services.choices import UPDATE_TIMEOUT
+from proto.services.restarts import is_ended_by_itself
+from proto.services.schedules import schedule_of
+from proto.states import TaskState
+from proto.text import printable
+
+FAILURES_KEPT_MAX = 20
+TEXT_CHARACTERS_MAX = 1_000
+
+_CAUSES = {
+    UpdateCause.TASK_STUCK: RolloutCause.STUCK,
+    UpdateCause.HELD_TOO_LONG: RolloutCause.STUCK,
+    UpdateCause.REQUESTS_FAILED: RolloutCause.REQUESTS_FAILED,
+    UpdateCause.SERVICE_FAILED: RolloutCause.MIGRATION_FAILED,
+}
+
+
+class Progress(Enum):
+    """How far one service has come."""
+
+    SETTLED = auto()
+    WORKING = auto()
+    """An update or a run is going, which has its own time limit."""
+    STARTING = auto()
+    PAUSED = auto()
+    WITHDRAWN = auto()
+    """A user has rolled it back."""
+    FAILED = auto()
+
+
+class Verdict(NamedTuple):
+    """A service's progress, and with `FAILED` the evidence."""
+
+    service: Service
+    progress: Progress
+    failure: RolloutFailure | None = None
+
+
+def judge_service(view: View, service: Service, version: int, since: float, now: float) -> Verdict:
+    """Judge a service that got a version of its spec at the time `since`."""
+    status = service.update_status
+    if status is not None and status.state.is_rollback and service.spec_version < version:
+        if status.rollback_cause:
+            return _judge_failed_update(view, service, status, version)
+        return Verdict(service, Progress.WITHDRAWN)
+    if service.is_one_off or is_job(service.spec.mode):
+        return _judge_run(view, service)
+    verdict = None if status is None else _judge_update(view, service, status, version)
+    return verdict or _judge_tasks(view, service, since, now)
+
+
+def _judge_update(
+    view: View, service: Service, status: UpdateStatus, version: int
+) -> Verdict | None:
+    cause = read_update_report(status).cause
+    if status.state.is_paused:
+        if cause.is_failure or cause is UpdateCause.HELD_TOO_LONG:
+            return _judge_failed_update(view, service, status, version)
+        return Verdict(service, Progress.PAUSED)
+    if status.state.is_active:
+        return Verdict(service, Progress.WORKING)
+    return Verdict(service, Progress.SETTLED) if cause is UpdateCause.LEFT_PENDING else None
+
+
+def is_settled(view: View, service: Service, now: float) -> bool:
+    """Tell whether nobody has to wait for a service: its tasks have outlived their monitoring."""
+    verdict = judge_service(view, service, service.spec_version, service.updated_at, now)
+    return verdict.progress is Progress.SETTLED
+
+
+def _judge_run(view: View, service: Service) -> Verdict:
+    if schedule_of(service.spec.labels) is not None or has_completed(view, service):
+        return Verdict(service, Progress.SETTLED)
+    if task := find_final_failure(view, service):
+        cause = RolloutCause.MIGRATION_FAILED if service.is_one_off else RolloutCause.TASK_FAILED
+        return _fail(view, service, cause, "its run has failed", task)
+    tasks = list(view.tasks.find("service_id", service.id))
+    is_replicated = isinstance(service.spec.mode, ReplicatedMode) or is_job(service.spec.mode)
+    if not (tasks or is_replicated or is_global_run_due(view, service)):
+        return Verdict(service, Progress.SETTLED)
+    is_running = any(task.status.state is TaskState.RUNNING for task in tasks)
+    return Verdict(service, Progress.WORKING if is_running else Progress.STARTING)
+
+
+def _judge_failed_update(
+    view: View, service: Service, status: UpdateStatus, version: int
+) -> Verdict:
+    cause = _CAUSES.get(read_update_report(status).cause, RolloutCause.TASK_FAILED)
+    tasks = (t for t in view.tasks.find("service_id", service.id) if t.spec_version >= version)
+    task = None if cause is RolloutCause.MIGRATION_FAILED else _choose_evidence(tasks)
+    verdict = _fail(view, service, cause, status.rollback_cause or status.message, task)
+    assert verdict.failure is not None
+    is_back = service.spec_version < version and status.state is not UpdateState.ROLLBACK_PAUSED
+    return verdict._replace(failure=replace(verdict.failure, is_rolled_back=is_back))
+
+
+def _judge_tasks(view: View, service: Service, since: float, now: float) -> Verdict:
+    """Judge a service that no update watches: it is new or scaled, or its update has completed."""
+    spec = service.spec
+    tasks = [t for t in view.tasks.find("service_id", service.id) if is_up_to_date(view, t)]
+    may_end = spec.task.restart.condition is not RestartCondition.ANY
+    running = [t for t in tasks if t.status.state is TaskState.RUNNING and is_wanted(t)]
+    proven = [task for task in running if has_served(service, task, now)]
+    if proven and all(read_closed_ports(task.status) for task in running):
+        message = "no task listens on the port of its route"
+        return _fail(view, service, RolloutCause.REQUESTS_FAILED, message, proven[0])
+    done = set(map(slot_of, proven))
+    done |= {slot_of(t) for t in tasks if may_end and t.status.state is TaskState.COMPLETE}
+    if isinstance(spec.mode, ReplicatedMode):
+        is_whole = len(done) >= spec.mode.replicas
+    else:
+        monitor_seconds = (spec.update or UpdateConfig()).monitor_ns / NANOSECONDS
+        is_whole = bool(done) or (not tasks and now - since > monitor_seconds)
+        is_whole = is_whole and done >= {slot_of(task) for task in tasks if is_wanted(task)}
+    if is_whole:
+        return Verdict(service, Progress.SETTLED)
+    looping = (
+        task
+        for task in tasks
+        if is_ended_by_itself(task) and slot_of(task) not in done and task.status.timestamp >= since
+        if task.attempts is not None and task.attempts.failures + 1 >= FAILURES_MAX
+    )
+    if task := find_final_failure(view, service) or _choose_evidence(looping):
+        return _fail(view, service, RolloutCause.TASK_FAILED, "its tasks keep ending", task)
+    return Verdict(service, Progress.STARTING)
+
+
+def _choose_evidence(tasks: Iterable[Task]) -> Task | None:
+    """Prefer a task that has failed, and then one that has run."""
+
+    def rank(task: Task) -> tuple[bool, bool, float, str]:
+        return is_ended_by_itself(task), bool(task.status.running_at), task.created_at, task.id
+
+    return max(tasks, key=rank, default=None)
+
+
+def _fail(
+    view: View, service: Service, cause: RolloutCause, message: str, task: Task | None
+) -> Verdict:
+    failure = RolloutFailure(
+        service.spec.name, service.id, cause, printable(message, TEXT_CHARACTERS_MAX)
+    )
+    if task is not None:
+        node = view.nodes.get(task.node_id)
+        failure = replace(
+            failure,
+            task_id=task.id,
+            node="" if node is None else node.name,
+            task_error=printable(task.status.err, TEXT_CHARACTERS_MAX),
+            exit_code=task.status.exit_code,
+        )
+    return Verdict(service, Progress.FAILED, failure)
+
+
+def _find_stuck(view: View, verdicts: Sequence[Verdict], since: float, now: float) -> list[Verdict]:
+    """Fail the services that have not started, once no task has changed for their timeout."""
+    if any(found.progress not in {Progress.SETTLED, Progress.STARTING} for found in verdicts):
+        return []
+    starting = [found.service for found in verdicts if found.progress is Progress.STARTING]
+    limits = [UPDATE_TIMEOUT.of(service.spec.labels) for service in starting]
+    if not limits or not all(limits) or now - since < max(limits):
+        return []
+    tasks = (task for found in verdicts for task in view.tasks.find("service_id", found.service.id))
+    if any(now - task.status.timestamp < max(limits) for task in tasks):
+        return []
+    message, stuck = f"it did not start within {max(limits):g} s", []
+    for service in starting:
+        own = filter(is_wanted, view.tasks.find("service_id", service.id))
+        task = min(own, key=lambda row: (row.status.state, row.id), default=None)
+        stuck.append(_fail(view, service, RolloutCause.STUCK, message, task))
+    return stuck
+
+
+def advance_rollout(
+    view: View, rollout: Rollout, verdicts: Sequence[Verdict], now: float
+) -> Rollout:
+    """Return a rollout with the verdicts on those of its services that still exist.
+
+    A failed one succeeds if its services recover. One that has succeeded fails only if an update
+    is rolled back late.
+    """
+    failures = [found.failure for found in verdicts if found.failure]
+    if rollout.outcome is DeploymentOutcome.SUCCEEDED:
+        failures = [failure for failure in failures if failure.is_rolled_back]
+    elif not rollout.ended_at:
+        stuck = _find_stuck(view, verdicts, rollout.started_at, now)
+        failures += [found.failure for found in stuck if found.failure]
+    states = {found.progress for found in verdicts}
+    present = {found.service.id for found in verdicts}
+    is_given_up = any(f.is_rolled_back or f.service_id not in present for f in rollout.failures)
+    if failures:
+        outcome = DeploymentOutcome.FAILED
+    elif states == {Progress.SETTLED} and not is_given_up:
+        outcome = DeploymentOutcome.SUCCEEDED
+    elif rollout.ended_at:
+        outcome = rollout.outcome
+    elif Progress.WITHDRAWN in states or not states:
+        outcome = DeploymentOutcome.CANCELLED
+    else:
+        is_paused = Progress.PAUSED in states
+        outcome = DeploymentOutcome.PAUSED if is_paused else DeploymentOutcome.ROLLING_OUT
+    is_open = outcome in {DeploymentOutcome.ROLLING_OUT, DeploymentOutcome.PAUSED}
+    is_over = outcome is DeploymentOutcome.CANCELLED or not states
+    return replace(
+        rollout,
+        outcome=outcome,
+        ended_at=rollout.ended_at if is_open or outcome is rollout.outcome else now,
+        versions={} if is_over else rollout.versions,
+        failures=_merge_failures(rollout.failures, failures),
+    )
+
+
+def _merge_failures(
+    known: Iterable[RolloutFailure], found: Sequence[RolloutFailure]
+) -> tuple[RolloutFailure, ...]:
+    """Keep the first evidence of each service, and that of a migration's last run."""
+    merged = {failure.service_id: failure for failure in known}
+    for failure in found:
+        first = merged.get(failure.service_id)
+        if first is not None and first.task_id and first.cause is not RolloutCause.MIGRATION_FAILED:
+            merged[failure.service_id] = replace(first, is_rolled_back=failure.is_rolled_back)
+        else:
+            merged[failure.service_id] = failure
+    runs = [f for f in merged.values() if f.cause is RolloutCause.MIGRATION_FAILED]
+    # The services that await a failed migration have nothing to add to it.
+    waiting = {f.service_id for f in runs if not f.task_id and any(run.task_id for run in runs)}
+    return tuple(f for f in merged.values() if f.service_id not in waiting)[:FAILURES_KEPT_MAX]

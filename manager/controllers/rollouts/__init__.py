@@ -1,0 +1,1 @@
+"""Follows each deployment to the end of its rollout."""
