@@ -439,6 +439,7 @@ export interface Deployed {
   ID: string;
   Image: string;
   EarlierUpdate: string;
+  IsSettled: boolean;
 }
 
 export interface DeployedService {
@@ -575,6 +576,15 @@ export interface GitDeployment {
   OpenedPorts: string[];
   Files: string[];
   Mounts: string[];
+  Outcome: "building" | "rolling-out" | "paused" | "succeeded" | "failed" | "unchanged" | "replaced" | "cancelled";
+  EndedAt: string;
+  User: string;
+  Restores: number;
+  IsLive: boolean;
+  Failures: RolloutFailure[];
+  IsReturning: boolean;
+  ReturnedTo: number;
+  ReturnError: string;
 }
 
 export interface GitLog {
@@ -595,6 +605,15 @@ export interface GitLog {
   OpenedPorts: string[];
   Files: string[];
   Mounts: string[];
+  Outcome: "building" | "rolling-out" | "paused" | "succeeded" | "failed" | "unchanged" | "replaced" | "cancelled";
+  EndedAt: string;
+  User: string;
+  Restores: number;
+  IsLive: boolean;
+  Failures: RolloutFailure[];
+  IsReturning: boolean;
+  ReturnedTo: number;
+  ReturnError: string;
   Log: string;
   LogOffset: number;
 }
@@ -879,6 +898,7 @@ export interface Plan {
   Question: string;
   Consequences: Consequence[];
   Uploads: UploadGroup[];
+  Deployment: number;
 }
 
 export interface Platform {
@@ -1160,6 +1180,18 @@ export interface Role {
   Actions: string[];
 }
 
+export interface RolloutFailure {
+  Service: string;
+  ServiceID: string;
+  Cause: "task-failed" | "migration-failed" | "requests-failed" | "stuck";
+  Message: string;
+  TaskID: string;
+  Node: string;
+  TaskError: string;
+  ExitCode: number | null;
+  RolledBack: boolean;
+}
+
 export interface Route {
   Host: string;
   Path: string;
@@ -1356,6 +1388,9 @@ export interface Source {
   PreviewSeconds: number;
   PreviewAlerts: boolean;
   Compose: boolean;
+  OnFailure: "pause" | "revert" | "rollback";
+  LiveRevision: number;
+  LiveCommit: string;
   PreviewStacks: Preview[];
   WaitingBranches: string[];
   Parent: string;
