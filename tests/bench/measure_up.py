@@ -1,4 +1,6 @@
-"""How long `swarm up` takes with a project's data. Prints one line of JSON, in seconds.
+"""Times a day's commands, and the upload of a project's data. Prints JSON, in seconds.
+
+`day` compares each command's time and result with Docker Compose's; see `workday.py`.
 
 The data goes from a client over a manager's API port to a worker. `tar` takes the same two hops,
 each with TLS by `socat`, and ends with a sync. The upload's time is all that `swarm up -d` takes.
@@ -92,17 +94,24 @@ def measure(cluster, top, options):
 
 def main():
     """Measure on a manager and a worker."""
+    from tests.bench.workday import measure_day
     from tests.integration.backups.conftest import run_cluster
     from tests.support import needs
 
     parser = argparse.ArgumentParser(description=__doc__)
     for name, default in (("megabytes", 2000), ("files", 50_000), ("rounds", 3)):
         parser.add_argument(f"--{name}", type=int, default=default)
+    parser.add_argument("--only", choices=("day", "data"))
     options = parser.parse_args()
-    needs.program("socat")
+    result = vars(options).copy()
     with run_cluster("up", 1, 1) as cluster, tempfile.TemporaryDirectory() as top:
-        result = measure(cluster, Path(top), options)
-    print(json.dumps(vars(options) | result | {"ratio": round(result["up"] / result["tar"], 2)}))
+        if options.only != "data":
+            result["day"] = measure_day(cluster, Path(top), options.rounds)
+        if options.only != "day":
+            needs.program("socat")
+            result |= measure(cluster, Path(top), options)
+            result["ratio"] = round(result["up"] / result["tar"], 2)
+    print(json.dumps(result))
 
 
 if __name__ == "__main__":

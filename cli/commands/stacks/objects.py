@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from cli.commands.common import print_warnings
-from cli.connection.transport import filters
+from cli.connection.transport import filters, quoted
 from cli.errors import CommandError, DaemonError
 from cli.program import Console
 from proto.deployments.stacks import check_stack_name
@@ -41,3 +41,8 @@ def remove_one(console: Console, noun: str, name: str, identifier: str) -> None:
     except DaemonError as error:
         if not error.is_not_found:
             raise
+
+
+def stack_path(stack: str, operation: str) -> str:
+    """Return the path of an operation on a stack."""
+    return f"/stacks/v1/{quoted(stack)}/{operation}"

@@ -7,7 +7,7 @@ from http import HTTPStatus
 from typing import Any
 
 from cli.commands import common
-from cli.connection.transport import quoted
+from cli.commands.stacks.objects import stack_path as stack_path  # noqa: PLC0414 -- released
 from cli.consent import post_change
 from cli.errors import CommandError, DaemonError, DeclinedError
 from cli.formats.stack import applied_lines, plan_lines
@@ -15,11 +15,6 @@ from cli.parsing.flags import Flags
 from cli.program import Console
 
 CHANGES_EXIT_CODE = 2
-
-
-def stack_path(stack: str, operation: str) -> str:
-    """Return the path of an operation on a stack."""
-    return f"/stacks/v1/{quoted(stack)}/{operation}"
 
 
 def fetch_project(console: Console, stack: str) -> Any:

@@ -11,7 +11,7 @@ from typing import Any
 from cli.commands import common
 from cli.commands.stacks.addresses import describe_ports, find_address
 from cli.commands.stacks.evidence import read_last_lines
-from cli.commands.stacks.plan import stack_path
+from cli.commands.stacks.objects import stack_path
 from cli.errors import CommandError, DaemonError
 from cli.formats.deployment import describe_aftermath, describe_failure, is_open
 from cli.output.convergence import ServiceSnapshot
@@ -83,15 +83,17 @@ class RolloutReport:
             self._console.line(line)
         return bool(lines)
 
-    def check_record(self) -> None:
-        """Raise an error if the leader has found the deployment failed, as when it is stuck."""
-        if self._console.monotonic - self._read_at >= _RECORD_SECONDS:
-            self._read_at = self._console.monotonic
-            self._refuse_failed(self._read_record())
+    def find_failure(self) -> str:
+        """Return why the leader has found the deployment failed, as when it is stuck; else ""."""
+        if self._console.monotonic - self._read_at < _RECORD_SECONDS:
+            return ""
+        self._read_at = self._console.monotonic
+        return _summarize_failure(self._read_record())
 
     def conclude(self) -> None:
         """Let the record confirm a success, and raise an error if it does not."""
-        self._refuse_failed(self._await_record())
+        if reason := _summarize_failure(self._await_record()):
+            raise CommandError(reason)
 
     def explain_failure(self) -> None:
         """Print the evidence that is still missing, and what the cluster does about the failure."""
@@ -106,11 +108,6 @@ class RolloutReport:
                     self._print_lines(failure["Service"], failure["TaskID"])
         for line in describe_aftermath(self._stack, record):
             self._console.warn(line)
-
-    def _refuse_failed(self, record: Any) -> None:
-        if record is not None and record["Outcome"] == DeploymentOutcome.FAILED:
-            reasons = "; ".join(f"{f['Service']}: {f['Message']}" for f in record["Failures"])
-            raise CommandError(f"deployment {self._number} of {self._stack} has failed: {reasons}")
 
     def _await_record(self) -> Any:
         began = self._console.monotonic
@@ -130,6 +127,16 @@ class RolloutReport:
             if not error.is_not_found and error.status != HTTPStatus.FORBIDDEN:
                 raise
             return None  # The stack was removed, or the user may only deploy it.
+
+
+def _summarize_failure(record: Any) -> str:
+    if record is None or record["Outcome"] != DeploymentOutcome.FAILED:
+        return ""
+    return "\n".join(
+        f"service {failure['Service']} failed to start: {failure['Message']}"
+        + (f": {failure['TaskError']}" if failure["TaskError"] else "")
+        for failure in record["Failures"]
+    )
 
 
 def _runs_as_asked(view: ServiceSnapshot) -> bool:

@@ -90,10 +90,12 @@ def await_stack(
     report = report or RolloutReport(console, stack, 0, has_addresses=False)
 
     def look() -> bool:
+        failure = report.find_failure()  # First, so that the watches see the same and say more.
         views = _read_services(console, stack, watches)
         has_printed = report.observe(views, set(settled))
         _observe(console, watches, views)
-        report.check_record()
+        if failure:
+            raise CommandError(failure)
         return has_printed
 
     try:
@@ -102,10 +104,7 @@ def await_stack(
             if name not in settled:
                 _show_progress(console, name, watch, look, quiet=quiet)
         routed = {name for name, watch in watches.items() if watch.has_routes}
-        if routed := routed - report.with_routes:
-            from cli.commands.services.route import print_addresses  # noqa: PLC0415 -- only with routes
-
-            print_addresses(console, routed)
+        _print_routes(console, routed - report.with_routes)
         report.conclude()
     except SwarmError as error:
         if not isinstance(error, DaemonError | UnreachableError):
@@ -116,6 +115,13 @@ def await_stack(
             console.line("Operation continuing in background.")
             console.line(f"Use `swarm stack ps {stack}` to check progress.")
         raise
+
+
+def _print_routes(console: Console, services: set[str]) -> None:
+    if services:
+        from cli.commands.services.route import print_addresses  # noqa: PLC0415 -- only with routes
+
+        print_addresses(console, services)
 
 
 def _show_progress(

@@ -215,7 +215,11 @@ class Player:
             feature.repair_services(manager)
         cluster.wait(2)
         cluster.settle(
-            self._repair, checks.check_updates, checks.check_containers, checks.check_networks
+            self._repair,
+            checks.check_updates,
+            checks.check_containers,
+            checks.check_networks,
+            checks.check_deployments,
         )
         for feature in cluster.features.values():
             cluster.settle(lambda _cluster, leader, feature=feature: feature.check(leader))
