@@ -54,6 +54,7 @@ if TYPE_CHECKING:
     import engine.backups.table
     import engine.git.table
     import engine.history.table
+    import engine.keptlogs.table
     import engine.metrics
     import engine.proxy.table
     import engine.registry.table
@@ -163,6 +164,7 @@ _GROUPS = (
     RouteGroup(engine.space.table.ROUTES, "disk", "imagestore"),
     RouteGroup(engine.ui.table.ROUTES, "stacks", "usage", "watch"),
     RouteGroup(engine.history.table.ROUTES, "history"),
+    RouteGroup(engine.keptlogs.table.ROUTES, "logs"),
     RouteGroup(engine.routes.openapi.ROUTES, "openapi"),
     RouteGroup(engine.metrics.ROUTES, "metrics"),
 )

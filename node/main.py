@@ -67,6 +67,7 @@ from resolver.client import ResolverProcess
 from worker.diskspace import NOTE_VARIABLE
 from worker.images.registriesconf import REGISTRIES_VARIABLE, registries_text
 from worker.images.store import ImageStore
+from worker.keptlogs.keeper import KeptLogs
 from worker.looperrors import report_loop_error
 from worker.network.networking import Networking
 from worker.network.nodemade import NodeMadeNetworks
@@ -347,6 +348,7 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
     if config.userns_remap:
         place = config.run_dir / "users" / "check"
         await asyncio.to_thread(check_kernel, place, config.state_dir)
+    kept_logs = KeptLogs(config.kept_logs_dir, config.containers_dir, clock)
     runtime = OciRuntime(
         config.containers_dir,
         config.run_dir,
@@ -358,6 +360,7 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
         clock=clock,
         api_socket=config.socket,
         rotates_logs=config.log_rotation_file.exists,
+        keep_log=kept_logs.keep,
     )
     subnets = BridgeSubnets(config.bridge_subnets_file)
     own_networks = standalone_networks(config, clock, subnets)
@@ -408,6 +411,7 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
             log_driver=config.defaults.log,
         ),
     )
+    node.kept_logs = kept_logs
     node.history = make_recorder(config, lambda: node.agent, runtime.cgroup_of, clock)
     return node
 

@@ -117,6 +117,7 @@ if TYPE_CHECKING:
     from manager.controllers.scanning.scanner import Scanner
     from node.managers.manager import Manager
     from worker.history.recorder import Recorder
+    from worker.keptlogs.keeper import KeptLogs
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -207,6 +208,8 @@ class SwarmNode:
             self._parts.watch_ports(self._parts.resources.standalone_containers())
             self._parts.disk.start()
             self._parts.volume_watch.start()
+        if self.kept_logs is not None:
+            self._parts.disk.keep_logs(self.kept_logs.run)
         if self.history is not None:
             self._parts.memory_watch.start(self.history)
         self._parts.builds.start()
@@ -794,6 +797,15 @@ class SwarmNode:
         if connector is None:
             raise UnavailableError(f"node {node_id} is no longer in the swarm")
         return await connector.connect_node(node_id)
+
+    @property
+    def kept_logs(self) -> KeptLogs | None:
+        """The logs of this node's removed tasks; the simulator has none."""
+        return self._parts.resources.kept_logs
+
+    @kept_logs.setter
+    def kept_logs(self, kept_logs: KeptLogs) -> None:
+        self._parts.resources.kept_logs = kept_logs
 
     def task_logs(
         self, task_ids: Sequence[TaskID], options: LogOptions

@@ -139,6 +139,8 @@ CONSEQUENCES_LEVEL = 20
 STAND_IN_LEVEL = 20
 """From this level on a renamed service is prepared before the old one stops, and tasks report
 failed health checks."""
+KEPT_LOGS_LEVEL = 20
+"""From this level on, a node keeps the logs of removed tasks, and searches logs."""
 TRASH_LEVEL = 20
 """From this level on nodes keep removed volumes for a while, and report them."""
 KEPT_VOLUMES_LEVEL = 20

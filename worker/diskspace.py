@@ -32,6 +32,8 @@ PRESSURE_RESERVES = 0.5
 """The node cleans up when less than this many times the reserve is free beyond the warning."""
 TRASH_RESERVES = 0.25
 """The same for the trash of volumes, which thus gives way after images and the build cache."""
+_KEPT_LOGS_RESERVES = 1.0
+"""The same for the logs of removed tasks, which give way before everything else."""
 
 
 NOTE_VARIABLE = "SWARM_DISK_NOTE"
@@ -124,13 +126,18 @@ def count_low_inodes(total: int) -> int:
     return max(int(total * LOW_SHARE), LOW_RESERVES_MIN * reserve_inodes(total))
 
 
-def measure_shortage(directory: Path) -> int:
+def measure_shortage(directory: Path, reserves: float = TRASH_RESERVES) -> int:
     """Return how many bytes the trash has to free on a disk; at least 1 if inodes are short."""
     found = os.statvfs(directory)
     total = found.f_blocks * found.f_frsize
-    wanted = low_bytes(total) + int(TRASH_RESERVES * reserve_bytes(total))
-    inodes = count_low_inodes(found.f_files) + TRASH_RESERVES * reserve_inodes(found.f_files)
+    wanted = low_bytes(total) + int(reserves * reserve_bytes(total))
+    inodes = count_low_inodes(found.f_files) + reserves * reserve_inodes(found.f_files)
     return max(wanted - found.f_bavail * found.f_frsize, int(found.f_ffree < inodes))
+
+
+def measure_log_shortage(directory: Path) -> int:
+    """Return the same for the logs of removed tasks."""
+    return measure_shortage(directory, _KEPT_LOGS_RESERVES)
 
 
 def spare_bytes(directory: Path) -> int:

@@ -22,6 +22,7 @@ FRAME_BYTES_MAX = 64 << 20
 _NODE = "com.docker.swarm.node.id"
 _SERVICE = "com.docker.swarm.service.id"
 _TASK = "com.docker.swarm.task.id"
+_NAME, _SLOT = "com.docker.swarm.service.name", "com.docker.swarm.task.slot"
 
 
 class FrameReader:
@@ -64,11 +65,13 @@ class FrameReader:
 
 
 class Origin(NamedTuple):
-    """The task that wrote a message, with its service and its node."""
+    """The task that wrote a message, with its service and node. A search also tells the rest."""
 
     service: str
     task: str
     node: str
+    service_name: str = ""
+    slot: int | None = None
 
 
 class LogLine(NamedTuple):
@@ -101,6 +104,8 @@ def parse_line(message: bytes, *, with_timestamp: bool) -> LogLine:
         origin = Origin(details.pop(_SERVICE), details.pop(_TASK), details.pop(_NODE))
     except KeyError:
         origin = Origin("", "", "")
+    if details.get(_SLOT, "").isdecimal():
+        origin = origin._replace(service_name=details.pop(_NAME, ""), slot=int(details.pop(_SLOT)))
     if not separator or not origin.task:
         raise InvalidError(f"invalid context in log message: {message!r}")
     return LogLine(timestamp, origin, tuple(sorted(details.items())), text)

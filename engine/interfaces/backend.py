@@ -78,6 +78,7 @@ if TYPE_CHECKING:
     from proto.routing.proxywire import WireRequest
     from worker.history.recorder import Recorder
     from worker.inventory.messages import TrashList, TrashOrder
+    from worker.keptlogs.keeper import KeptLogs
     from worker.volume.holds import VolumeGate
 
 NETWORK_DRIVERS = ("bridge", "host", "null", "overlay")
@@ -490,6 +491,10 @@ class ContainerBackend(CoreBackend, Protocol):
 
     def container_bytes(self) -> Mapping[ContainerID, int]:
         """Return the size of what each container has written into its own layer; this blocks."""
+
+    @property
+    def kept_logs(self) -> KeptLogs | None:
+        """The logs of this node's removed tasks; the simulator has none."""
 
     def task_logs(
         self, task_ids: Sequence[TaskID], options: LogOptions

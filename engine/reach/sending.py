@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
 from http import HTTPStatus
 from typing import Any, TypeVar
 
@@ -228,6 +228,23 @@ async def fetched(
         if answer.status != HTTPStatus.OK:
             raise UnavailableError(f"node {node.name} has responded with status {answer.status}")
         return _decoded(await answer.read(), kind)
+
+
+async def stream_response(
+    request: web.Request, node: Node, target: str, body: bytes, *, rights: Rights
+) -> AsyncGenerator[bytes]:
+    """Yield another node's response to a POST request, which is made with the given rights.
+
+    Raises:
+        SwarmError: it cannot be reached, or has responded with an error.
+    """
+    mandate = _mandate(request, node, rights)
+    async with _asked(request, node, mandate, "POST", target, body=body) as answer:
+        if answer.status != HTTPStatus.OK:
+            raise UnavailableError(f"it has responded with status {answer.status}")
+        async with contextlib.aclosing(answer.pieces()) as pieces:
+            async for piece in pieces:
+                yield piece
 
 
 async def gathered(

@@ -2,18 +2,20 @@
 
 With `details`, each line begins with its task, node and service; `docker service logs` makes its
 prefix from that. With `follow`, the output of a service includes that of tasks that are created
-later.
+later. With `removed`, `task` or `grep`, a request for a service or stack is a search, which
+`engine.keptlogs` runs.
 """
 
 from __future__ import annotations
 
 import functools
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 
 import msgspec
 import structlog
 from aiohttp import web
 
+from engine.gate.policy import Resource
 from engine.gate.route import Consistency, Doc, Place, Route
 from engine.interfaces.backend import ContainerBackend
 from engine.requests import STREAMS, backend_of, container_backend_of, flag
@@ -31,6 +33,8 @@ from proto.sessions.logs import LogOptions, LogRecord
 from proto.system.waiting import closing, merge
 from proto.text import printable, whole_number
 from worker.runtime.api import NO_LOG
+
+# ruff: noqa: PLC0415 -- The code for searches is loaded with the first one.
 
 Lines = AsyncIterator[tuple[Task | None, LogRecord]]
 """Lines of output, each with its task, or None if it comes from a single container."""
@@ -61,8 +65,65 @@ def options_of(request: web.Request) -> LogOptions:
     )
 
 
+def _has_removed(request: web.Request) -> bool:
+    return flag(request, "removed") or bool(request.query.get("task"))
+
+
+def _is_search(request: web.Request) -> bool:
+    return _has_removed(request) or "grep" in request.query
+
+
+async def _lookup_service(request: web.Request, reference: str) -> Resource:
+    """The logs of a removed service stay in the collection that it had."""
+    if _has_removed(request):
+        from engine.keptlogs.scope import describe_removed, find_service
+
+        if find_service(request, reference) is None:
+            return await describe_removed(request)
+    assert SERVICE.lookup is not None
+    return await SERVICE.lookup(request, reference)
+
+
+async def _search(request: web.Request, service: str = "", stack: str = "") -> web.StreamResponse:
+    from engine.keptlogs.scope import find_removed, find_scope, find_service
+    from engine.keptlogs.search import Search
+
+    options = msgspec.structs.replace(options_of(request), grep=request.query.get("grep", ""))
+    if service and _has_removed(request) and find_service(request, service) is None:
+        scope = await find_removed(request)
+    else:
+        service = service and backend_of(request).control().services.get(service).id
+        scope = await find_scope(request, service=service, stack=stack)
+    search = Search(request, scope, options, has_removed=_has_removed(request))
+
+    async def read() -> Lines:
+        async with closing(search.run()) as found:
+            async for line in found:
+                yield line
+        if not options.follow or not scope.services:
+            search.check_complete()
+            return
+        for line in search.note_problems():
+            yield line
+        later = None
+        if not search.task_id:
+            later = _later_tasks(
+                container_backend_of(request),
+                {row.id for row in scope.services},
+                [task.id for task in search.tasks],
+                functools.partial(search.read, options=msgspec.structs.replace(options, tail=-1)),
+            )
+        async with closing(merge(search.follow(), later)) as followed:
+            async for new in followed:
+                yield new
+
+    return await _send(request, read(), has_terminal=False)
+
+
 async def of_service(request: web.Request) -> web.StreamResponse:
     """Stream the output of a service's tasks."""
+    if _is_search(request):
+        return await _search(request, service=request.match_info["id"])
     service = backend_of(request).control().services.get(request.match_info["id"])
     lines = _of_services(request, {service.id})
     return await _send(request, lines, has_terminal=service.spec.task.container.tty)
@@ -74,6 +135,8 @@ async def of_stack(request: web.Request) -> web.StreamResponse:
     service_ids = {row.id for row in view.services.find("stack", name) if view.shows(row)}
     if not service_ids:
         raise NotFoundError("stack", name, f"No such stack: {printable(name, 256)}")
+    if _is_search(request):
+        return await _search(request, stack=name)
     return await _send(request, _of_services(request, service_ids), has_terminal=False)
 
 
@@ -85,7 +148,10 @@ def _of_services(request: web.Request, service_ids: set[ServiceID]) -> Lines:
     if not options.follow:
         return lines
     later = msgspec.structs.replace(options, tail=-1)
-    return merge([lines], _later_tasks(backend, service_ids, ids, later))
+    return merge(
+        [lines],
+        _later_tasks(backend, service_ids, ids, lambda key: backend.task_logs((key,), later)),
+    )
 
 
 async def of_task(request: web.Request) -> web.StreamResponse:
@@ -120,7 +186,7 @@ async def _later_tasks(
     backend: ContainerBackend,
     service_ids: set[ServiceID],
     known: Sequence[TaskID],
-    options: LogOptions,
+    read: Callable[[TaskID], Lines],
 ) -> AsyncGenerator[Lines]:
     """Yield the output of each task that services get from now on, until they are removed."""
     seen = set(known)
@@ -132,7 +198,7 @@ async def _later_tasks(
             for task in tasks:
                 if task.id not in seen:
                     seen.add(task.id)
-                    yield backend.task_logs((task.id,), options)
+                    yield read(task.id)
             try:
                 events = await anext(watch)
             except StopAsyncIteration:
@@ -213,7 +279,7 @@ ROUTES = (
         "/services/{id}/logs",
         of_service,
         "service.logs",
-        SERVICE,
+        msgspec.structs.replace(SERVICE, lookup=_lookup_service),
         consistency=Consistency.STRICT,
         is_audited=True,
         is_stream=True,

@@ -168,6 +168,8 @@ class _Managing(Protocol):
 
 
 class _Resources(Protocol):
+    async def free_logs(self) -> None: ...
+
     def images_in_use(self) -> Mapping[ImageID, ImageUse]: ...
 
 

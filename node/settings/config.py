@@ -162,6 +162,11 @@ class DaemonConfig(msgspec.Struct, frozen=True, kw_only=True):
         return self.state_dir / "containers"
 
     @property
+    def kept_logs_dir(self) -> Path:
+        """The logs of removed tasks."""
+        return self.state_dir / "kept-logs"
+
+    @property
     def standalone_dir(self) -> Path:
         """What the node remembers of the containers that its users have created."""
         return self.state_dir / "standalone"

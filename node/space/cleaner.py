@@ -93,6 +93,7 @@ class DiskCleaner:
         content, in_use = self._images.content, self._parts.resources.images_in_use
         if not any(record.provenance for _, record in content.whole.records()):
             return
+        await self._parts.resources.free_logs()
         is_pressed = judgement.is_under_pressure(sample_disk(content.disk.root))
         now, since = self._clock.monotonic(), self._unused_since
         found = find_unused(content.whole, in_use(), is_under_pressure=is_pressed)
@@ -157,6 +158,7 @@ class DiskCleaner:
         builds = self._builds
         if builds.uses == self._trimmed_at_use or builds.is_in_use or not builds.has_cache:
             return
+        await self._parts.resources.free_logs()
         disk = sample_disk(Path(builds.settings.state_dir))
         if not judgement.is_under_pressure(disk):
             return

@@ -1,8 +1,9 @@
 """Judges the free space of a disk, for the cluster, `doctor`, `swarm info` and the metrics. Pure.
 
-As a disk fills, these things happen in this order: the node removes what it can fetch or build
-again (`is_under_pressure`), the trash of volumes gives way, the disk is reported as LOW, large logs
-lose their older half (`worker/runtime/logroom.py`), and at the reserve it is FULL.
+As a disk fills, these things happen in this order: the logs of removed tasks give way, the node
+removes what it can fetch or build again (`is_under_pressure`), the trash of volumes gives way, the
+disk is reported as LOW, large logs lose their older half (`worker/runtime/logroom.py`), and at the
+reserve it is FULL.
 """
 
 from __future__ import annotations

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any
 
 import msgspec
 import structlog
@@ -63,6 +64,10 @@ class DiskMonitor:
         self._write_note(None)
         self._supervisor.start("disk", self._watch)
         self._supervisor.start("disk cleaner", self._clean)
+
+    def keep_logs(self, run: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        """Also run the loop that keeps the logs of removed tasks within their limits."""
+        self._supervisor.start("kept logs", run)
 
     async def close(self) -> None:
         """Stop."""

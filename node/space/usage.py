@@ -75,6 +75,7 @@ def _list_parts(config: DaemonConfig) -> Iterator[Part]:
     }
     for path, kind in whole.items():
         yield kind, kind, path.resolve()
+    yield diskusage.LOGS, "logs of removed tasks", config.kept_logs_dir
     for path in _list_directory(config.containers_dir):
         yield from _list_container(path)
     volumes = config.worker_dir / "volumes"
@@ -86,7 +87,14 @@ def _list_parts(config: DaemonConfig) -> Iterator[Part]:
     for path in _list_directory(replicas):
         name = f"replicated volume {names.get(path.name, path.name)}"
         yield diskusage.VOLUMES, _TRASH if is_in_trash(path.name) else name, path
-    known = {*whole, replicas, config.containers_dir, config.worker_dir, volumes}
+    known = {
+        *whole,
+        replicas,
+        config.containers_dir,
+        config.kept_logs_dir,
+        config.worker_dir,
+        volumes,
+    }
     for path in (*_list_directory(config.state_dir), *_list_directory(config.worker_dir)):
         if path not in known:
             yield diskusage.OTHER, str(path), path

@@ -103,6 +103,8 @@ class Containers:
         if self._resources.agent is not None:
             await self._resources.agent.leave()
         self._resources.agent = None
+        if self._resources.kept_logs is not None:
+            await self._resources.kept_logs.clear()
         await self._network.destroy()
         await self._resources.forget_cluster()
 

@@ -22,6 +22,7 @@ from worker.diskspace import full_disk
 from worker.files.tree import size_bytes
 from worker.images.removal import ImageUse
 from worker.images.store import ImageStore
+from worker.keptlogs.keeper import KeptLogs
 from worker.runtime.api import ContainerConfig, ResourceUsage
 from worker.runtime.directory import ContainerDirectory, stored_configs
 from worker.standalone.containers import Follower, StandaloneContainers
@@ -47,6 +48,7 @@ class NodeResources:
     ) -> None:
         """Keep the parts that have the resources."""
         self.standalone = standalone
+        self.kept_logs: KeptLogs | None = None
         self._config = config
         self._images = images
         self._agent: Agent | None = None
@@ -70,6 +72,11 @@ class NodeResources:
             self._told.clear()
         else:
             self._has_agent.set()
+
+    async def free_logs(self) -> None:
+        """Have the logs of removed tasks give way, before anything else is deleted for space."""
+        if self.kept_logs is not None:
+            await self.kept_logs.give_way()
 
     def troubles(self) -> tuple[str, ...]:
         """Describe the node's problems, in sentences without changing numbers.

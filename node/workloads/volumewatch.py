@@ -101,7 +101,11 @@ class VolumeWatch:
                 self.announce(action, entry, cause)  # It may be set after this.
 
             self._keeper = TrashKeeper(
-                volumes, TrashedCopies(replicas, _describe_copy), self._clock, announce
+                volumes,
+                TrashedCopies(replicas, _describe_copy),
+                self._clock,
+                announce,
+                self._resources.free_logs,
             )
         return self._keeper
 
@@ -127,7 +131,13 @@ class VolumeWatch:
 
     async def make_room(self, directory: Path, needed_bytes: int, collection: str) -> None:
         """Implement `worker.diskspace.MakeRoom`."""
-        if needed_bytes > spare_bytes(directory) and (keeper := self._find_trash()):
+        if needed_bytes <= spare_bytes(directory):
+            return
+        keeper = self._find_trash()
+        if (logs := self._resources.kept_logs) is not None:
+            trashed = sum(entry.size_bytes for entry in await keeper.list_kept()) if keeper else 0
+            await logs.make_room(directory, needed_bytes - spare_bytes(directory), trashed)
+        if keeper is not None:
             await keeper.make_room(directory, needed_bytes, collection)
 
     def _take_orders(self, orders: VolumeOrders, digest: str) -> None:

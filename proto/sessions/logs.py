@@ -26,7 +26,8 @@ class LogOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Which lines are wanted.
 
     `tail` is the number of last lines, -1 for all. `since_ns` and `until_ns` are in nanoseconds
-    since the epoch; 0 means no bound.
+    since the epoch; 0 means no bound. `grep` is a pattern of `proto.containers.logpatterns`, which
+    nodes of earlier versions ignore.
     """
 
     follow: bool = False
@@ -35,6 +36,7 @@ class LogOptions(msgspec.Struct, frozen=True, kw_only=True):
     until_ns: int = 0
     stdout: bool = True
     stderr: bool = True
+    grep: str = ""
 
 
 class LogRequest(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,3 +55,17 @@ class LogRequest(msgspec.Struct, frozen=True, kw_only=True):
     options: LogOptions
     manager_id: NodeID
     address: str
+
+
+class TaskOrigin(msgspec.Struct, frozen=True, kw_only=True):
+    """What a node has to remember of a task, in order to show its log to the right users.
+
+    Attributes:
+        collection: "" for a container that an earlier version has created.
+        created_at: by the leader's clock, like the age of a collection.
+    """
+
+    collection: str = ""
+    created_at: float = 0.0
+    stack: str = ""
+    slot: int = 0

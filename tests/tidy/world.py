@@ -18,7 +18,7 @@ OUTSIDE = {
     """,
     "the data plane, which `node.main` creates and passes to the node": """
         overlay/ resolver/ node/reserves/ worker/history/ worker/images/ worker/proxy/
-        worker/runtime/
+        worker/keptlogs/ worker/runtime/
     """,
     "the client of volume plugins, which are programs of the machine": "worker/volume/plugins.py",
     "released names that the product does not use": "node/released/",

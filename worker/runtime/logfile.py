@@ -82,6 +82,11 @@ class Merger:
         self._details = details
         self._open: dict[str, tuple[int, bytearray]] = {}
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether a line has begun, and is not complete yet."""
+        return bool(self._open)
+
     def feed(self, piece: Piece) -> LogRecord | None:
         """Add a piece; return the line of output if this piece completes it."""
         started = self._open.get(piece.stream)

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import errno
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
 from pathlib import Path
@@ -21,56 +20,19 @@ from proto.clock import Clock
 from proto.sessions.logs import LogOptions, LogRecord
 from proto.system.pacing import Pace
 from worker.runtime import logfile
+from worker.runtime.logpaths import GAP_NOTE
+from worker.runtime.logpaths import begin_of_data as begin_of_data  # noqa: PLC0414 -- exported
+from worker.runtime.logpaths import older_numbers as older_numbers  # noqa: PLC0414 -- exported
+from worker.runtime.logpaths import open_all as open_all  # noqa: PLC0414 -- exported
+from worker.runtime.logpaths import paths as paths  # noqa: PLC0414 -- exported
 from worker.runtime.watching import Watches
 
 _BLOCK_BYTES = 1 << 16
 # Smaller blocks need no turn of their own: taking turns would cost more than reading them.
 _SMALL_BYTES = 8 * 1024
 _NANOSECONDS = 1_000_000_000
-_TRIES_MAX = 100
 # A file begins with the time of its first line, which identifies its content.
 HEAD_BYTES = 35
-_GAP = b"[swarm: older output is missing here: it was deleted, as the disk was almost full]\n"
-
-
-def paths(directory: Path, name: str = "log") -> list[Path]:
-    """Return the files of the log `name` that exist, oldest first."""
-    found = [directory / f"{name}.{number}" for number in reversed(older_numbers(directory, name))]
-    current = directory / name
-    return [*found, current] if current.exists() else found
-
-
-def older_numbers(directory: Path, name: str) -> list[int]:
-    """Return the numbers of the rotated files of a log, in ascending order."""
-    parts = (entry.rpartition(".") for entry in os.listdir(directory))  # noqa: PTH208 -- names
-    return sorted(int(number) for stem, _, number in parts if stem == name and number.isdecimal())
-
-
-def open_all(directory: Path) -> list[int]:
-    """Open all log files, oldest first, as they are at one moment.
-
-    A rotation in another thread renames them meanwhile. Then one could be left out, or the files
-    before one that was read could be taken for newer ones, so they are opened once more.
-    """
-    opened: list[int] = []
-    for _ in range(_TRIES_MAX):
-        while opened:
-            os.close(opened.pop())
-        for path in paths(directory):
-            # The file was renamed meanwhile, and conmon is about to create a new one.
-            with contextlib.suppress(FileNotFoundError):
-                opened.append(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
-        if [os.fstat(descriptor).st_ino for descriptor in opened] == _inodes(directory):
-            break
-    return opened
-
-
-def _inodes(directory: Path) -> list[int]:
-    found = []
-    for path in paths(directory):
-        with contextlib.suppress(FileNotFoundError):
-            found.append(path.stat().st_ino)
-    return found
 
 
 class LogReader:
@@ -95,6 +57,11 @@ class LogReader:
         # The length of each file when it was opened; not used with `follow`.
         self._ends: dict[int, int] = {}
         self._merger = logfile.Merger(details)
+        self._matches: Callable[[bytes], bool] | None = None
+        if options.grep:
+            from proto.containers.logpatterns import create_matcher  # noqa: PLC0415 -- only then
+
+            self._matches = create_matcher(options.grep)
         self._skip = 0
         self._carry = b""
         # What came before was freed, as the disk was almost full; see `logguard`.
@@ -248,7 +215,7 @@ class LogReader:
 
     def _noted_gap(self, time_ns: int) -> list[LogRecord]:
         """Say in the container's output that some of it is missing."""
-        record = LogRecord(time_ns, "stderr", _GAP)
+        record = LogRecord(time_ns, "stderr", GAP_NOTE)
         return [record] if not self._skip and self._is_wanted(record) else []
 
     def _is_wanted(self, record: LogRecord) -> bool:
@@ -256,7 +223,7 @@ class LogReader:
         if options.until_ns and record.time_ns > options.until_ns:
             self._is_past_until = True
             return False
-        if record.time_ns < options.since_ns:
+        if record.time_ns < options.since_ns or (self._matches and not self._matches(record.data)):
             return False
         return options.stdout if record.stream == "stdout" else options.stderr
 
@@ -295,16 +262,6 @@ class LogReader:
                     return
                 await asyncio.sleep(0)
         self._skip = max(0, scan.lines - wanted)
-
-
-def begin_of_data(descriptor: int, position: int, end: int) -> int:
-    """Move to what is on the disk from a position on, and return where that begins."""
-    try:
-        return os.lseek(descriptor, position, os.SEEK_DATA)
-    except OSError as error:
-        if error.errno != errno.ENXIO:
-            raise
-        return os.lseek(descriptor, end, os.SEEK_SET)
 
 
 async def _wait_for_end(

@@ -179,6 +179,7 @@ class OciRuntime:
         clock: Clock | None = None,
         api_socket: Path | None = None,
         rotates_logs: Callable[[], bool] = bool,
+        keep_log: Callable[[ContainerDirectory], None] | None = None,
     ) -> None:
         """Take over the containers below `root`.
 
@@ -193,8 +194,10 @@ class OciRuntime:
             clock: the clock; by default that of the machine.
             api_socket: what a mount of Docker's socket gets on a host without dockerd.
             rotates_logs: tells whether a new container's log gets the default limit.
+            keep_log: is called in a thread before the directory of a container is deleted.
         """
         self._rotates_logs = rotates_logs
+        self._destroy = partial(removal.destroy, keep_log=keep_log)
         for directory in (root, run / binaries.name, run / "exec"):
             directory.mkdir(parents=True, exist_ok=True, mode=0o700)
         self._root = root
@@ -623,7 +626,7 @@ class OciRuntime:
             await self._log_servers.finish(container_id)
             await self._json_logs.wait(container_id)
             await self._json_logs.stop(container_id)
-        await self._remove_by(removal.destroy, container_id)
+        await self._remove_by(self._destroy, container_id)
         await self._remove_namespaces(container_id)
         self._ranges.pop(container_id, None)
         self._parents.pop(container_id, None)

@@ -43,8 +43,9 @@ def destroy(
     boot_id: str,
     users: Path,
     after_step: Callable[[str], None],
+    keep_log: Callable[[ContainerDirectory], None] | None = None,
 ) -> None:
-    """Remove all parts of a container.
+    """Remove all parts of a container; `keep_log` gets its directory once the log is complete.
 
     Raises:
         RuntimeFailedError: a process does not end, or a mount or a file cannot be removed.
@@ -62,6 +63,8 @@ def destroy(
         users=users,
         after_step=after_step,
     )
+    if keep_log is not None:
+        keep_log(directory)
     delete(directory.deleting)
     # The directory is renamed first. Its deletion takes many steps, and without its config it would
     # not be a valid container any more.

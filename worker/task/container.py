@@ -25,7 +25,7 @@ from proto.containers.hostaccess import Device, HostAccess, host_access_of
 from proto.containers.logdrivers import with_default_format
 from proto.errors import InvalidError
 from proto.ids import ImageID, NodeID, container_id_of
-from proto.names import check_hostname, task_name
+from proto.names import NAMESPACE_LABEL, check_hostname, task_name
 from proto.networking.linknames import OPTION_INTERFACE, link_name_fault
 from proto.networking.networks import NetworkPlace
 from proto.objects import (
@@ -44,9 +44,11 @@ from proto.objects import (
     StandaloneSpec,
     Task,
     TaskSpec,
+    ownership_of,
 )
 from proto.routing.routes import route_labels
 from proto.services.choices import KEEP_VOLUMES
+from proto.sessions.logs import TaskOrigin
 from worker.api import Assignment
 from worker.images.api import Image, ImageConfig
 from worker.options.config import (
@@ -88,6 +90,7 @@ __all__ = [
     "GRACE_SECONDS_DEFAULT",
     "HOST_GATEWAY",
     "INTERNAL_LABEL_PREFIX",
+    "ORIGIN_LABEL",
     "PREPARED_LABEL",
     "STOP_SIGNAL_DEFAULT",
     "NodeFacts",
@@ -126,6 +129,8 @@ __all__ = [
 
 # The label that stores `Prepared`.
 PREPARED_LABEL = INTERNAL_LABEL_PREFIX + "prepared"
+ORIGIN_LABEL = INTERNAL_LABEL_PREFIX + "origin"
+"""The label that stores `TaskOrigin`."""
 _SWARM_LABEL_PREFIX = "com.docker.swarm."
 
 
@@ -236,12 +241,19 @@ def labels_of(
         "service.id": task.service_id,
         "service.name": assignment.spec.name,
     }
+    origin = TaskOrigin(
+        collection=ownership_of(assignment.spec.task).collection,
+        created_at=task.created_at,
+        stack=assignment.spec.labels.get(NAMESPACE_LABEL, ""),
+        slot=task.slot,
+    )
     own = {**image.labels, **assignment.spec.task.container.labels}
     return {
         # Neither an image nor a service can give itself the labels by which containers are known.
         **{key: value for key, value in own.items() if not key.startswith(INTERNAL_LABEL_PREFIX)},
         **{_SWARM_LABEL_PREFIX + key: value for key, value in swarm.items()},
         PREPARED_LABEL: prepared_label(prepared),
+        ORIGIN_LABEL: msgspec.json.encode(origin).decode(),
     }
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from functools import partial
 from pathlib import Path
 
@@ -40,9 +40,15 @@ class TrashKeeper:
     """The trash of a node."""
 
     def __init__(
-        self, volumes: VolumeStore, copies: TrashedCopies | None, clock: Clock, announce: Announce
+        self,
+        volumes: VolumeStore,
+        copies: TrashedCopies | None,
+        clock: Clock,
+        announce: Announce,
+        free_first: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
-        """Do nothing until `keep` is called."""
+        """Do nothing until `keep` is called. `free_first` deletes what is worth less."""
+        self._free_first = free_first
         self.trash = Trash(volumes, copies)
         self._volumes = volumes
         self._clock = clock
@@ -91,6 +97,8 @@ class TrashKeeper:
 
     async def _relieve_disks(self, kept: list[TrashEntry]) -> None:
         """Some file systems show freed space late, so the sizes count too."""
+        if self._free_first is not None:
+            await self._free_first()
         for is_replicated in sorted({entry.is_replicated for entry in kept}):
             first = next(entry for entry in kept if entry.is_replicated is is_replicated)
             root = self.trash.locate(first).parent

@@ -4,21 +4,22 @@ from __future__ import annotations
 
 import sys
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import cache, partial
 from queue import Queue
 from typing import Any, NamedTuple
 
-from cli.commands.project.locating import ENV_FILE, FILE, NAME, open_project
+from cli.commands.project.locating import ENV_FILE, FILE, NAME, Project, open_project
 from cli.commands.services.logs import LOGS as SERVICE_LOGS
+from cli.commands.services.logs import list_logged, read_query
 from cli.connection.transport import Engine, quoted
 from cli.errors import CommandError, DaemonError
 from cli.output.logstream import FRAME_BYTES_MAX, FrameReader, parse_line
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from gotext.durations import since_to_instant
 from proto.errors import SwarmError
 
+_SHARED_FLAGS = frozenset({"all", "follow", "grep", "since", "tail", "timestamps", "until"})
 _QUEUED_MAX = 16
 """How many parts of streams may wait for a slow reader of the output."""
 
@@ -28,19 +29,29 @@ class _Line(NamedTuple):
 
     service: str
     task: str
+    slot: int | None
     text: bytes
 
 
-def _logs(console: Console, flags: Flags, arguments: list[str]) -> None:
-    services = open_project(console, flags).select(arguments)
-    query = {
-        "stdout": "1",
-        "stderr": "1",
-        "tail": flags.get("tail", "all"),
-        "since": since_to_instant(flags.text("since"), console.now) or None,
-        "timestamps": "1" if flags.is_on("timestamps") else None,
-        "follow": "1" if flags.is_on("follow") else None,
+def _add_removed(project: Project, logged: Iterable[Any]) -> Project:
+    """Add the services that are gone but have logs. Their names stand for their IDs."""
+    present = {service["Spec"]["Name"] for service in project.services.values()}
+    names = {task["ServiceName"] for task in logged} - present
+    removed = {
+        name.removeprefix(f"{project.stack}_"): {"ID": name, "Spec": {"Name": name}}
+        for name in names
     }
+    return project._replace(services=dict(sorted((removed | project.services).items())))
+
+
+def _logs(console: Console, flags: Flags, arguments: list[str]) -> None:
+    project, query = open_project(console, flags), read_query(console, flags)
+    is_search = flags.is_on("all") or query["since"] or query["until"] or query["grep"]
+    if is_search or not project.services:
+        logged = list_logged(console, flags, {"stack": project.stack})
+        if logged is not None:
+            project, query["removed"] = _add_removed(project, logged), "1"
+    services = project.select(arguments)
     streams = {
         name: _read(console.again().engine, name, service, query)
         for name, service in services.items()
@@ -56,7 +67,7 @@ def _logs(console: Console, flags: Flags, arguments: list[str]) -> None:
                 has_failed = True
                 continue
             for line in item:
-                prefix = b"" if flags.is_on("no-log-prefix") else find_prefix(*line[:2])
+                prefix = b"" if flags.is_on("no-log-prefix") else find_prefix(*line[:3])
                 sys.stdout.buffer.write(prefix + line.text.removesuffix(b"\n") + b"\n")
             sys.stdout.buffer.flush()
     if has_failed:
@@ -66,21 +77,27 @@ def _logs(console: Console, flags: Flags, arguments: list[str]) -> None:
 def _read(
     engine: Engine, name: str, service: Any, query: Mapping[str, str | None]
 ) -> Iterator[list[_Line]]:
-    path = f"/services/{service['ID']}/logs"
-    if (service["Spec"]["TaskTemplate"].get("ContainerSpec") or {}).get("TTY"):
+    path = f"/services/{quoted(service['ID'])}/logs"
+    container = service["Spec"].get("TaskTemplate", {}).get("ContainerSpec") or {}
+    if container.get("TTY") and "removed" not in query:
         rest = b""
         for data in engine.stream("GET", path, query):
             *texts, rest = (rest + data).split(b"\n")
             if len(rest) > FRAME_BYTES_MAX:
                 texts, rest = [*texts, rest], b""
-            yield [_Line(name, "", text.removesuffix(b"\r")) for text in texts]
-        yield [_Line(name, "", rest)] if rest else []
+            yield [_Line(name, "", 0, text.removesuffix(b"\r")) for text in texts]
+        yield [_Line(name, "", 0, rest)] if rest else []
         return
     reader, has_times = FrameReader(), bool(query["timestamps"])
     for data in engine.stream("GET", path, {**query, "details": "1"}):
         lines = [parse_line(text, with_timestamp=has_times) for _, text in reader.feed(data)]
         yield [
-            _Line(name, line.origin.task, line.timestamp + b" " * has_times + line.text)
+            _Line(
+                name,
+                line.origin.task,
+                line.origin.slot,
+                line.timestamp + b" " * has_times + line.text,
+            )
             for line in lines
         ]
         if reader.problem:
@@ -110,10 +127,11 @@ def _merge(streams: Mapping[str, Iterator[list[_Line]]]) -> Iterator[list[_Line]
             yield item
 
 
-def _find_prefix(console: Console, width: int, service: str, task: str) -> bytes:
+def _find_prefix(console: Console, width: int, service: str, task: str, slot: int | None) -> bytes:
     """Return a prefix such as `web-1  | `, without a number for a task that has no slot."""
     try:
-        slot = console.engine.get(f"/tasks/{quoted(task)}").get("Slot") if task else 0
+        if slot is None:
+            slot = console.engine.get(f"/tasks/{quoted(task)}").get("Slot")
     except DaemonError as error:
         if not error.is_not_found:
             raise
@@ -126,7 +144,7 @@ LOGS = Spec(
     _logs,
     (
         *(NAME, FILE._replace(short=""), ENV_FILE),
-        *(f for f in SERVICE_LOGS.flags if f.name in {"follow", "since", "tail", "timestamps"}),
+        *(f for f in SERVICE_LOGS.flags if f.name in _SHARED_FLAGS),
         Flag("no-color", "", "Print no colours (always done)"),
         Flag("no-log-prefix", "", "Do not print the service's name before each line"),
     ),

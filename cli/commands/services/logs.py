@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from cli.commands import common
@@ -15,23 +15,72 @@ from cli.program import Console, Spec
 from gotext.durations import since_to_instant
 
 
-def _logs(console: Console, flags: Flags, arguments: list[str]) -> None:
-    reference = arguments[0]
-    path, spec, padding = _target(console, reference)
-    is_tty = bool((spec.get("ContainerSpec") or {}).get("TTY"))
-    raw = flags.is_on("raw")
-    if is_tty and not raw:
-        raise CommandError("tty service logs only supported with --raw")
-    query = {
+class _UnknownTargetError(CommandError):
+    """Neither a service nor a task has the name."""
+
+
+def read_query(console: Console, flags: Flags) -> dict[str, str | None]:
+    """Return the parameters for the flags that all commands for logs have."""
+    try:
+        flags.text("grep").encode()
+    except UnicodeEncodeError:
+        raise CommandError("invalid pattern for --grep: it is not UTF-8") from None
+    return {
         "stdout": "1",
         "stderr": "1",
         "tail": flags.get("tail", "all"),
         "since": since_to_instant(flags.text("since"), console.now) or None,
+        "until": since_to_instant(flags.text("until"), console.now) or None,
+        "grep": flags.text("grep") or None,
         "timestamps": "1" if flags.is_on("timestamps") else None,
         "follow": "1" if flags.is_on("follow") else None,
-        # The details of a message say which task wrote it. Without --raw the output names the task.
-        "details": "1" if flags.is_on("details") or not raw else None,
     }
+
+
+def list_logged(console: Console, flags: Flags, query: Mapping[str, str]) -> list[Any] | None:
+    """Return the newest task with a log of each service; None from a manager that cannot search.
+
+    Raises:
+        CommandError: such a manager would ignore one of the flags.
+    """
+    try:
+        return list(console.engine.get("/logs/v1/tasks", {**query, "limit": "1"})["Tasks"])
+    except DaemonError as error:
+        if not error.is_not_found:
+            raise
+    if flags.is_on("all") or flags.text("grep"):
+        raise CommandError("--all and --grep need version 0.4 on the manager: upgrade swarmd on it")
+    return None
+
+
+def _find_search(console: Console, flags: Flags, reference: str) -> tuple[str, dict[str, str], int]:
+    """Return the path of a search, its further parameters, and the digits of its slots."""
+    logged = list_logged(console, flags, {"service": reference})
+    query = {"removed": "1"} if flags.is_on("all") else {}
+    try:
+        path, _, padding = _target(console, reference)
+    except _UnknownTargetError:
+        if not (logged and query):
+            raise
+        return f"/services/{quoted(reference)}/logs", query, 1
+    if path.startswith("/services/"):
+        return path, query, padding
+    task = console.engine.get(path.removesuffix("/logs"))
+    return f"/services/{task['ServiceID']}/logs", {"task": task["ID"]}, padding
+
+
+def _logs(console: Console, flags: Flags, arguments: list[str]) -> None:
+    query, raw, is_tty = read_query(console, flags), flags.is_on("raw"), False
+    # The details of a message say which task wrote it. Without --raw the output names the task.
+    query["details"] = "1" if flags.is_on("details") or not raw else None
+    if flags.is_on("all") or query["grep"]:
+        path, more, padding = _find_search(console, flags, arguments[0])
+        query |= more
+    else:
+        path, spec, padding = _target(console, arguments[0])
+        is_tty = bool((spec.get("ContainerSpec") or {}).get("TTY"))
+    if is_tty and not raw:
+        raise CommandError("tty service logs only supported with --raw")
     stream = console.engine.stream("GET", path, query)
     if is_tty:
         _copy(stream)
@@ -72,7 +121,7 @@ def _target(console: Console, reference: str) -> tuple[str, Any, int]:
         task = console.engine.get(path)
     except DaemonError as error:
         if error.is_not_found:
-            raise CommandError(f"no such task or service: {reference}") from error
+            raise _UnknownTargetError(f"no such task or service: {reference}") from error
         raise
     return f"{path}/logs", task["Spec"], len(str(task.get("Slot", 0)))
 
@@ -99,11 +148,13 @@ class _Names:
         resolve = not self._flags.is_on("no-resolve")
         if self._nodes is None or origin.node not in self._nodes:
             self._nodes = common.node_names(self._console, resolve=resolve)
+        if resolve and origin.service_name:
+            self._services[origin.service] = origin.service_name
         if resolve and origin.service not in self._services:
             self._services |= common.service_names(self._console)
         return task_prefix(
             self._services.get(origin.service, origin.service),
-            self._slot(origin.task),
+            self._slot(origin.task) if origin.slot is None else origin.slot,
             "" if self._flags.is_on("no-task-ids") else origin.task,
             self._nodes.get(origin.node, origin.node),
             padding=self._padding,
@@ -122,8 +173,10 @@ class _Names:
 LOGS = Spec(
     _logs,
     (
+        Flag("all", "", "Include removed tasks, whose logs are kept for seven days", "a"),
         Flag("details", "", "Show extra details provided to logs"),
         Flag("follow", "", "Follow log output", "f"),
+        Flag("grep", "string", "Show only lines that match a regular expression"),
         Flag("no-resolve", "", "Do not map IDs to Names in output"),
         Flag("no-task-ids", "", "Do not include task IDs in output"),
         Flag("no-trunc", "", "Do not truncate output"),
@@ -141,6 +194,7 @@ LOGS = Spec(
             "n",
         ),
         Flag("timestamps", "", "Show timestamps", "t"),
+        Flag("until", "string", "Show logs before a timestamp or a relative time, as for --since"),
     ),
     "[OPTIONS] SERVICE|TASK",
     least=1,

@@ -255,3 +255,50 @@ def test_a_browser_reaches_a_task_on_the_worker(cluster):
     assert done.returncode == 0, done.stderr
     command_id = done.stdout.strip()
     eventually(lambda: not cluster.api("m1", "GET", f"/exec/{command_id}/json")["Running"])
+
+
+def test_kept_logs_stay_in_their_collection(cluster, alice):
+    """The bank reuses the name of a service of the shop, and then the shop does."""
+    teller = Member(cluster, "teller", BANK)
+
+    def run(member, collection, word):
+        container = {"Image": member.image, "Command": ["echo", word]}
+        template = {"ContainerSpec": container, "RestartPolicy": {"Condition": "none"}}
+        spec = {"Name": "report", "TaskTemplate": template}
+        assert ask(member, f"/services/create?collection={collection}", "POST", spec)[0] == 201
+        eventually(lambda: word in read(member)[1])
+
+    def ask(member, path, method="GET", body=None):
+        return member.bundle.ask(cluster.host("m1"), method, path, body)
+
+    def read(member, query="removed=1", service="report"):
+        return ask(member, f"/services/{service}/logs?stdout=1&{query}")
+
+    def list_tasks(member):
+        return json.loads(ask(member, "/logs/v1/tasks?service=report")[1])["Tasks"]
+
+    def remove():
+        cluster.api("m1", "DELETE", "/services/report")
+        eventually(lambda: not cluster.docker("w1", "ps", "-aqf", "name=report").stdout)
+
+    run(alice, SHOP, "orders")
+    (task,) = list_tasks(alice)
+    remove()
+    one = f"task={task['ID']}&tail=1"
+    assert "orders" in read(alice, one)[1]
+    assert "orders" in read(alice, one, task["ServiceID"])[1]
+    assert read(alice, "task=unknown")[0] == 404
+    assert read(teller)[0] == read(teller, one, task["ServiceID"])[0] == 404
+    assert list_tasks(teller) == []
+
+    run(teller, BANK, "accounts")
+    assert "orders" not in read(teller)[1]
+    assert read(teller, one)[0] == 404
+    assert "orders" not in cluster.swarm("m1", "service", "logs", "--all", "report").stdout
+    assert re.findall("orders|accounts", read(alice)[1]) == ["orders"]
+    assert [row["ID"] for row in list_tasks(alice)] == [task["ID"]]
+    remove()
+    run(alice, SHOP, "returns")
+    assert re.findall("orders|accounts|returns", read(alice)[1]) == ["orders", "returns"]
+    assert alice.ask("GET", "/logs/v1/local/tasks?service=report")[0] == 403
+    remove()

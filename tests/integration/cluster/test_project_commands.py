@@ -234,3 +234,48 @@ def test_down_with_volumes_spares_containers_and_needs_the_nodes(cluster, tmp_pa
     assert away.ps()["web"] in {"Waiting", "Failing"}
     assert "is on node w1, which does not respond" in away("down", "-vy", code=1)
     assert away("ps", "--services") == "web\n"
+
+
+@pytest.mark.capability("kept logs")
+def test_logs_outlive_their_tasks(cluster, tmp_path):
+    """They are searched on both nodes, after `down` and after the next `up`."""
+    script = "echo begin $$WORD; echo failure >&2; exec sleep 1000"
+    everywhere = {"mode": "global", "update_config": {"monitor": "100ms"}}
+    web = {"command": ["sh", "-c", script], "environment": {"WORD": "one"}, "deploy": everywhere}
+    mute = {"logging": {"driver": "none"}}
+    blog = _Folder(cluster, tmp_path / "blog", {"web": web, "mute": mute, "db": {"tty": True}})
+    blog.up()
+    assert "does not support reading" in blog("logs", "--grep=.", "mute", code=1)
+    first = cluster.api("m1", "GET", "/logs/v1/tasks?service=blog_web")["Tasks"]
+    assert [(task["Removed"], task["FinishedAt"]) for task in first] == [(False, "")] * 2
+    blog("down", "--yes")
+    until(lambda: not cluster.docker("w1", "ps", "-aqf", "name=blog").stdout)
+    assert blog("logs", "--grep", "^beg|hello").split() == (
+        ["db-1", "|", "hello"] + ["web", "|", "begin", "one"] * 2
+    )
+    assert blog("logs", "web").count("failure") == 2
+    assert "no such task or service" in blog("service", "logs", "blog_web", code=1)
+    assert blog("service", "logs", "--all", "blog_web").count("blog_web.0.") == 4
+
+    file = blog.path / "compose.yaml"
+    file.write_text(file.read_text().replace('"one"', '"two"'))
+    blog.up()
+    bare = ("logs", "--no-log-prefix", "--grep=begin")
+    assert blog(*bare, "web").split()[1::2] == ["one", "one", "two", "two"]
+    assert blog(*bare, "--tail=3", "web").split()[1::2] == ["one", "two", "two"]
+    begun = blog(*bare, "-t", "web").split()[::3]
+    assert blog(*bare, f"--until={begun[1]}", "web").split()[1::2] == ["one", "one"]
+    assert blog(*bare, f"--since={begun[2]}", "web").split()[1::2] == ["two", "two"]
+    assert "one" not in blog("logs", "web") + blog("service", "logs", "--grep=begin", "blog_web")
+    assert "invalid pattern" in blog("logs", "--grep=(", "web", code=1)
+    with blog.begin(*bare, "-f", "web") as follower:
+        try:
+            assert [follower.stdout.readline().split()[1] for _ in begun][1:3] == ["one", "two"]
+            blog("service", "update", "-d", "--env-add=WORD=three", "blog_web")
+            assert [follower.stdout.readline() for _ in first] == ["begin three\n"] * 2
+        finally:
+            follower.kill()
+    runs = cluster.api("m1", "GET", "/logs/v1/tasks?stack=blog")["Tasks"]
+    assert {task["ServiceName"] for task in runs} == {"blog_web", "blog_db"}
+    assert {task["ID"] for task in first} < {task["ID"] for task in runs if task["Removed"]}
+    blog("down", "--yes")

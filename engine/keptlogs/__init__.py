@@ -1,0 +1,1 @@
+"""Searches in the logs of present and removed tasks."""

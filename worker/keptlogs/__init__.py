@@ -1,0 +1,1 @@
+"""Keeps the logs of removed tasks, and searches the logs of a node."""
