@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections import Counter
 
+import msgspec
 from aiohttp import web
 
 from engine.gate.visibility import visibility_of
 from engine.keptlogs.nodes import describe_problem, get_whole_view
 from engine.keptlogs.scope import find_scope
-from engine.requests import STREAMS, body_decoder, container_backend_of, json_response
+from engine.requests import STREAMS, body_bytes, container_backend_of, json_response
 from gotext.timestamps import rfc3339_nano
 from proto.errors import InvalidError, UnavailableError
 from proto.ids import TaskID
@@ -18,7 +19,6 @@ from proto.text import quoted, whole_number
 from worker.keptlogs.keeper import KeptLogs
 
 _LIMIT_DEFAULT = 100
-_read_search = body_decoder(LogSearch)
 
 
 def _get_logs(request: web.Request) -> KeptLogs:
@@ -35,7 +35,11 @@ async def list_local(request: web.Request) -> web.StreamResponse:
 
 async def search_local(request: web.Request) -> web.StreamResponse:
     """Stream the results of a search on this node."""
-    pieces = _get_logs(request).search(await _read_search(request))
+    try:
+        search = msgspec.json.decode(await body_bytes(request), type=LogSearch)
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise InvalidError(f"invalid search: {error}") from None
+    pieces = _get_logs(request).search(search)
     return await request.app[STREAMS].send(request, web.StreamResponse(), pieces)
 
 

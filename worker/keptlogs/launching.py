@@ -46,7 +46,7 @@ class Searches:
             try:
                 assert child.stdin is not None
                 assert child.stdout is not None
-                child.stdin.write(msgspec.msgpack.encode(search))
+                child.stdin.write(msgspec.json.encode(search))
                 child.stdin.close()
                 while piece := await child.stdout.read(_PIECE_BYTES):
                     yield piece

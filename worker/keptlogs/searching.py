@@ -155,4 +155,4 @@ def main() -> None:
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     with contextlib.suppress(BrokenPipeError):  # The daemon has ended.
-        _write_results(msgspec.msgpack.decode(sys.stdin.buffer.read(), type=LogSearch))
+        _write_results(msgspec.json.decode(sys.stdin.buffer.read(), type=LogSearch))
