@@ -53,6 +53,7 @@ if TYPE_CHECKING:
     import cli.commands.project.lifecycle
     import cli.commands.project.logs
     import cli.commands.project.ps
+    import cli.commands.project.run
     import cli.commands.services.create
     import cli.commands.services.explain
     import cli.commands.services.history
@@ -128,6 +129,9 @@ _BASIC_TABLES: dict[str, dict[str, Entry]] = {
         ),
         "restart": declare_command(
             cli.commands.project.lifecycle.RESTART, "Restart a project's services"
+        ),
+        "run": declare_command(
+            cli.commands.project.run.RUN, "Run a one-off command in a new task of a service"
         ),
         "stop": declare_command(cli.commands.project.lifecycle.STOP, "Stop a project's services"),
         "start": declare_command(

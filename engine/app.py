@@ -84,6 +84,7 @@ if TYPE_CHECKING:
     import engine.routes.openapi
     import engine.routes.others
     import engine.routes.runs
+    import engine.routes.serviceruns
     import engine.routes.services
     import engine.routes.simulation
     import engine.routes.stacks
@@ -129,6 +130,7 @@ _GROUPS = (
     RouteGroup(engine.routes.waits.ROUTES, "services"),
     RouteGroup(engine.routes.attach.ROUTES, "containers"),
     RouteGroup(engine.routes.runs.ROUTES, "containers"),
+    RouteGroup(engine.routes.serviceruns.ROUTES, "containers", "runs"),
     RouteGroup(engine.routes.inside.ROUTES, "commit", "containers"),
     RouteGroup(engine.routes.innerports.ROUTES, "containers"),
     RouteGroup(engine.routes.commands.ROUTES, "containers", "exec"),

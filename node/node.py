@@ -52,6 +52,7 @@ from proto.clock import Clock
 from proto.errors import (
     InvalidError,
     LockedError,
+    NotFoundError,
     RuntimeFailedError,
     SwarmError,
     UnavailableError,
@@ -108,6 +109,7 @@ if TYPE_CHECKING:
     from manager.control import Control
     from manager.doctor.networks import NetworkDoctor
     from proto.routing.proxywire import WireRequest
+    from worker.execution.runs import RunSession
     from worker.inventory.messages import TrashList, TrashOrder
     from worker.trash.keeper import Announce
 
@@ -735,6 +737,12 @@ class SwarmNode:
         except TimeoutError:
             return False
         return True
+
+    def attach_run(self, task_id: TaskID) -> AbstractAsyncContextManager[RunSession]:
+        """Connect the client of `swarm run` with its task."""
+        if self.agent is None:
+            raise NotFoundError("task", task_id)
+        return self.agent.runs.attach(task_id, self.standalone.runtime)
 
     async def task_ended(self, container: ContainerSummary) -> ContainerEnd:
         """Return how the container of a task has ended, as soon as it has."""

@@ -143,6 +143,8 @@ KEPT_LOGS_LEVEL = 20
 """From this level on, a node keeps the logs of removed tasks, and searches logs."""
 TRASH_LEVEL = 20
 """From this level on nodes keep removed volumes for a while, and report them."""
+RUN_LEVEL = 20
+"""From this level on, managers store the jobs of `swarm run`, and nodes run them."""
 KEPT_VOLUMES_LEVEL = 20
 """From this level on users' services stay on a manager with their data when a worker joins."""
 MISSING_LEVEL = 20
@@ -316,6 +318,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
         additions=(
             *("BackupKeys.former", "FormerTarget"),
             *("BackupKeys.is_isolated", "BackupSet.containers"),
+            *("Service.run_of", "LocalVolume.arrived_at"),
             # Typed causes.
             *("Task.stop_reason", "StopReason", "TaskStatus.wait", "WaitKind"),
             *("TaskStatus.failure", "FailureCause", "TaskStatus.closed_ports"),

@@ -26,7 +26,7 @@ from collections.abc import (
 )
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 import structlog
@@ -88,6 +88,9 @@ from worker.task.table import Remains, TaskTable
 from worker.volume.holds import VolumeGate, lack_gate
 from worker.volume.record import NOBODY
 from worker.volume.store import VolumeStore
+
+if TYPE_CHECKING:
+    from worker.execution.runs import RunSessions
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -407,6 +410,11 @@ class Agent:
     def has_task(self, task_id: TaskID) -> bool:
         """Tell whether a task is on this node."""
         return task_id in self._table.machines
+
+    @property
+    def runs(self) -> RunSessions:
+        """The clients of the tasks of `swarm run`."""
+        return self._runner.runs
 
     def note_signal(self, container_id: ContainerID) -> None:
         """Record that a user signals a task's container, whose exit is then not its own choice."""

@@ -1,7 +1,7 @@
 """The sections of `swarm --help`, and the commands that are never suggested."""
 
 SECTIONS = {
-    "Everyday Commands": "up ps logs exec restart stop start down",
+    "Everyday Commands": "up ps logs exec run restart stop start down",
     "Applications": "stack service container secret config volume network cp port-forward",
     "Web Traffic": "route domain certificate proxy",
     "Images": "build builder image login logout repo registry trust vuln vulndb",

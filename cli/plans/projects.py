@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from proto.names import NAMESPACE_LABEL
 from proto.services import choices
+from proto.services.choices import RUN_LABEL
 from proto.services.dependencies import dependencies_of
 
 IN_USE = "in use"
@@ -50,6 +51,17 @@ def order_services(stack: str, services: Iterable[Any]) -> list[list[Any]]:
         ]
         rounds.append([left.pop(name) for name in free or list(left)])
     return rounds
+
+
+def list_dependencies(stack: str, service: Any, services: Iterable[Any]) -> list[Any]:
+    """Return the services that one depends on, also through others, sorted by name."""
+    left = {other["Spec"]["Name"]: other for other in services if other["ID"] != service["ID"]}
+    found = [service]
+    for dependent in found:
+        names = dependencies_of(dependent["Spec"].get("Labels") or {})
+        others = [left.pop(f"{stack}_{name}", None) or left.pop(name, None) for name in names]
+        found += filter(None, others)
+    return sorted(found[1:], key=lambda other: other["Spec"]["Name"])
 
 
 class StackVolume(NamedTuple):
@@ -99,7 +111,9 @@ def choose_volumes(
     """
     own, declared, borrowed, shared = set[str](), set[str](), set(external), set[str]()
     for service in services:
-        is_own = (service["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL) == stack
+        container = service["Spec"]["TaskTemplate"].get("ContainerSpec") or {}
+        run_of = (container.get("Labels") or {}).get(RUN_LABEL)  # A run goes with its service.
+        is_own = (service["Spec"].get("Labels") or {}).get(NAMESPACE_LABEL, run_of) == stack
         if is_own:
             own.add(service["Spec"]["Name"])
         for name, is_declared in _list_mounts(service):

@@ -76,6 +76,7 @@ if TYPE_CHECKING:
     from manager.doctor.networks import NetworkDoctor
     from proto.images.bucket import BucketReport
     from proto.routing.proxywire import WireRequest
+    from worker.execution.runs import RunSession
     from worker.history.recorder import Recorder
     from worker.inventory.messages import TrashList, TrashOrder
     from worker.keptlogs.keeper import KeptLogs
@@ -461,6 +462,9 @@ class ContainerBackend(CoreBackend, Protocol):
 
         Without a signal or seconds, those of its service count.
         """
+
+    def attach_run(self, task_id: TaskID) -> AbstractAsyncContextManager[RunSession]:
+        """Connect the client of `swarm run` with its task, which ends with the connection."""
 
     async def task_ended(self, container: ContainerSummary) -> ContainerEnd:
         """Return how the container of a task has ended, as soon as it has."""

@@ -133,7 +133,7 @@ def check_services(view: View, changed: Iterable[tuple[Service | None, Service |
     sides: tuple[dict[str, list[Usage]], dict[str, list[Usage]]] = {}, {}
     is_preview = False
     for pair in changed:
-        is_preview |= any(find_preview_of(view, row.spec) for row in pair if row)
+        is_preview |= any(row.run_of or find_preview_of(view, row.spec) for row in pair if row)
         for service, side in zip(pair, sides, strict=True):
             for path, quota in quotas_over(view, collection_of_service(service)) if service else ():
                 assert service is not None

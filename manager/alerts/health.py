@@ -127,7 +127,7 @@ def find_unhealthy(view: View) -> list[Health]:
     ids = {task.service_id for task in view.tasks if _is_suspect(task, absent)}
     ids.update(service.id for service in view.services if _has_abandoned_task(view, service))
     services = filter(None, map(view.services.get, sorted(ids)))
-    return [_assess_service(view, service, absent) for service in services]
+    return [_assess_service(view, service, absent) for service in services if not service.run_of]
 
 
 def _has_abandoned_task(view: View, service: Service) -> bool:

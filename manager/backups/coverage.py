@@ -93,8 +93,8 @@ def _describe_omitted(row: BackupSet) -> str:
 
 
 def _list_applications(view: View) -> Iterator[Service]:
-    """Yield the services, without the helpers of restores and drills."""
-    return (service for service in view.services if service.id not in view.table(BackupJob))
+    """Yield the services, without runs and the helpers of restores and drills."""
+    return (row for row in view.services if not row.run_of and row.id not in view.table(BackupJob))
 
 
 def _describe_unsupported(mount: Mount) -> str:

@@ -7,12 +7,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
-from gotext import template
-from gotext.placeholders import task_fields
 from manager.backups.sets import list_services
 from manager.backups.users import find_mount_paths
+from manager.control.placeholders import expand_placeholders
 from manager.store import View
 from manager.store.interruptions.successors import list_templates
 from manager.store.volumes.rows import is_template
@@ -23,7 +20,6 @@ from proto.objects import (
     Mount,
     Node,
     Service,
-    Task,
     TaskSpec,
     is_global,
     is_job,
@@ -115,29 +111,4 @@ def list_subpaths(view: View, row: BackupSet) -> dict[str, str]:
 
 def expand_templates(runner: Runner, node: Node, task_id: TaskID) -> TaskSpec:
     """Return the template with the name and slot of its service, which a helper does not have."""
-    service, container = runner.service, runner.task.container
-    task = Task(
-        id=task_id,
-        service_id=service.id,
-        spec_version=service.spec_version,
-        slot=runner.slot,
-        node_id=node.id,
-    )
-    fields = task_fields(service.spec, task, node.description.hostname, node.description.platform)
-    budget = template.Budget(2 * template.SERVICE_STEPS_MAX)
-
-    def expand(text: str) -> str:
-        # The node expands the result again.
-        return template.expand(text, fields, budget).replace("{{", '{{"{{"}}')
-
-    variables = (variable.partition("=") for variable in container.env)
-    container = replace(
-        container,
-        env=tuple(name + sign + expand(value) for name, sign, value in variables),
-        hostname=expand(container.hostname),
-        mounts=tuple(
-            replace(mount, source=expand(mount.source), target=expand(mount.target))
-            for mount in container.mounts
-        ),
-    )
-    return replace(runner.task, container=container)
+    return expand_placeholders(runner.service, runner.task, runner.slot, node, task_id)

@@ -224,6 +224,8 @@ def finish_admission(tx: Transaction) -> None:
 def _check_service_change(caller: Caller, old: Service | None, new: Service | None) -> None:
     if new is None:
         assert old is not None
+        if old.run_of:
+            return  # It goes with its service, or at the request of one who may update that.
         what = f"service {quoted(old.spec.name)}"
         caller.rights.require("service.remove", collection_of_service(old), what)
     elif new.spec.name not in caller.authored and (

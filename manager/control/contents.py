@@ -98,7 +98,7 @@ def is_borrowed(view: View, noun: str, row: File, stack: str, data: bytes) -> bo
 def give_contents(tx: Transaction, service_id: ServiceID, numbers: Mapping[str, int]) -> bool:
     """Update a service with contents of the files that it uses; tell whether it has changed."""
     service = tx.services.get(service_id)
-    if service is None:
+    if service is None or service.run_of:
         return False
     spec = with_contents(service.spec, numbers)
     if spec == service.spec:

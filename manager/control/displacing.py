@@ -35,7 +35,7 @@ def displace_for_services(
     """Make way for changes of services, each as its old and new row, that `tx` has already."""
     quotas: dict[str, Quota] = {}
     for _, service in changed:
-        if service is None or find_preview_of(tx, service.spec):
+        if service is None or service.run_of or find_preview_of(tx, service.spec):
             continue
         quotas.update(quotas_over(tx, collection_of_service(service)))
         for route in read_routes(service.spec.labels)[0]:

@@ -167,7 +167,9 @@ def warn_of_no_failover(view: View, service: Service) -> list[str]:
 
 
 def delete_service(tx: Transaction, service: Service) -> None:
-    """Delete a service, and remember where its volumes are."""
+    """Delete a service with its commands of `swarm run`, and remember where its volumes are."""
+    for run_id in sorted(tx.services.find_ids("run_of", service.id)):
+        tx.delete(Service, run_id)
     leave_data(tx, service)
     tx.delete(Service, service.id)
 

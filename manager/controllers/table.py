@@ -119,6 +119,12 @@ def _can_spread(view: View) -> bool:
     return len(view.nodes) > 1 and bool(view.services.count("routed", True))
 
 
+def _load_runs() -> Loop:
+    from manager.controllers.runs.loop import keep_runs
+
+    return keep_runs
+
+
 def _load_git() -> Loop:
     from manager.controllers.git.loop import keep_following
 
@@ -160,6 +166,9 @@ REPLICATION = Controller("replication", (ReplicatedVolume, VolumeOperation), _lo
 FOLLOWING = Controller("following volumes", (Service,), _load_following, is_needed=_has_moving)
 VOLUMES = Controller("volumes", (Node, LocalVolume), _load_volumes, is_needed=_has_volumes)
 SPREADING = Controller("spreading", (Node, Service), _load_spreading, is_needed=_can_spread)
+RUNS = Controller(
+    "runs", (Service,), _load_runs, is_needed=lambda view: bool(view.services.keys("run_of"))
+)
 GIT = Controller("git", (StackSource,), _load_git)
 ROLLOUTS = Controller("rollouts", (GitDeployment,), _load_rollouts, is_needed=_has_rollouts)
 TAGS = Controller(
@@ -170,4 +179,5 @@ CONTROLLERS = (
     *(IMAGES, REGISTRY, SCANNING, STORAGE, CACHE, CERTIFICATES),
     *(ALERTS, LOCAL_ALERTS, BACKUPS, REPLICATION, FOLLOWING, VOLUMES, SPREADING, GIT, TAGS),
     ROLLOUTS,
+    RUNS,
 )

@@ -508,7 +508,7 @@ class NetworkDirectory:
         virtual = {place.network_id: place.addresses for place in service.endpoint.virtual}
         wanted = {
             one.target: one
-            for one in (() if is_gone else service.spec.task.networks)
+            for one in (() if is_gone or service.run_of else service.spec.task.networks)
             if one.target not in NODE_NETWORKS
         }
         for network_id, contents in self._contents.items():

@@ -333,6 +333,7 @@ SERVICES = TableSpec(
         ),
         Index("polled", lambda row: (True,) if UPDATE_POLL.label in row.spec.labels else ()),
         Index("volume", _volume_names),
+        Index("run_of", lambda row: (row.run_of,) if row.run_of else ()),
         Index("moving", lambda row: (True,) if row.homing and row.homing.moves_along else ()),
         Index("routed", lambda service: (True,) if route_labels(service.spec.labels) else ()),
         Index(

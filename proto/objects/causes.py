@@ -79,6 +79,7 @@ class WaitKind(StrEnum):
     VOLUME_MISSING = "volume-missing"
     VOLUMES_APART = "volumes-apart"
     PREVIOUS_WRITER = "previous-writer"
+    RUN = "run"
 
     NODE = "node"
     ADDRESS = "address"

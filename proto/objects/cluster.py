@@ -497,6 +497,8 @@ class Service(Stored, frozen=True):
     skipped_version: int = 0
     # The version that gives way to the previous one if none of its tasks outlives its monitoring.
     reverting_version: int = 0
+    # Of the job that `swarm run` has made of a service: the ID of that service.
+    run_of: ServiceID = ServiceID("")
 
     @property
     def is_skipped(self) -> bool:

@@ -68,6 +68,7 @@ class LocalVolume(Stored, frozen=True):
         is_awaited: whether it is gone and has had a copy since, so that tasks wait for it.
         vanished_at: when its data was found gone although nobody had removed it; 0 once that is
             back or given up. It outlasts the start of an empty successor.
+        arrived_at: when a move or a restore last brought it here.
     """
 
     id: str
@@ -87,6 +88,7 @@ class LocalVolume(Stored, frozen=True):
     removal: RemovalReason | None = None
     is_awaited: bool = False
     vanished_at: float = 0.0
+    arrived_at: float = 0.0
 
     @property
     def node_id(self) -> NodeID:

@@ -356,6 +356,8 @@ ClientSource = Literal["source", "masquerade", "local"]
 
 KEEP_VOLUMES = "swarm.volumes.keep"
 """The container label with which anonymous volumes get names; see `proto.volumes.anonymous`."""
+RUN_LABEL = "swarm.run"
+"""The container label of `swarm run`: it runs only with its client. The value is the stack."""
 VOLUME_WRITERS = Choice(
     "swarm.volume.writers",
     ("many", "one"),

@@ -20,7 +20,7 @@ _NAMES = {
         "update.max-error-rise update.on-push update.poll update.steps update.timeout versions.kept"
     ),
     "container": "api.account api.socket devices gpus image.store ipc pid privileged uts "
-    f"archives variables volumes.from volumes.keep {_FOR_BINDS}",
+    f"archives run variables volumes.from volumes.keep {_FOR_BINDS}",
     "volume": (
         "backup backup.check backup.dump backup.keep backup.max-pause backup.method "
         "backup.restore backup.schedule volume.adopts volume.copy volume.origin volume.stay "

@@ -100,6 +100,7 @@ _WORDING = {
         "together with swarm volume migrate or swarm volume restore"
     ),
     WaitKind.PREVIOUS_WRITER: "waiting for the previous task to stop using its volume",
+    WaitKind.RUN: "waiting for a command of swarm run to stop writing to {detail}",
     WaitKind.NODE: "{detail}",
     WaitKind.ADDRESS: "{detail}",
     WaitKind.PREEMPTION: "waiting on node {0} for {detail} to stop (lower priority)",

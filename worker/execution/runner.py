@@ -10,9 +10,9 @@ import asyncio
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, TypeVar, assert_never
+from typing import TYPE_CHECKING, Any, TypeVar, assert_never
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -35,7 +35,7 @@ from proto.errors import (
 from proto.ids import ContainerID, ImageID, TaskID, container_id_of
 from proto.names import clean_target
 from proto.objects import Ownership, RegistryAuth, ownership_of
-from proto.services.choices import FILE_SIGNAL, KEEP_VOLUMES
+from proto.services.choices import FILE_SIGNAL, KEEP_VOLUMES, RUN_LABEL
 from proto.sessions.assignments import ISOLATED_LABEL, FileContent
 from proto.volumes.copies import is_copy
 from worker.api import Assignment
@@ -107,6 +107,9 @@ from worker.task.ports import ports_of
 from worker.volume.holds import VolumeGate, VolumeHolds, lack_gate
 from worker.volume.store import VolumeStore
 
+if TYPE_CHECKING:
+    from worker.execution.runs import RunSessions
+
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _VOLUME_LOOK_SECONDS = 1.0
@@ -162,6 +165,7 @@ class Runner:
         """
         self._machines = {} if machines is None else machines
         self._is_wanted = is_wanted
+        self._is_closed = False
         self._ports = ports
         self._gate = gate
         self._api_sockets = api_sockets
@@ -229,6 +233,7 @@ class Runner:
 
     async def close(self) -> None:
         """Cancel operations that only wait, and finish those that change the machine."""
+        self._is_closed = True
         for task_id in list(self._awaited):
             self._cancel_preparation(task_id)
         for task in self._watching:
@@ -543,6 +548,13 @@ class Runner:
     async def _start(self, instruction: Start) -> None:
         task_id = instruction.task_id
         try:
+            if self._is_run(task_id):
+                await _attempt(
+                    self.runs.await_client(
+                        task_id, lambda: not self._is_closed and self._is_wanted(task_id)
+                    ),
+                    "waiting for its client",
+                )
             if (assignment := self._find_with_copies(task_id)) is not None:
                 from worker.execution.copies import deliver_edits  # noqa: PLC0415 -- only then
 
@@ -553,6 +565,7 @@ class Runner:
                 pid = await _attempt(self._runtime.start(container_id_of(task_id)), "starting it")
         except _WorkFailedError as failure:
             self._leave_copies(task_id)
+            self._finish_run(task_id, failure.sentence)
             self._emit(StartFailed(task_id, failure.sentence))
         else:
             self._emit(Started(task_id, pid, await self._until_listening(task_id, pid)))
@@ -570,13 +583,44 @@ class Runner:
 
     async def _wait(self, instruction: Wait) -> None:
         task_id = instruction.task_id
+        guard = None
+        if self._is_run(task_id):
+            self._watching.add(guard := self._begun(self._end_deserted(task_id), self._watching))
         try:
             status = await _attempt(self._runtime.wait(container_id_of(task_id)), "watching it")
         except _WorkFailedError as failure:
+            self._finish_run(task_id, failure.sentence)
             self._emit(WaitFailed(task_id, failure.sentence))
         else:
             self._leave_copies(task_id)
+            self._finish_run(task_id, status.exit_code)
             self._emit(Exited(task_id, status))
+        finally:
+            if guard is not None:
+                guard.cancel()
+
+    @cached_property
+    def runs(self) -> RunSessions:
+        """The clients of the tasks of `swarm run`."""
+        from worker.execution.runs import RunSessions  # noqa: PLC0415 -- only then
+
+        return RunSessions()
+
+    def _is_run(self, task_id: TaskID) -> bool:
+        machine = self._machines.get(task_id)
+        return machine is not None and RUN_LABEL in machine.assignment.spec.task.container.labels
+
+    def _finish_run(self, task_id: TaskID, outcome: int | str) -> None:
+        if self._is_run(task_id):
+            self.runs.finish(task_id, outcome)
+
+    async def _end_deserted(self, task_id: TaskID) -> None:
+        """Stop the process of a run when its client is gone; its exit cancels this."""
+        await self.runs.until_deserted(task_id)
+        prepared = self._machines[task_id].prepared or Prepared()
+        await self._kill(Kill(task_id, prepared.stop_signal))
+        await asyncio.sleep(prepared.grace_seconds)
+        await self._kill(Kill(task_id, "SIGKILL"))
 
     def _find_with_copies(self, task_id: TaskID) -> Assignment | None:
         machine = self._machines.get(task_id)

@@ -47,7 +47,7 @@ from proto.objects import (
     ownership_of,
 )
 from proto.routing.routes import route_labels
-from proto.services.choices import KEEP_VOLUMES
+from proto.services.choices import KEEP_VOLUMES, RUN_LABEL
 from proto.sessions.logs import TaskOrigin
 from worker.api import Assignment
 from worker.images.api import Image, ImageConfig
@@ -337,7 +337,7 @@ def planned_mounts(
 
 def check_kept_volumes(spec: ContainerSpec, image: ImageConfig) -> None:
     """Raise `InvalidError` if the leader has yet to name the volumes of a task's image."""
-    if KEEP_VOLUMES in spec.labels:
+    if KEEP_VOLUMES in spec.labels and RUN_LABEL not in spec.labels:
         from proto.volumes.anonymous import check_image_volumes  # noqa: PLC0415 -- only then
 
         check_image_volumes(spec, image.volumes)
@@ -434,6 +434,7 @@ def container_config(
             hostname=hostname,
             tty=container.tty,
             open_stdin=container.open_stdin,
+            stdin_once=RUN_LABEL in container.labels,
             host=msgspec.structs.replace(host, device_requests=gpus),
         ),
         security=Security(

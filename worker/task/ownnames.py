@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from proto.names import NAMESPACE_LABEL
 from proto.networking.networks import NetworkPlace
 from proto.objects import EndpointMode, ReplicatedMode, ServiceSpec
-from proto.services.choices import KEEP_VOLUMES
+from proto.services.choices import KEEP_VOLUMES, RUN_LABEL
 
 _OWN_STACK = "*"
 """The alias whose meaning is a prefix; see `resolver.api.Asker`."""
@@ -31,6 +31,6 @@ def list_own_hosts(spec: ServiceSpec, places: Sequence[NetworkPlace]) -> tuple[s
 
 def list_own_links(spec: ServiceSpec) -> tuple[tuple[str, str], ...]:
     """Return the aliases by which the resolver prefers the services of a task's own project."""
-    stack = spec.labels.get(NAMESPACE_LABEL, "")
+    stack = spec.labels.get(NAMESPACE_LABEL) or spec.task.container.labels.get(RUN_LABEL, "")
     has_own = stack and KEEP_VOLUMES in spec.task.container.labels
     return ((_OWN_STACK, f"{stack}_"),) if has_own else ()

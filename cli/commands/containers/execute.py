@@ -33,7 +33,7 @@ def _execute(console: Console, flags: Flags, arguments: list[str]) -> None:
     if flags.is_on("no-tty"):
         flags = Flags({"interactive": True, **flags, "tty": False})
     is_detached = flags.is_on("detach")
-    has_terminal, has_input = (False, False) if is_detached else _streams(console, flags)
+    has_terminal, has_input = (False, False) if is_detached else choose_streams(console, flags)
     files = [variable for path in flags.many("env-file") for variable in values.read_env_file(path)]
     asked = {
         "Cmd": command,
@@ -71,7 +71,7 @@ def _execute(console: Console, flags: Flags, arguments: list[str]) -> None:
     _finish(console.engine.get(f"{path}/json"), has_terminal=has_terminal)
 
 
-def _streams(console: Console, flags: Flags) -> tuple[bool, bool]:
+def choose_streams(console: Console, flags: Flags) -> tuple[bool, bool]:
     """Return whether the command gets a terminal, and whether it gets the input.
 
     Without the flags it gets a terminal if the user has one, and an input that nobody types.

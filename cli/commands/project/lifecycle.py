@@ -41,7 +41,7 @@ def _start(console: Console, flags: Flags, arguments: list[str]) -> None:
     ]
     if not wanted:
         console.warn("No service needs to be started.")
-    _run_again(console, flags, project, wanted)
+    start_services(console, flags, project, wanted)
 
 
 def _restart(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -52,10 +52,12 @@ def _restart(console: Console, flags: Flags, arguments: list[str]) -> None:
         if arguments or not (is_job(service) or is_completed(service))
     ]
     console.warn(_NEW_CONTAINERS if wanted else "No service needs to be restarted.")
-    _run_again(console, flags, project, wanted)
+    start_services(console, flags, project, wanted)
 
 
-def _run_again(console: Console, flags: Flags, project: Project, wanted: Collection[Any]) -> None:
+def start_services(
+    console: Console, flags: Flags, project: Project, wanted: Collection[Any]
+) -> None:
     """Start the stopped services and restart the others, each after those that it depends on."""
     from cli.commands.services.create import RESTART as RESTART_SERVICE  # noqa: PLC0415 -- slow
 

@@ -107,7 +107,7 @@ def _is_twin(view: View, service: Service, other: Service, mount: Mount) -> bool
     )
     return (
         is_alike
-        and not (service.is_one_off or other.is_one_off)
+        and not (service.is_one_off or other.is_one_off or other.run_of)
         and ReplicatedMode(replicas=0) not in {service.spec.mode, other.spec.mode}
         and ownership_of(first).collection == ownership_of(second).collection
         and any(found.source == mount.source for found in _list_databases(view, other.spec))

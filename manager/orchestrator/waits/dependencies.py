@@ -118,6 +118,8 @@ def find_start_wait(
         return None
     if is_isolated(view) and (wait := _find_trial_wait(view, service, now)):
         return wait
+    if view.services.keys("run_of") and (wait := _find_run_wait(view, service, now)):
+        return wait
     other, volume = (
         _find_service_wait(view, service, now, is_heard),
         find_awaited_volume(view, service),
@@ -148,6 +150,15 @@ def _find_trial_wait(view: View, service: Service, now: float) -> Wait | None:
 
     if reason := find_isolation_obstacle(view, service.spec.task):
         wait = make_wait(WaitKind.TRIAL, _TASKS, detail=reason)
+        return msgspec.structs.replace(wait, recheck_at=now + HEARD_SECONDS)
+    return None
+
+
+def _find_run_wait(view: View, service: Service, now: float) -> Wait | None:
+    from manager.store.runs import find_held_mount  # noqa: PLC0415 -- only during `swarm run`
+
+    if service.spec.task.container.mounts and (source := find_held_mount(view, service)):
+        wait = make_wait(WaitKind.RUN, _TASKS, detail=source)
         return msgspec.structs.replace(wait, recheck_at=now + HEARD_SECONDS)
     return None
 

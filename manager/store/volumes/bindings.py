@@ -14,7 +14,7 @@ from manager.store.volume_homes import homing_for
 from manager.store.volumes import missing, rows, unwritten
 from manager.store.volumes.slots import BoundVolume, has_run, list_implied, list_task_volumes
 from proto.ids import NodeID
-from proto.levels import VOLUMES_LEVEL
+from proto.levels import TRASH_LEVEL, VOLUMES_LEVEL
 from proto.objects import (
     BackupJob,
     BackupSet,
@@ -27,6 +27,7 @@ from proto.objects import (
     is_job,
     ownership_of,
 )
+from proto.services.choices import RUN_LABEL
 from proto.states import TaskState
 
 FORMER_SERVICES_MAX = 16
@@ -146,8 +147,8 @@ def bind_slot(
     tx: Transaction, service: Service, bound: BoundVolume, *, is_planned: bool = False
 ) -> None:
     """Let a mount mean a volume from now on; `is_planned` if no task has run on it yet."""
-    if service.id in tx.table(BackupJob):
-        return  # The helper of a restore or a drill never comes back to its volumes.
+    if service.id in tx.table(BackupJob) or RUN_LABEL in service.spec.task.container.labels:
+        return  # A run, or the helper of a restore or a drill, never comes back to its volumes.
     for former in _list_held(tx, service, bound):
         if former.id != bound.volume.id:
             _unbind_slot(tx, service, former, bound.slot)
@@ -245,6 +246,7 @@ def record_content(tx: Transaction, volume: LocalVolume, created_at: float, orig
         bindings = tuple(binding for binding in volume.bindings if binding.slots)
         row = replace(volume, bindings=bindings, content=VolumeContent.DATA, used_at=tx.now)
         row = replace(row, removal=None, is_awaited=False, vanished_at=0.0)
+        row = replace(row, arrived_at=tx.now if tx.feature_level >= TRASH_LEVEL else 0.0)
         put_volume(
             tx, replace(row, volume_created_at=created_at, origin=origin, is_unconfirmed=False)
         )

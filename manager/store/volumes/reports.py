@@ -51,7 +51,7 @@ def store_report(
     if row.volume_created_at not in {0.0, report.created_at}:
         # Another volume has the name now, and only the services that are on this node get it.
         kept = tuple(b for b in row.bindings if rows.find_user(tx, row, b))
-        row = replace(row, bindings=kept, origin="", used_at=0.0)
+        row = replace(row, bindings=kept, origin="", used_at=0.0, arrived_at=0.0)
     row = replace(
         row,
         volume_created_at=report.created_at,
@@ -119,6 +119,8 @@ def _mark_missing(row: LocalVolume, removals: Sequence[RemovalReport]) -> LocalV
     if row.content is not VolumeContent.MISSING:
         row = replace(row, content=VolumeContent.MISSING, removal=None)
     own = [removal for removal in removals if row.volume_created_at in {0.0, removal.created_at}]
+    # A move or a restore preserves the identity of a volume that was removed here before.
+    own = [removal for removal in own if removal.removed_at >= row.arrived_at]
     if not own or row.removal is RemovalReason.NAME:
         return row
     # A volume may be removed before its first report.

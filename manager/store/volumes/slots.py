@@ -109,7 +109,9 @@ def list_current_users(
     """
     services = filter(None, map(view.services.get, {user.service_id for user in users}))
     is_local = find_volume(view, name) is None
-    nodes = {s.id: find_bound_nodes(view, s, name) if is_local else {} for s in services}
+    nodes = {
+        s.id: find_bound_nodes(view, s, name) if is_local else {} for s in services if not s.run_of
+    }
     return [
         user
         for user in users
@@ -121,7 +123,7 @@ def list_bound_users(view: View, node_id: NodeID, name: str) -> Iterator[VolumeU
     """Yield the slots that are bound to a volume of a node, also those without a task."""
     known = rows.list_volume_users(view, rows.get_volume(view, node_id, name))
     for service in {service.id: service for service in (*list_users(view, name), *known)}.values():
-        for bound in _list_bound_to(view, service, name):
+        for bound in () if service.run_of else _list_bound_to(view, service, name):
             mount = rows.find_mount(view, service.spec.task, bound.source)
             if mount is not None and bound.volume.node_id == node_id:
                 yield VolumeUser(service.id, bound.slot, mount.target)

@@ -1,9 +1,12 @@
 """Compose's verbs in a project's folder, on real nodes."""
 
+import contextlib
 import json
 import os
+import pty
 import subprocess
 import sys
+import termios
 from pathlib import Path
 
 import pytest
@@ -187,6 +190,106 @@ def test_down_keeps_data_and_with_volumes_starts_afresh(cluster, tmp_path):
     assert ("Removing volume blog_named" in said, "outer is kept" in said) == (True, True)
 
 
+def _list_runs(cluster):
+    names = cluster.swarm("m1", "service", "ls", "--format={{.Name}}", check=False).stdout.split()
+    return [name for name in names if "-run-" in name]
+
+
+@contextlib.contextmanager
+def _running(folder, service, script="exec sleep 1000"):
+    with folder.begin("run", service, "sh", "-c", f"echo ready; {script}") as process:
+        try:
+            while (line := process.stdout.readline()) != "ready\n":
+                assert line.startswith(f"{folder.path.name}_{service}: "), line
+            yield process
+        finally:
+            process.kill()
+
+
+def test_run_has_what_the_service_has_and_ends_with_its_client(cluster, tmp_path):
+    """The data is on the worker, which the client reaches through the manager."""
+    place = {"constraints": ["node.hostname==w1"]}
+    deploy = {"placement": place, "update_config": {"monitor": "100ms"}}
+    web = {"volumes": ["rows:/rows"], "environment": {"A": "a", "B": "b"}, "secrets": ["key"]}
+    services = {
+        "web": web | {"depends_on": ["db"], "ports": ["8097:80"]},
+        "db": {"volumes": ["db:/var/lib/mysql"], "deploy": deploy},
+    }
+    (tmp_path / "key").write_text("hidden")
+    top = {"volumes": {"rows": {}, "db": {}}, "secrets": {"key": {"file": str(tmp_path / "key")}}}
+    shop = _Folder(cluster, tmp_path / "store", services, **top)
+    shop.up()
+    shop.sh("web", "echo row > /rows/row")
+    script = "echo $A $B $PWD $(id -u) $(cat /rows/row /run/secrets/key); cat; exit 7"
+    flags = ("--rm", "-e", "B={{x}}", "-w", "/rows", "-u", "5")
+    said = shop("run", *flags, "web", "sh", "-c", script, data="input", code=7)
+    assert said.endswith("a {{x}} /rows 5 row hidden\ninput")
+    data = "0123456789" * 500_000
+    assert shop("run", "-T", "--entrypoint=cat -", "web", data=data).endswith(data)
+    assert "nothing" in shop("run", "-u", "nothing", "web", "true", code=1)
+    assert "publishes no port" in shop("run", "-p", "80:80", "web", code=1)
+    assert "store_db allows one writer" in shop("run", "db", "true", code=1)
+    assert _list_runs(cluster) == []
+
+    ours, theirs = pty.openpty()
+    termios.tcsetwinsize(ours, (31, 97))
+    command = [_PROGRAM, "run", "-p", "store", "web", "sh", "-c", "stty size; exit 3"]
+    streams = dict.fromkeys(("stdin", "stdout", "stderr"), theirs)
+    ended = subprocess.run(command, env=os.environ | shop.variables, check=False, **streams)
+    assert (ended.returncode, os.read(ours, 1000)[-7:]) == (3, b"31 97\r\n")
+    os.close(ours)
+    os.close(theirs)
+
+    with _running(shop, "web") as process:
+        (name,) = _list_runs(cluster)
+        lookup = "nslookup -type=a {}. | grep -c 'Address.* 10[.]'; true".format
+        assert [shop.sh("db", lookup(host)) for host in ("tasks.web", name)] == ["1\n", "0\n"]
+        shop.up()
+        assert shop.ps() == {"db": "Running", "web": "Running"}
+        assert process.poll() is None
+    shop("stop")
+    assert shop("run", "web", "sh", "-c", lookup("db")).endswith("\n1\n")
+    assert shop.ps() == {"db": "Running", "web": "Stopped"}
+    shop("stop")
+    with _running(shop, "db", "trap 'echo last > /var/lib/mysql/row; exit' TERM; sleep 99 & wait"):
+        assert "another command of swarm run" in shop("run", "db", "true", code=1)
+        shop("start", "-d", "db")
+        until(lambda: "swarm run" in shop.ps("Reason")["db"])
+    until(lambda: shop.ps()["db"] == "Running")
+    assert shop.sh("db", "cat /var/lib/mysql/row") == "last\n"
+    with _running(shop, "web") as process:
+        assert "Removing volume store_rows" in shop("down", "-vy")
+        assert process.wait(10) == 143
+    assert _list_runs(cluster) == []
+
+
+@pytest.mark.long
+def test_run_outlasts_its_leader_but_not_a_cut_link(make_cluster, rootfs, tmp_path):
+    """Its node ends it without a manager."""
+    cluster = make_cluster("runs", 3, 1, is_formed=True)
+    cluster.docker("w1", "import", str(rootfs), "plain:1")
+    deploy = {"placement": {"constraints": ["node.hostname==w1"]}}
+    shop = _Folder(cluster, tmp_path / "cut", {"web": {"deploy": deploy}})
+    shop.up()
+    shop.variables = {"SWARM_HOST": f"unix://{cluster.host('m2').socket}"}
+    with _running(shop, "web", "read word; echo $word; exec sleep 1000") as process:
+        cluster.lab.kill_daemon("m1")
+        until(lambda: any(n["ManagerStatus"].get("Leader") for n in _list_managers(cluster)))
+        process.stdin.write("still\n")
+        process.stdin.flush()
+        assert process.stdout.readline() == "still\n"
+        cluster.lab.start("m1")
+        cluster.lab.cut("w1")
+        assert process.wait(60) == 1
+        assert "lost the connection" in process.stdout.read()
+    until(lambda: "-run-" not in cluster.docker("w1", "ps", "--format={{.Names}}").stdout)
+    until(lambda: not _list_runs(cluster))
+
+
+def _list_managers(cluster):
+    return [cluster.nodes("m2")[name] for name in ("m2", "m3")]
+
+
 def test_a_restricted_user_has_all_verbs_and_only_her_stacks(cluster, tmp_path):
     """From a client with a certificate."""
     cluster.swarm("m1", "user", "create", "alice", "--password-stdin", data="correct horse battery")
@@ -205,9 +308,16 @@ def test_a_restricted_user_has_all_verbs_and_only_her_stacks(cluster, tmp_path):
     assert team("ps").split()[5:] == ["web", "Running", "1/1"]
     assert team("logs") == "web-1  | hello\n"
     assert "container.exec" in team("exec", "web", "true", code=1)
+    assert "container.exec" in team("run", "web", "true", code=1)
     cluster.swarm("m1", "role", "create", "debug", "--action=container.exec")
     cluster.swarm("m1", "grant", "create", "--subject=alice", "--role=debug", role[1])
     team.sh("web", "touch /rows/row")
+    assert team("run", "web", "sh", "-c", "ls /rows; cat", data="input").endswith("row\ninput")
+    assert "hidden has no services" in team("run", "-p", "hidden", "web", "true", code=1)
+    records = cluster.swarm("m1", "audit", "--format=json").stdout.splitlines()
+    assert any(all(word in line for word in ('"run"', "alice", "team_web")) for line in records)
+    cluster.swarm("m1", "collection", "update", "/Shared/team", "--quota-tasks=1")
+    assert "quota exceeded" in team("run", "web", "true", code=1)
     for verb in ("stop", "start", "restart"):
         team(verb)
     assert team.sh("web", "ls /rows") == "row\n"

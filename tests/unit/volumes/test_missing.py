@@ -8,6 +8,7 @@ from manager.backups.sets import mark_gone
 from manager.control.stacks.projects import _exists
 from manager.replication import recovering
 from manager.store.volumes import missing
+from manager.store.volumes.bindings import record_content
 from manager.store.volumes.reports import forget_orphan, store_absence, store_report
 from manager.store.volumes.rows import get_volume
 from manager.store.volumes.trash import forget_trashed, store_trashed
@@ -216,3 +217,15 @@ async def test_restore_asks_which_backup_if_the_volume_began_again(world):
         lambda tx: tx.update(replace(tx.table(BackupSet).get(old.id), restored_at=world.now + 2))
     )
     assert await restore(world) == ("w1", "w1")
+
+
+async def test_removal_from_before_a_volume_came_back_is_no_fresh_start(world):
+    """A move preserves the identity, and the node still remembers the purge of that."""
+    created_at = await run_on_w1(world)
+    old = RemovalReport("e0", "rows", created_at, "/", world.now, RemovalReason.NAME, is_kept=False)
+    world.now += 60
+    await world.store.update(
+        lambda tx: record_content(tx, get_volume(tx, "w1", "rows"), created_at, "moved from w2")
+    )
+    await world.store.update(lambda tx: store_absence(tx, "w1/rows", tx.base, [old]))
+    assert "is missing on node w1" in await restart(world)

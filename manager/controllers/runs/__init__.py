@@ -1,0 +1,1 @@
+"""Removes the jobs that clients of `swarm run` have left behind."""
