@@ -110,7 +110,9 @@ def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
             shown["Subject"] = f"rollback to revision {row['Restores']}"
         return {"Outcome": "", **row, **shown, "Started": ago(console, row["StartedAt"])}
 
-    rows = console.engine.get(stack_path(stack, "deployments"), {"all": "1"})
+    path = stack_path(stack, "deployments")
+    rows = [] if flags.is_on("all") else console.engine.get(path)
+    rows = rows or console.engine.get(path, {"all": "1"})
     if not rows and not console.engine.get("/services", stack_filter(stack)):
         console.engine.get(stack_path(stack, "follow"))  # This fails if it follows nothing.
     common.show(console, flags, _DEPLOYMENTS, [convert(row) for row in rows])
@@ -118,7 +120,12 @@ def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 LIST = Spec(
     _list,
-    (Flag("logs", "id", "Show the log of a deployment"), common.FORMAT, common.QUIET_IDS),
+    (
+        Flag("all", "", "Beside commits, also list deployments by hand and rollbacks", "a"),
+        Flag("logs", "id", "Show the log of a deployment, and why it has failed"),
+        common.FORMAT,
+        common.QUIET_IDS,
+    ),
     "[OPTIONS] STACK",
     least=1,
     most=1,

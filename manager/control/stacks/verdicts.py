@@ -145,15 +145,17 @@ def _judge_tasks(view: View, service: Service, since: float, now: float) -> Verd
         is_whole = is_whole and done >= {slot_of(task) for task in tasks if is_wanted(task)}
     if is_whole:
         return Verdict(service, Progress.SETTLED)
-    looping = (
-        task
-        for task in tasks
-        if is_ended_by_itself(task) and slot_of(task) not in done and task.status.timestamp >= since
-        if task.attempts is not None and task.attempts.failures + 1 >= FAILURES_MAX
-    )
-    if task := find_final_failure(view, service) or _choose_evidence(looping):
+    # The history may be too short to have a failed task, but its successor counts it.
+    recent = [t for t in tasks if slot_of(t) not in done and t.status.timestamp >= since]
+    is_looping = any(_count_failures(task) >= FAILURES_MAX for task in recent)
+    if (final := find_final_failure(view, service)) or is_looping:
+        task = final or _choose_evidence(recent)
         return _fail(view, service, RolloutCause.TASK_FAILED, "its tasks keep ending", task)
     return Verdict(service, Progress.STARTING)
+
+
+def _count_failures(task: Task) -> int:
+    return (task.attempts.failures if task.attempts else 0) + is_ended_by_itself(task)
 
 
 def _choose_evidence(tasks: Iterable[Task]) -> Task | None:

@@ -162,7 +162,7 @@ def check_updates(cluster, manager):
 def check_deployments(cluster, manager):
     """Each stack's last deployment has an outcome, and at most one is live."""
     for stack in cluster.require(manager, "stack ls -q").split():
-        line = f"stack deployments {stack} --format '{{{{.Outcome}}}} {{{{.Live}}}}'"
+        line = f"stack deployments -a {stack} --format '{{{{.Outcome}}}} {{{{.Live}}}}'"
         rows = [row.split() for row in cluster.require(manager, line).splitlines()]
         if any(row[0] == "rolling-out" for row in rows) or sum("yes" in row for row in rows) > 1:
             yield f"a deployment has no outcome: {stack} has {rows}"

@@ -223,3 +223,11 @@ def test_later_deployment_replaces_and_a_rollback_cancels_a_rollout(shop):
     shop.cluster.require("n1", "service rollback -d shop_web")
     shop.cluster.wait(30)
     assert shop.list_deployments() == ["cancelled 3", "replaced 2", "deployed 1 yes"]
+
+
+def test_crash_loop_fails_without_a_task_history(shop):
+    """The successor of a deleted task still counts the failures."""
+    shop.cluster.require("n1", "update --task-history-limit 0")
+    shop.deploy("up -d", extra="crash:1")
+    shop.cluster.wait(90)
+    assert shop.list_deployments()[0] == "rollout failed 2"

@@ -8,7 +8,9 @@ from .cluster import open_cluster
 from .play import Player
 
 
-@pytest.mark.parametrize("fault", ["wait 1", "after 0.1 kill n1 for 20", "after 0.1 isolate n4 for 200"])
+@pytest.mark.parametrize(
+    "fault", ["wait 1", "after 0.1 kill n1 for 20", "after 0.1 isolate n4 for 200"]
+)
 def test_abandoned_run_lets_its_service_start_again(fault, monkeypatch, tmp_path):
     """Also if the leader changes, or its node is cut off."""
     monkeypatch.chdir(tmp_path)

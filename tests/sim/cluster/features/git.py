@@ -87,6 +87,7 @@ class Git(Feature):
     rare_states = (
         *("git: a deployment is cancelled", "git: a deployment is tried again"),
         *("git: a branch waits for a preview", "git: a rollback stays"),
+        "git: a commit is reverted",
     )
     procedures: ClassVar = {
         "git-commit": ["cluster 1 0 git", "git push main good"],
@@ -169,6 +170,7 @@ class Git(Feature):
             head = self._get_version(self._repository.refs[MAIN])
             found = self._read_deployed(cluster.find_leader().name).get("VERSION")
             is_due = head.is_valid(is_preview=False) and head.number not in self._displaced
+            is_due = is_due and head.kind != "crashing"  # The former version may be back.
             wanted = self._held["VERSION"] if self._held else str(head.number) if is_due else found
             if found != wanted and not cluster.faults:
                 cluster.violate(f"a stack has the wrong commit after a poll: {found}, not {wanted}")
@@ -267,6 +269,8 @@ class Git(Feature):
     def _do_redeploy(self, host):
         head = self._get_version(self._repository.refs[MAIN])
         is_valid = head.is_valid(is_preview=False) and self._has_source()
+        if head.kind == "crashing" or head.number in self._displaced:
+            is_valid = None  # Its rollout fails, or it would undo a rollback.
         has_failed = self._user.run(host, "stack redeploy git", is_valid=is_valid).code
         if self._has_source() is not False:
             update_possible(self._states, "following", has_failed=has_failed)
@@ -365,7 +369,11 @@ class Git(Feature):
 
     def _check_running(self, manager, stack, version):
         cluster, deployed = self.cluster, self._read_deployed(manager, stack)
-        if deployed.get("VERSION") != str(version.number):
+        if version.kind == "crashing" and deployed.get("VERSION") != str(version.number):
+            cluster.reach("git: a commit is reverted")
+            if self._versions[int(deployed["VERSION"])].kind == "crashing":
+                yield f"a service was reverted to a version that has never worked: {stack}"
+        elif deployed.get("VERSION") != str(version.number):
             yield f"a stack does not have its commit: {stack} has {deployed}, not {version}"
         if version.kind == "crashing":
             return  # The tasks of a removed service stay until the others work.
