@@ -93,13 +93,13 @@ def measure_day(cluster, top, rounds):
         variables.append(f"DOCKER_HOST=tcp://{cluster.host('m1').address}:2377")
         return cluster.lab.outside(["env", "-C", str(folder), *variables, f"{BIN}/swarm", *words])
 
-    with docker_engines(1) as (engine,):
+    with docker_engines(swarm=False) as (engine,):
 
         def compose(folder, words):
             host = f"DOCKER_HOST=unix://{engine.socket}"
             return ["env", "-C", str(folder), host, f"{BIN}/docker-compose", *words]
 
-        import_images([engine, cluster.host("m1"), cluster.host("w1")], top / "probe.tar")
+        import_images([engine.host, cluster.host("m1"), cluster.host("w1")], top / "probe.tar")
         steps = list_steps(("up", "-d", "--wait"), ("down",))
         theirs = work_day(compose, steps, top / "compose/shop", rounds)
     steps = list_steps(("up", "--resolve-image", "never"), ("down", "--yes"))

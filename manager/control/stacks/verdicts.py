@@ -33,6 +33,7 @@ from proto.services.choices import UPDATE_TIMEOUT
 from proto.services.restarts import is_ended_by_itself
 from proto.services.schedules import schedule_of
 from proto.states import TaskState
+from proto.storedtimes import discard_future, has_elapsed, is_future
 from proto.text import printable
 
 FAILURES_KEPT_MAX = 20
@@ -131,7 +132,9 @@ def _judge_tasks(view: View, service: Service, since: float, now: float) -> Verd
     tasks = [t for t in view.tasks.find("service_id", service.id) if is_up_to_date(view, t)]
     may_end = spec.task.restart.condition is not RestartCondition.ANY
     running = [t for t in tasks if t.status.state is TaskState.RUNNING and is_wanted(t)]
-    proven = [task for task in running if has_served(service, task, now)]
+    proven = [
+        t for t in running if has_served(service, t, now) or is_future(t.status.running_at, now)
+    ]
     if proven and all(read_closed_ports(task.status) for task in running):
         message = "no task listens on the port of its route"
         return _fail(view, service, RolloutCause.REQUESTS_FAILED, message, proven[0])
@@ -141,11 +144,12 @@ def _judge_tasks(view: View, service: Service, since: float, now: float) -> Verd
         is_whole = len(done) >= spec.mode.replicas
     else:
         monitor_seconds = (spec.update or UpdateConfig()).monitor_ns / NANOSECONDS
-        is_whole = bool(done) or (not tasks and now - since > monitor_seconds)
+        is_whole = bool(done) or (not tasks and has_elapsed(since, monitor_seconds, now))
         is_whole = is_whole and done >= {slot_of(task) for task in tasks if is_wanted(task)}
     if is_whole:
         return Verdict(service, Progress.SETTLED)
     # The history may be too short to have a failed task, but its successor counts it.
+    since = discard_future(since, now)
     recent = [t for t in tasks if slot_of(t) not in done and t.status.timestamp >= since]
     is_looping = any(_count_failures(task) >= FAILURES_MAX for task in recent)
     if (final := find_final_failure(view, service)) or is_looping:
@@ -191,10 +195,10 @@ def _find_stuck(view: View, verdicts: Sequence[Verdict], since: float, now: floa
         return []
     starting = [found.service for found in verdicts if found.progress is Progress.STARTING]
     limits = [UPDATE_TIMEOUT.of(service.spec.labels) for service in starting]
-    if not limits or not all(limits) or now - since < max(limits):
+    if not limits or not all(limits) or not has_elapsed(since, max(limits), now):
         return []
     tasks = (task for found in verdicts for task in view.tasks.find("service_id", found.service.id))
-    if any(now - task.status.timestamp < max(limits) for task in tasks):
+    if not all(has_elapsed(task.status.timestamp, max(limits), now) for task in tasks):
         return []
     message, stuck = f"it did not start within {max(limits):g} s", []
     for service in starting:
