@@ -340,12 +340,16 @@ bench-peer: setup
 	@$(PY) tests/bench/measure_peer.py $(PEER) $(OPTIONS)
 
 ##@ Build and release
-.PHONY: docs deb dist release-check
+.PHONY: docs recording deb dist release-check
 
 ## Build the manual in dist/site
 docs: setup
 	@test -x .venv/bin/mkdocs || $(PY) -m pip install --quiet --disable-pip-version-check --editable '.[docs]'
 	.venv/bin/mkdocs build
+
+## Run the README's tour in a lab, and draw it in docs/images/tour.svg
+recording: setup
+	$(PY) -m tools.recording
 
 ## Build a Debian package of the last commit in dist (ARCH, SUITE)
 # ARCH is amd64 or arm64, by default this machine's. SUITE only adds a release's name to the version.

@@ -12,7 +12,13 @@ import msgspec
 from cli.commands.stacks.files import LoadedStack
 from cli.commands.stacks.plan import report_plan, stack_path
 from cli.commands.stacks.preflight import check_before_build
-from cli.commands.stacks.request import ALWAYS, CHANGED, deployment_request, unresolved_warning
+from cli.commands.stacks.request import (
+    ALWAYS,
+    CHANGED,
+    deployment_request,
+    is_about_build,
+    unresolved_warning,
+)
 from cli.files.contentfile import read_content
 from cli.parsing.flags import Flags
 from cli.program import Console
@@ -93,9 +99,7 @@ def deploy_commit(
         if (name := service["Name"]) in unresolved:
             warn(unresolved_warning(name, unresolved[name], service["Image"]))
     for warning in plan.pop("Warnings", None) or ():
-        # That a built image comes from the store is no news.
-        is_expected = warning.endswith(tuple(f"store ({digest})" for digest in digests.values()))
-        (console.line if is_expected else warn)(warning)
+        (console.line if is_about_build(warning, digests.values()) else warn)(warning)
     report_plan(console, flags, job.stack, plan)
     console.line(f"Deployed as revision {plan['Revision']}")
     return None

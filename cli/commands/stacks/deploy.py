@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import partial
+from functools import cache, partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
@@ -27,6 +27,7 @@ from cli.commands.stacks.request import (
     NEVER,
     SECTIONS,
     deployment_request,
+    is_about_build,
     unresolved_warning,
 )
 from cli.commands.stacks.up import report_services, review_project
@@ -112,7 +113,7 @@ def _deploy(
         console.warn(STEPWISE_WARNING)
         return stack, _deploy_stepwise(console, flags, stack, loaded, conversion)
 
-    build = partial(_build, console, flags, stack, loaded, builds=builds, inputs=inputs)
+    build = cache(partial(_build, console, flags, stack, loaded, builds=builds, inputs=inputs))
     body, unresolved = deployment_request(console, flags, stack, loaded, conversion, build=build)
     plan = _send(console, flags, stack, loaded, body)
     warnings = [
@@ -122,7 +123,9 @@ def _deploy(
     ]
     for warning in dict.fromkeys(warnings):
         console.warn(warning)
-    reported = report_plan(console, flags, stack, plan, is_up="on-failure" in flags)
+    if is_up := "on-failure" in flags:
+        plan["Warnings"] = [w for w in plan["Warnings"] if not is_about_build(w, build().values())]
+    reported = report_plan(console, flags, stack, plan, is_up=is_up)
     if loaded.project and not flags.is_on("dry-run"):
         report_services(console, stack, planned_services(plan), reported)
     return stack, planned_services(plan)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from cli.commands.services.create import NO_DIGEST_WARNING, RegistryAnswers, pin, registry_headers
@@ -40,6 +40,11 @@ def unresolved_warning(service: str, wanted: str, deployed: str) -> str:
     if deployed != wanted:
         return KEPT_VERSION_WARNING.format(image=wanted, name=service)
     return NO_DIGEST_WARNING.format(image=wanted)
+
+
+def is_about_build(warning: str, digests: Iterable[str]) -> bool:
+    """Tell whether a warning only says that a built image comes from the store: that is no news."""
+    return warning.endswith(tuple(f"store ({digest})" for digest in digests))
 
 
 def deployment_request(

@@ -51,7 +51,7 @@ class RolloutReport:
                 self._explain(name, max(failed, key=lambda task: task["CreatedAt"]))
                 has_printed = True
         if self._has_addresses:
-            has_printed |= self._print_addresses(views)
+            has_printed |= self._print_addresses(views, settled)
         return has_printed
 
     def _explain(self, name: str, task: Mapping[str, Any]) -> None:
@@ -65,8 +65,12 @@ class RolloutReport:
         for line in read_last_lines(self._console, name, task_id):
             self._console.warn(line)
 
-    def _print_addresses(self, views: Mapping[str, ServiceSnapshot]) -> bool:
-        running = {name: view.service for name, view in views.items() if _runs_as_asked(view)}
+    def _print_addresses(self, views: Mapping[str, ServiceSnapshot], settled: set[str]) -> bool:
+        running = {
+            name: view.service
+            for name, view in views.items()
+            if _runs_as_asked(view, is_settled=name in settled)
+        }
         lines = []
         for name in sorted(running.keys() - self.with_ports):
             self.with_ports.add(name)
@@ -96,7 +100,11 @@ class RolloutReport:
             raise CommandError(reason)
 
     def explain_failure(self) -> None:
-        """Print the evidence that is still missing, and what the cluster does about the failure."""
+        """Print the evidence that is still missing, and what the cluster does about the failure.
+
+        Raises:
+            CommandError: under `up`, something has gone back, so the tasks say nothing more.
+        """
         record = self._await_record()
         if record is None or record["Outcome"] != DeploymentOutcome.FAILED:
             return
@@ -108,6 +116,10 @@ class RolloutReport:
                     self._print_lines(failure["Service"], failure["TaskID"])
         for line in describe_aftermath(self._stack, record):
             self._console.warn(line)
+        if self._has_addresses and (
+            record["ReturnedTo"] or any(failure["RolledBack"] for failure in record["Failures"])
+        ):
+            raise CommandError(f"deployment {self._number} of stack {self._stack} has failed")
 
     def _await_record(self) -> Any:
         began = self._console.monotonic
@@ -139,10 +151,10 @@ def _summarize_failure(record: Any) -> str:
     )
 
 
-def _runs_as_asked(view: ServiceSnapshot) -> bool:
+def _runs_as_asked(view: ServiceSnapshot, *, is_settled: bool) -> bool:
     state = (view.service.get("UpdateStatus") or {}).get("State", "")
     is_running = any(task["Status"].get("State") == "running" for task in view.tasks)
-    return is_running and state not in {"paused", "rollback_started", "rollback_paused"}
+    return is_running and (is_settled or state in {"", "updating", "completed"})
 
 
 def _answers(route: Mapping[str, Any]) -> bool:

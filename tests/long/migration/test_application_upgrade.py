@@ -1,9 +1,10 @@
-"""Upgrades a released cluster whose stack follows git, with a replicated volume and backups."""
+"""Upgrades a released cluster with a stack from git, a project, replicated data and backups."""
 
 import contextlib
 
 import pytest
 
+from lab.image import make_rootfs_tar
 from proto.levels import FEATURE_LEVEL
 from tests.integration.backups.conftest import list_running, set_directory_target, wait_for
 from tests.integration.backups.test_drills import drill
@@ -30,6 +31,13 @@ secrets:
 volumes:
   data: {driver: replicated, driver_opts: {size: 256M, interval: 1s, max-loss: 2m}}
 """
+NOTES = """
+services:
+  app:
+    build: .
+    volumes: ["./title:/title:ro", "./data:/data"]
+    deploy: {placement: {constraints: [node.hostname==m2]}, update_config: {monitor: 1ms}}
+"""
 
 
 @pytest.fixture(params=list_release_parameters(RELEASE))
@@ -49,11 +57,34 @@ def cluster(folder):
         yield made
 
 
+class Project:
+    """A project of `swarm up` with a data folder, which a release without that command lacks."""
+
+    def __init__(self, cluster, folder):
+        self._cluster, self._file, self._rows = cluster, folder / "notes/compose.yaml", ["laptop"]
+        self._is_supported = (folder / "cli/commands/stacks/up.py").exists()
+        (folder / "notes/data").mkdir(parents=True)
+        (folder / "notes/data/rows").write_text("laptop\n")
+        (folder / "notes/Dockerfile").write_text(DOCKERFILE)
+        (folder / "notes/page").write_text("")
+        make_rootfs_tar(folder / "notes/rootfs.tar")
+        self._file.write_text(NOTES)
+
+    def edit_and_check(self, text):
+        """An edit arrives, and the data has all earlier rows."""
+        if self._is_supported:
+            self._file.with_name("title").write_text(text)
+            self._cluster.swarm("m1", "up", "--quiet", "-c", str(self._file))
+            script = f"cat /title; echo; cat /data/rows; echo {text} >>/data/rows"
+            assert run_in_task(self._cluster, "notes_app", script).split() == [text, *self._rows]
+            self._rows.append(text)
+
+
 def test_commits_backups_and_failover_work_at_each_step(cluster, folder):
     """No upgrade restarts the task. At last, the release's backup is restored after a fail-over."""
     repository = cluster.create_repository("shop", "opensesame")
     repository.commit({"compose.yml": COMPOSE, "Dockerfile": DOCKERFILE, "page": "old"})
-    rows = []
+    rows, project = [], Project(cluster, folder)
 
     def check_data():
         assert run_in_task(cluster, "shop_web", "cat /data/rows").split() == rows
@@ -65,6 +96,7 @@ def test_commits_backups_and_failover_work_at_each_step(cluster, folder):
         run_in_task(cluster, "shop_web", f"echo {text} >>/data/rows")
         rows.append(text)
         check_data()
+        project.edit_and_check(text)
         cluster.swarm("m1", "backup-target", "run")
 
     with using(folder):
