@@ -100,12 +100,13 @@ def format_local(seconds: float) -> str:
     return instant.strftime("%Y-%m-%d %H:%M:%S %z %Z")
 
 
-def since_to_instant(text: str, now: float) -> str:
+def since_to_instant(text: str, now: float, name: str = "since") -> str:
     """Read the value of `--since` as seconds since 1970.
 
     Args:
         text: an age ("42m"), a time ("2013-01-02T13:23:37Z", "2013-01-02"), or seconds since 1970.
         now: the present time in seconds since 1970.
+        name: the flag's name, for the error.
 
     Raises:
         InvalidError: the text has none of these forms.
@@ -120,11 +121,15 @@ def since_to_instant(text: str, now: float) -> str:
         instant = datetime.fromisoformat(text)
     except ValueError:
         message = (
-            f'invalid value for "since": failed to parse value as time or duration: {quoted(text)}'
+            f'invalid value for "{name}": failed to parse value as time or duration: {quoted(text)}'
         )
         raise InvalidError(message) from None
     # As in Docker, a time without a zone is in the time zone of this machine.
-    return f"{instant.timestamp():.9f}"
+    if (seconds := instant.replace(microsecond=0).timestamp()) < 0:
+        return f"{instant.timestamp():.9f}"
+    # A float would round the time of a line, which has nanoseconds.
+    fraction = re.search(r"[.,]([0-9]{1,9})", text)
+    return f"{seconds:.0f}.{(fraction[1] if fraction else '').ljust(9, '0')}"
 
 
 if not TYPE_CHECKING:

@@ -342,6 +342,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("GitDeployment.rollout", "GitDeployment.user", "GitDeployment.restores"),
             *("Rollout", "RolloutFailure", "RolloutCause", "DeploymentOutcome", "OnFailure"),
             *("SourceSpec.on_failure", "Service.reverting_version"),
+            *("SourceSpec.report_status", "GitDeployment.reported", "GitDeployment.report_error"),
         ),
         worker_level_min=1,
         unneeded_by_workers=(

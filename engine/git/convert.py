@@ -14,6 +14,7 @@ from manager.control.stacks.outcomes import decide_outcome, find_live, find_roll
 from manager.control.stacks.rollouts import is_return_due
 from manager.git.previews import find_expiry, has_compose_meaning, list_hosts
 from manager.git.specs import list_fingerprints
+from manager.git.statuses import find_report_error
 from manager.proxy.table import proxy_settings
 from manager.store import View
 from manager.store.backups import awaits_takeover
@@ -164,6 +165,7 @@ def convert_source(
         commit=source.deployed_commit,
         revision=source.revision,
         last_deployment=describe_deployments(view, source.id, rows[:1])[0] if rows else None,
+        report_error=find_report_error(view, source),
         live_revision=live.revision,
         live_commit=live.commit,
         preview_stacks=[_convert_preview(view, source, p) for p in list_previews(view, source.id)],

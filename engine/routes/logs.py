@@ -29,6 +29,7 @@ from manager.store.watch import Created, Deleted, Resync
 from proto.errors import InvalidError, NotFoundError, NotImplementedYetError, SwarmError
 from proto.ids import ServiceID, TaskID
 from proto.objects import Service, Task
+from proto.objects.notes import INT64_MAX
 from proto.sessions.logs import LogOptions, LogRecord
 from proto.system.waiting import closing, merge
 from proto.text import printable, whole_number
@@ -40,6 +41,11 @@ Lines = AsyncIterator[tuple[Task | None, LogRecord]]
 """Lines of output, each with its task, or None if it comes from a single container."""
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+
+def _read_moment(request: web.Request, name: str) -> int:
+    """Other nodes take times of 64 bits."""
+    return max(-INT64_MAX, min(parse_moment(request.query.get(name, ""), name), INT64_MAX))
 
 
 def options_of(request: web.Request) -> LogOptions:
@@ -58,8 +64,8 @@ def options_of(request: web.Request) -> LogOptions:
     return LogOptions(
         follow=flag(request, "follow"),
         tail=line_count,
-        since_ns=parse_moment(request.query.get("since", ""), "since"),
-        until_ns=parse_moment(request.query.get("until", ""), "until"),
+        since_ns=_read_moment(request, "since"),
+        until_ns=_read_moment(request, "until"),
         stdout=stdout,
         stderr=stderr,
     )

@@ -131,6 +131,16 @@ def _load_git() -> Loop:
     return keep_following
 
 
+def _load_statuses() -> Loop:
+    from manager.controllers.git.statuses import keep_reporting
+
+    return keep_reporting
+
+
+def _has_statuses(view: View) -> bool:
+    return any(source.spec.report_status for source in view.table(StackSource))
+
+
 def _load_rollouts() -> Loop:
     from manager.controllers.rollouts.loop import keep_rollouts
 
@@ -170,6 +180,7 @@ RUNS = Controller(
     "runs", (Service,), _load_runs, is_needed=lambda view: bool(view.services.keys("run_of"))
 )
 GIT = Controller("git", (StackSource,), _load_git)
+STATUSES = Controller("statuses", (StackSource,), _load_statuses, is_needed=_has_statuses)
 ROLLOUTS = Controller("rollouts", (GitDeployment,), _load_rollouts, is_needed=_has_rollouts)
 TAGS = Controller(
     "tags", (Service,), _load_tags, is_needed=lambda view: bool(view.services.count("polled", True))
@@ -178,6 +189,6 @@ TAGS = Controller(
 CONTROLLERS = (
     *(IMAGES, REGISTRY, SCANNING, STORAGE, CACHE, CERTIFICATES),
     *(ALERTS, LOCAL_ALERTS, BACKUPS, REPLICATION, FOLLOWING, VOLUMES, SPREADING, GIT, TAGS),
-    ROLLOUTS,
+    *(ROLLOUTS, STATUSES),
     RUNS,
 )

@@ -16,7 +16,7 @@ from manager.control.stacks.holders import require_source_rights
 from manager.control.stacks.projects import LEVEL_PROBLEM
 from manager.control.stacks.rollouts import check_on_failure
 from manager.control.stacks.variables import STACKS_COLLECTION, get_variables, store_variables
-from manager.git import accounts, previews
+from manager.git import accounts, previews, statuses
 from manager.git.deployments import SOURCES_MAX, delete_source, wake
 from manager.git.specs import apply_change, find_ssh_host, list_fingerprints
 from manager.store import Transaction, View
@@ -31,7 +31,7 @@ from proto.access.collections import ROOT, parse_collection
 from proto.deployments.gitwire import FOLLOW, FORCE, REDEPLOY, FollowChange
 from proto.deployments.outcomes import ROLLBACK, OnFailure
 from proto.errors import InvalidError, PreconditionError
-from proto.levels import COMPOSE_LEVEL
+from proto.levels import COMPOSE_LEVEL, OUTCOMES_LEVEL
 from proto.objects import GitCredentials, SourceSpec, StackSource
 from proto.text import quoted
 from proto.world import SecureRandom
@@ -99,12 +99,17 @@ def follow(
     for preview in list_previews(tx, stack):
         if spec.url != old.spec.url or not previews.matches(spec.previews, preview.spec.branch):
             previews.end_preview(tx, preview)
+    statuses.retry_failed(tx, stack)
     wake(tx, stack, clears_error=True)
 
 
 def _check_level(view: View, spec: SourceSpec) -> None:
     if spec.compose and view.feature_level < COMPOSE_LEVEL:
         raise PreconditionError(LEVEL_PROBLEM)
+    if spec.report_status and view.feature_level < OUTCOMES_LEVEL:
+        raise PreconditionError(
+            "--report-status requires version 0.4 on all managers: finish the upgrade"
+        )
     if spec.on_failure is OnFailure.PAUSE:
         raise InvalidError("OnFailure is revert or rollback; a file can name failure_action: pause")
 
@@ -161,12 +166,17 @@ def _change_credentials(
     """A new address drops them all, so that nobody can have the token sent to their own server."""
     found = old.credentials if spec.url == old.spec.url else GitCredentials()
     is_ssh = bool(find_ssh_host(spec.url))
-    if change.token and not spec.url.startswith("http"):
+    if change.token and not (spec.url.startswith("http") or (is_ssh and spec.report_status)):
         raise InvalidError("a token needs an https:// address; an SSH address uses a deploy key")
     if change.known_hosts and not is_ssh:
         raise InvalidError("host keys need an SSH address")
     if change.token is not None:
         found = replace(found, token=change.token.strip())
+    if spec.report_status and not found.token:
+        raise InvalidError(
+            "--report-status needs a token that may write commit statuses: give one with "
+            "--token-stdin, or use --report-status=false"
+        )
     if change.known_hosts is not None:
         known_hosts = change.known_hosts.replace("\r\n", "\n")
         list_fingerprints(known_hosts)

@@ -87,7 +87,8 @@ class FollowChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
     If these have no route, `Host` is routed to `Port` of `Service`. `Previews` is a pattern of
     branches, whose stacks get hosts below `PreviewDomain`, and expire `PreviewSeconds` after their
     last commit. `Account` names a service account; by default one is created. Previews raise alerts
-    only with `PreviewAlerts`. `Compose` gives the stack Compose's meaning.
+    only with `PreviewAlerts`. `Compose` gives the stack Compose's meaning. With `ReportStatus`,
+    commits get a status at their forge, which takes a `Token`, also beside an SSH address.
     """
 
     url: str | None = msgspec.field(default=None, name="URL")
@@ -109,6 +110,7 @@ class FollowChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True)
     preview_alerts: bool | None = None
     compose: bool | None = None
     on_failure: OnFailure | None = None
+    report_status: bool | None = None
 
     @override
     def __repr__(self) -> str:
@@ -199,6 +201,7 @@ class WireSource(_Wire, frozen=True, kw_only=True):
 
     `Pending` means that a requested deployment waits for the next poll, and `Error` why the last
     poll has failed. `Drift` has the changes since `Revision`, which has `Commit`.
+    `ReportError` says why the forge lacks the status of the newest commit.
     """
 
     stack: str
@@ -234,6 +237,8 @@ class WireSource(_Wire, frozen=True, kw_only=True):
     preview_alerts: bool = False
     compose: bool = False
     on_failure: OnFailure = OnFailure.REVERT
+    report_status: bool = False
+    report_error: str = ""
     live_revision: int = 0
     live_commit: str = ""
     preview_stacks: list[WirePreview]

@@ -52,6 +52,7 @@ class SourceSpec(Stored, frozen=True):
     preview_alerts: bool = False
     compose: bool = False
     on_failure: OnFailure = OnFailure.REVERT
+    report_status: bool = False
 
 
 class GitCredentials(Stored, frozen=True):
@@ -166,6 +167,8 @@ class GitDeployment(Stored, frozen=True):
         warnings, removed_services, left_volumes, opened_ports: see `manager.git.results`.
         files, mounts: the compose files that were read, and what became of each mounted path.
         user, restores: who has asked for one that is not a commit's; the revision of a rollback.
+        reported: the last status of the commit that the forge has taken, or has refused for good.
+        report_error: why the last attempt to report one has failed.
     """
 
     id: str
@@ -193,6 +196,8 @@ class GitDeployment(Stored, frozen=True):
     rollout: Rollout | None = None
     user: str = ""
     restores: int = 0
+    reported: str = ""
+    report_error: str = ""
 
 
 class PolledTag(Stored, frozen=True):

@@ -47,6 +47,7 @@ _FIELDS = {
     "Port": Flag("port", "uint", "Container port for --host (default: as exposed)", parse=unsigned),
     "Service": Flag("service", "string", "Service for --host, if there are several"),
     "OnFailure": ON_FAILURE,
+    "ReportStatus": Flag("report-status", "", "Give commits a status at the forge; needs a token"),
     "Previews": Flag("previews", "pattern", "Branches that get previews, such as 'feature/*'"),
     "PreviewAlerts": Flag("preview-alerts", "", "Raise alerts for previews too"),
     "PreviewDomain": Flag("preview-domain", "string", "Domain of previews (default: the host)"),
@@ -79,6 +80,16 @@ def _follow(console: Console, flags: Flags, arguments: list[str]) -> None:
         console.line(f"The next poll then deploys it; or run: swarm stack redeploy {stack}")
     elif not flags.is_on("detach"):
         _await_deployment(console, source)
+        if source.get("ReportStatus"):
+            source = console.engine.get(stack_path(stack, "follow"))
+            if source["ReportError"]:
+                console.warn(f"warning: commit status {_describe_reports(source)}")
+
+
+def _describe_reports(source: Any) -> str:
+    if source.get("ReportError"):
+        return f"not reported: {source['ReportError']}"
+    return "reported" if source.get("ReportStatus") else ""
 
 
 def _redeploy(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -166,6 +177,7 @@ def _show(console: Console, flags: Flags, arguments: list[str]) -> None:
         "Live": _describe_live(source),
         "On failure": "the stack is rolled back" if source.get("OnFailure") == "rollback" else "",
         "Last deployment": last and f"{last['ID']}, {describe_result(last)}",
+        "Commit status": _describe_reports(source),
         "Account": f"{source['Account']}, in collection {source['Collection']}",
         "Deploy key": source["DeployKey"],
         "Host keys": ", ".join(source["HostKeys"]),

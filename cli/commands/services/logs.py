@@ -30,7 +30,7 @@ def read_query(console: Console, flags: Flags) -> dict[str, str | None]:
         "stderr": "1",
         "tail": flags.get("tail", "all"),
         "since": since_to_instant(flags.text("since"), console.now) or None,
-        "until": since_to_instant(flags.text("until"), console.now) or None,
+        "until": since_to_instant(flags.text("until"), console.now, "until") or None,
         "grep": flags.text("grep") or None,
         "timestamps": "1" if flags.is_on("timestamps") else None,
         "follow": "1" if flags.is_on("follow") else None,

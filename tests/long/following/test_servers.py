@@ -107,3 +107,50 @@ def test_gitea_with_a_token_and_its_webhooks(cluster):
         gitea.push(repository, ":feature/draft")
         eventually(lambda: not cluster.source("docs")["PreviewStacks"])
     cluster.stack("rm", "docs")
+
+
+def test_gitea_shows_the_outcomes_of_commits(cluster):
+    """A token that only reads is named as the cause; a commit that crashes fails in its rollout."""
+    repository = cluster.create_repository("news")
+    good = repository.commit({"Dockerfile": DOCKERFILE, "page": "one"})
+    with run_gitea(cluster.lab.switch().enter) as gitea:
+
+        def create_token(scope):
+            asked = {"name": scope, "scopes": [f"{scope}:repository"]}
+            return gitea.call(f"/users/{GITEA_USER}/tokens", asked)["sha1"]
+
+        def await_status(commit, state):
+            path = f"/repos/{GITEA_USER}/news/statuses/{commit}"
+            eventually(lambda: state in [row["status"] for row in gitea.call(path)])
+            return sorted(gitea.call(path), key=lambda row: row["id"])
+
+        assert gitea.call("/user/repos", {"name": "news", "private": True})
+        gitea.push(repository, "main")
+        said = cluster.stack(
+            *("follow", "news", "--git", f"{GITEA_URL}/{GITEA_USER}/news.git", "--token-stdin"),
+            *("--host", "news.example.com", "--interval", "5s", "--previews", "feature/*"),
+            "--report-status",
+            data=create_token("read"),
+        )
+        assert "needs the scope write:repository" in said
+        cluster.stack("follow", "news", "--token-stdin", data=create_token("write"))
+        last = await_status(good, "success")[-1]
+        assert (last["context"], last["target_url"]) == ("swarm/news", "https://news.example.com")
+
+        cluster.swarm("m1", "web", "enable", "--port", "8443")
+        draft = repository.commit({"page": "draft"}, "feature/draft")
+        gitea.push(repository, "feature/draft")
+        last = await_status(draft, "success")[-1]
+        (preview,) = cluster.source("news")["PreviewStacks"]
+        assert last["description"] == f"Preview at https://{preview['Host']}"
+
+        crash = f'{DOCKERFILE}CMD ["sh", "-c", "echo private; exit 1"]\n'
+        bad = repository.commit({"Dockerfile": crash})
+        gitea.push(repository, "main")
+        rows = await_status(bad, "failure")
+        assert [row["status"] for row in rows] == ["pending", "failure"]
+        assert rows[1]["description"].startswith("The rollout has failed: news_")
+        assert rows[1]["target_url"].endswith(":8443/ui/stacks/news/deployments?id=2")
+        assert "private" not in json.dumps(rows)
+        assert cluster.source("news")["ReportError"] == ""
+    cluster.stack("rm", "news")

@@ -62,7 +62,7 @@ class Leader:
         account = self.world.view.accounts.get(source.account_id).name
         await self.world.as_(account, source.collection).stacks.deploy(
             wanted or deployment(row.stack, secret=f"{row.stack}_key", env=(f"C={row.commit}",)),
-            Origin(account),
+            Origin(account, deployment_id=row.id),
             steps=CommitSteps(row.id, CommitResult(fingerprint=row.commit)),
         )
 

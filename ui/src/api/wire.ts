@@ -1389,6 +1389,8 @@ export interface Source {
   PreviewAlerts: boolean;
   Compose: boolean;
   OnFailure: "pause" | "revert" | "rollback";
+  ReportStatus: boolean;
+  ReportError: string;
   LiveRevision: number;
   LiveCommit: string;
   PreviewStacks: Preview[];

@@ -1,0 +1,213 @@
+"""Which statuses commits get, and how forges take them."""
+
+import asyncio
+import contextlib
+from types import SimpleNamespace
+
+import pytest
+from aiohttp import web
+
+from manager.controllers.git import statuses as controller
+from manager.controllers.git.statuses import keep_reporting, send_status
+from manager.git import statuses
+from manager.git.forges import State, Status, list_endpoints
+from manager.git.jobs import Remote
+from manager.store.sources import end_rollouts, list_previews
+from proto.deployments.outcomes import DeploymentOutcome
+from proto.errors import InvalidError
+from proto.objects import GitCredentials, WebSettings
+from proto.system.waiting import cancel_tasks
+from tests.support.forges import TOKEN, run_forge
+
+STATUS = Status("abc", "main", "swarm/app", State.PENDING, "x" * 200, "https://ui.test/")
+
+
+def reach(forge, token=TOKEN):
+    """Return the forge's repository, for an account that may reach loopback."""
+    return Remote(forge.url, "HEAD", GitCredentials(token=token), has_host_access=True)
+
+
+def list_due(leader, source=None, later=0.0):
+    """Return the statuses that are to be sent."""
+    source = source or leader.source()
+    due = statuses.list_due(leader.world.view, source, source.created_at + later)
+    return [report.status for report in due]
+
+
+async def end_rollout(leader, outcome, stack="app"):
+    """Do what the controller of rollouts does."""
+    await leader.world.store.update(lambda tx: end_rollouts(tx, stack, outcome))
+
+
+@pytest.mark.parametrize(
+    ("remote", "url"),
+    [
+        ("git@github.com:acme/app.git", "https://api.github.com/repos/acme/app"),
+        ("https://acme.ghe.com/acme/app", "https://api.acme.ghe.com/repos/acme/app"),
+        ("https://gitlab.com/a/b/c.git/", "https://gitlab.com/api/v4/projects/a%2Fb%2Fc"),
+        ("ssh://git@git.test:2222/acme/app.git", "https://git.test/api/v1/repos/acme/app"),
+        ("http://git.test:3000/git/acme/app", "http://git.test:3000/git/api/v1/repos/acme/app"),
+        ("https://git.test/lab/acme/app", "https://git.test/lab/api/v4/projects/acme%2Fapp"),
+        ("https://github.com.test/acme/app", "https://github.com.test/api/v3/repos/acme/app"),
+    ],
+)
+def test_endpoints(remote, url):
+    """All candidates are on one server."""
+    urls = [endpoint.url for endpoint in list_endpoints(remote)]
+    assert f"{url}/statuses/" in urls
+    assert len({found.split("/")[2] for found in urls}) == 1
+
+
+@pytest.mark.parametrize(
+    ("kind", "words"),
+    [
+        ("github", "pending pending success failure error"),
+        ("gitlab", "running success failed canceled"),
+        ("forgejo", "pending pending success failure warning"),
+    ],
+)
+async def test_each_forge_is_found_and_takes_all_states(kind, words):
+    """Once it is known, a status is one request."""
+    async with run_forge(kind) as forge:
+        known = (await send_status(reach(forge), STATUS)).endpoint
+        forge.paths.clear()
+        for state in State:
+            attempt = await send_status(reach(forge), STATUS._replace(state=state), known)
+            assert attempt.error == ""
+        assert [row["state"] for row in forge.statuses] == words.split()
+        assert len(forge.paths) == len(State)
+        assert forge.statuses[0]["target_url"] == STATUS.link
+        refused = await send_status(reach(forge, "user:wrong"), STATUS)
+        assert refused.is_final
+        assert "rejects the token (status 401)" in refused.error
+
+
+@pytest.mark.parametrize(
+    ("code", "headers", "is_final"),
+    [(502, {}, False), (403, {"Retry-After": "60"}, False), (200, {}, True), (404, {}, True)],
+)
+async def test_other_responses(code, headers, is_final):
+    """A page is no success, and its text is not passed on."""
+
+    async def answer(_request):
+        return web.Response(status=code, headers=headers, text="private")
+
+    async with run_forge("github") as forge:
+        forge.answer = answer
+        attempt = await send_status(reach(forge), STATUS)
+    assert attempt.is_final is is_final
+    assert f"status {code}" in attempt.error
+    assert "private" not in attempt.error
+
+
+async def test_rules_on_addresses_are_those_of_fetching():
+    """Loopback takes host.access, and a redirect is followed only on the same server."""
+    async with run_forge("forgejo") as forge, run_forge("forgejo") as other:
+        denied = await send_status(reach(forge)._replace(has_host_access=False), STATUS)
+        assert "host.access" in denied.error
+        assert forge.paths == []
+        origin = ""
+
+        async def redirect(request):
+            moved = origin + request.raw_path.replace("/old/", "/app/")
+            is_old = "/old/" in request.raw_path
+            return web.Response(status=307, headers={"Location": moved}) if is_old else None
+
+        forge.answer, renamed = redirect, reach(forge)._replace(url=forge.url.replace("app", "old"))
+        assert (await send_status(renamed, STATUS)).error == ""
+        origin = other.url.removesuffix("/acme/app.git")
+        assert "status 307" in (await send_status(renamed, STATUS)).error
+        assert other.paths == []
+
+
+async def test_token_is_required_also_beside_ssh(leader):
+    """A new address drops it, so it cannot be sent to another server."""
+    await leader.follow(report_status=True)
+    with pytest.raises(InvalidError, match="needs a token"):
+        await leader.follow(url="git@other.test:acme/app.git")
+    await leader.follow(url="git@other.test:acme/app.git", token="new")
+    assert leader.source().credentials.token == "new"
+
+
+async def test_status_follows_the_rollout_and_has_no_error_text(leader, world):
+    """A commit that was deployed twice has the status of its last deployment."""
+    await leader.push("a")
+    assert list_due(leader) == []
+    await leader.follow(report_status=True)
+    assert [status.state for status in list_due(leader)] == [State.PENDING]
+    await end_rollout(leader, DeploymentOutcome.FAILED)
+    await leader.poll("b")
+    await leader.poll("c")
+    await leader.finish("PASSWORD=secret")
+    await world.store.update(lambda tx: tx.create(WebSettings(port=8443, hosts=("ui.test",))))
+    assert [(status.commit, status.description) for status in list_due(leader)] == [
+        ("c", "Failed before the rollout"),
+        ("b", "Cancelled"),
+        ("a", "The rollout has failed"),
+    ]
+    assert list_due(leader)[0].link == "https://ui.test:8443/ui/stacks/app/deployments?id=3"
+    await leader.poll("a")
+    assert [status.state for status in list_due(leader) if status.commit == "a"] == [State.PENDING]
+    assert len(list_due(leader, later=2 * statuses.DUE_SECONDS_MAX)) == 1
+
+
+async def test_preview_reports_with_its_parent(leader, world):
+    """Turning that on deploys nothing again."""
+    await leader.follow(previews="feature/*")
+    await leader.push("a")
+    await leader.poll("a", x="b")
+    await leader.follow(report_status=True)
+    await leader.poll("a", x="b")
+    (preview,) = list_previews(world.view, "app")
+    (status,) = list_due(leader, preview)
+    assert status[:3] == ("b", "feature/x", f"swarm/{preview.id}")
+    assert len(leader.rows(preview.id)) == len(leader.rows()) == 1
+
+
+@contextlib.asynccontextmanager
+async def lead(world):
+    """Run the controller."""
+    clock = SimpleNamespace(wall=lambda: 0.0)
+    context = SimpleNamespace(clock=clock, manager=SimpleNamespace(store=world.store))
+    task = asyncio.create_task(keep_reporting(context))
+    try:
+        yield
+    finally:
+        await cancel_tasks([task])
+
+
+async def until(condition):
+    """Wait for a condition."""
+    async with asyncio.timeout(30):
+        while not condition():  # noqa: ASYNC110 -- it depends on the store and on the forge
+            await asyncio.sleep(0.01)
+
+
+async def test_controller_outlasts_a_forge_that_hangs_and_a_wrong_token(leader, world, monkeypatch):
+    """The deployment goes on meanwhile, and a new leader sends what is missing."""
+    find_remote = controller.find_remote
+    monkeypatch.setattr(
+        controller, "find_remote", lambda *args: find_remote(*args)._replace(has_host_access=True)
+    )
+    monkeypatch.setattr(controller, "_PAUSE_SECONDS", 0.01)
+
+    def find_error():
+        return statuses.find_report_error(world.view, leader.source())
+
+    async with run_forge("gitlab") as forge:
+        await leader.follow(url=forge.url, token="wrong", report_status=True)
+        forge.answer = lambda _request: asyncio.Event().wait()
+        async with lead(world):
+            await leader.poll("a")
+            await until(lambda: forge.paths)
+            await leader.apply()
+            await leader.finish()
+        forge.answer = None
+        async with lead(world):
+            await until(lambda: "scope api" in find_error())
+            await leader.follow(token=TOKEN)
+            await until(lambda: forge.statuses)
+            await end_rollout(leader, DeploymentOutcome.SUCCEEDED)
+            await until(lambda: leader.rows()[0].reported == "success")
+        assert [row["state"] for row in forge.statuses] == ["running", "success"]
+        assert (find_error(), list_due(leader)) == ("", [])
