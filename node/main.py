@@ -412,7 +412,9 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
         ),
     )
     node.kept_logs = kept_logs
-    node.history = make_recorder(config, lambda: node.agent, runtime.cgroup_of, clock)
+    node.history = make_recorder(
+        config, lambda: node.agent, runtime.cgroup_of, clock, node.count_requests
+    )
     return node
 
 

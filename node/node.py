@@ -676,6 +676,10 @@ class SwarmNode:
         """Return what a container uses; None if it does not run."""
         return await self.standalone.runtime.usage(container_id)
 
+    def count_requests(self) -> dict[str, tuple[int, int]]:
+        """Return the requests and the errors of each route through this node's proxy."""
+        return self._parts.proxy.count_requests()
+
     async def metrics(self) -> Sequence[Family]:
         """Return the figures of this node, and on a manager those of the cluster."""
         from node.monitoring.metrics import figures_of  # noqa: PLC0415 -- not every node is asked for them

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TypeVar
 from urllib.parse import urlencode
 
@@ -12,13 +13,15 @@ from aiohttp import web
 
 from engine.gate.nodes import node_ref, node_resource
 from engine.gate.rights import rights_of
+from engine.gate.targets import resource_of
 from engine.gate.visibility import visibility_of
-from engine.history.merging import ServiceRecords, list_stored_deployments
+from engine.history.merging import ServiceRecords, list_stored_deployments, sum_requests
 from engine.reach.sending import NODE_SECONDS_MAX, fetched, gathered
 from engine.requests import CLOCK, backend_of, flag, health_backend_of, json_response
 from gotext.timestamps import parse_moment
 from manager.access.places import collection_of_service
 from manager.access.rights import ADMINISTRATOR
+from manager.proxy.table import route_table
 from proto.errors import InvalidError, PreconditionError, SwarmError, UnavailableError
 from proto.levels import HISTORY_LEVEL
 from proto.monitoring.history import TIERS, History, NodeStats, choose_tier
@@ -39,6 +42,8 @@ ONE_NODE_SECONDS_MAX = 15.0
 """How long a request for one node's history waits for it."""
 WARNINGS_MAX = 5
 """How many missing nodes the history of a service names."""
+ROUTES_MAX = 25
+"""Of how many routes a history adds up the requests; their names have to fit into a URL."""
 _WARNING_CHARACTERS_MAX = 300
 _UNTIL_MAX = 1 << 40
 
@@ -70,6 +75,9 @@ async def read_local(request: web.Request) -> web.StreamResponse:
     until = parse_moment(request.query.get("until", ""), "until") // 10**9
     if until > _UNTIL_MAX:
         raise InvalidError("invalid value for until: use seconds since the epoch")
+    if routes := request.query.get("routes", "").split()[:ROUTES_MAX]:
+        span = until or _read_clock(request), _parse_span(request)
+        return json_response(await _find_recorder(request).read_requests(*span, routes))
     history = await _find_recorder(request).read(
         until or _read_clock(request),
         _parse_span(request),
@@ -228,6 +236,45 @@ async def read_service(request: web.Request) -> web.StreamResponse:
             step_seconds=TIERS[choose_tier(seconds)].step_seconds,
             points=records.list_points(),
             deployments=records.list_deployments(stored, until - seconds),
+            warnings=warnings,
+        )
+    )
+
+
+async def read_requests(request: web.Request) -> web.StreamResponse:
+    """Return the requests of the present routes of a stack or a service, since it was created."""
+    backend, seconds, until = backend_of(request), _parse_span(request), _read_clock(request)
+    view, rights = backend.control().view(), rights_of(request)
+    stack, named = request.query.get("stack"), view.services.get(request.query.get("service", ""))
+    found = view.services.find("stack", stack) if stack else filter(None, [named])
+    services = [
+        service
+        for service in visibility_of(request).rows(found, partial(resource_of, "service"))
+        if rights.allows("container.stats", collection_of_service(service))
+    ]
+    # A label alone gives no route, and so none of the requests of its host.
+    ids, claims = {service.id for service in services}, route_table(view).claims
+    routes = sorted(
+        {c.route.name for c in claims if c.route and not c.error and c.service_id in ids}
+    )
+
+    async def ask(node: Node) -> History:
+        if node.id == backend.node_id:
+            return await _find_recorder(request).read_requests(until, seconds, routes[:ROUTES_MAX])
+        query = {"until": until, "seconds": seconds, "routes": " ".join(routes[:ROUTES_MAX])}
+        return await _fetch(request, node, f"{LOCAL_PATH}?{urlencode(query)}", History)
+
+    histories, reasons = await _ask_nodes(list(view.nodes) if routes else [], ask)
+    step_seconds = TIERS[choose_tier(seconds)].step_seconds
+    first = min((service.created_at for service in services), default=until) - step_seconds
+    warnings = [f"the requests through {len(reasons)} of the nodes are missing"] * bool(reasons)
+    warnings += [f"only the first {ROUTES_MAX} routes are counted"] * (len(routes) > ROUTES_MAX)
+    return json_response(
+        History(
+            since=until - seconds,
+            until=until,
+            step_seconds=step_seconds,
+            requests=sum_requests(histories.values(), first),
             warnings=warnings,
         )
     )

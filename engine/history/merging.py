@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from proto.monitoring.history import DeploymentMark, History, Point, describe_deployment
+from proto.monitoring.history import (
+    DeploymentMark,
+    History,
+    Point,
+    RequestPoint,
+    describe_deployment,
+)
 from proto.objects import Service, ServiceSpecVersion, UpdateState
 
 _MEANS = ("cpus", "memory_bytes", "read_rate", "write_rate", "receive_rate", "send_rate")
@@ -22,6 +28,15 @@ def list_stored_deployments(
     if status is not None and status.state in _ROLLBACKS and status.started_at:
         starts.append((service.spec_version, service.spec, status.started_at))
     return [describe_deployment(service.id, *start) for start in starts]
+
+
+def sum_requests(histories: Iterable[History], after: float) -> list[RequestPoint]:
+    """Add up the requests through several nodes, in the steps that began after a time."""
+    sums: dict[int, tuple[int, int]] = {}
+    for point in (p for history in histories for p in history.requests if p.time > after):
+        requests, errors = sums.get(point.time, (0, 0))
+        sums[point.time] = requests + point.requests, errors + point.errors
+    return [RequestPoint(time=t, requests=n, errors=e) for t, (n, e) in sorted(sums.items())]
 
 
 class ServiceRecords:

@@ -10,7 +10,13 @@ from engine.gate.targets import DAEMON, listed
 from engine.routes.services import SERVICE
 from proto.late import LateName, call_late
 from proto.monitoring.history import History, NodeStats
-from proto.monitoring.historypaths import LOCAL_PATH, LOCAL_STATS_PATH, NODES_PATH, SERVICES_PATH
+from proto.monitoring.historypaths import (
+    LOCAL_PATH,
+    LOCAL_STATS_PATH,
+    NODES_PATH,
+    REQUESTS_PATH,
+    SERVICES_PATH,
+)
 
 if TYPE_CHECKING:
     import engine.history.handlers
@@ -41,6 +47,15 @@ ROUTES = (
         doc=Doc("Return what a service has used on all nodes.", query=_SPAN, response=History),
     ),
     Route(
+        *("GET", REQUESTS_PATH, call_late(engine.history.handlers.read_requests)),
+        *("container.stats", listed("container")),
+        doc=Doc(
+            "Return the requests and errors of a stack's or a service's routes, on all nodes.",
+            query={**_SPAN, "stack": "The stack.", "service": "Without `stack`: the service's ID."},
+            response=History,
+        ),
+    ),
+    Route(
         *("GET", LOCAL_PATH, call_late(engine.history.handlers.read_local)),
         *("history.read", DAEMON),
         reaches_nodes=True,
@@ -50,6 +65,7 @@ ROUTES = (
                 **_SPAN,
                 **_SERVICES,
                 "service": "Those of the service with this full ID, instead of the machine's.",
+                "routes": "The requests of these routes instead, separated by spaces.",
                 "until": "The end, in seconds since 1970 or RFC 3339; now by default.",
             },
             response=History,

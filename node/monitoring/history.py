@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Mapping
 
 from manager.controllers.supervisor import Supervisor
 from node.settings.config import DaemonConfig
@@ -24,6 +24,7 @@ def make_recorder(
     current_agent: Callable[[], Agent | None],
     cgroup_of: Callable[[ContainerID], str],
     clock: Clock,
+    count_requests: Callable[[], Mapping[str, tuple[int, int]]] = dict,
 ) -> Recorder:
     """Create the recorder; a node has an agent only while it is in a cluster."""
 
@@ -32,7 +33,9 @@ def make_recorder(
         return () if agent is None else agent.list_processes()
 
     sampler = Sampler(Kernel(config.state_dir, cgroups.detect().version), cgroup_of, clock)
-    return Recorder(HistoryFile(config.state_dir / FILE_NAME), sampler, list_tasks, clock)
+    return Recorder(
+        HistoryFile(config.state_dir / FILE_NAME), sampler, list_tasks, clock, count_requests
+    )
 
 
 @contextlib.asynccontextmanager

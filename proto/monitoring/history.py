@@ -53,6 +53,14 @@ class Point(MeanUsage, frozen=True, kw_only=True):
     seconds: float
 
 
+class RequestPoint(_Wire, frozen=True, kw_only=True):
+    """The requests in the step that begins at `Time`, and those with a 5xx status or no answer."""
+
+    time: int
+    requests: int
+    errors: int
+
+
 class ServiceUsage(MeanUsage, frozen=True, kw_only=True):
     """The use of a service's tasks on one node, over the whole time that was asked for."""
 
@@ -113,6 +121,7 @@ class History(_Wire, frozen=True, kw_only=True):
     """The use of a node or a service. Times are seconds since 1970; a step may have no point.
 
     `Capacity` and `Services` are only a node's. `Warnings` say what is missing, and why.
+    `Requests` are only in the history of routes, which has no `Points`.
     """
 
     since: int
@@ -123,3 +132,4 @@ class History(_Wire, frozen=True, kw_only=True):
     capacity: Capacity | None = None
     services: list[ServiceUsage] = []
     warnings: list[str] = []
+    requests: list[RequestPoint] = []

@@ -10,3 +10,4 @@ LOCAL_STATS_PATH = "/history/v1/local/stats"
 SPAN_SECONDS_DEFAULT = 3600
 SPAN_SECONDS_MAX = 30 * 86_400
 """How far back the history reaches."""
+REQUESTS_PATH = "/history/v1/requests"

@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import sqlite3
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import TypeVar
 
@@ -56,7 +56,7 @@ class HistoryFile:
                 log.warning("history_not_saved", reason=error.message)
             self.fault = error.message
             if sample:
-                self._samples.append(sample._replace(services=None))
+                self._samples.append(sample._replace(services=None, requests={}))
             self._deployments = deque(versions, maxlen=UNSAVED_MAX)
         else:
             if self.fault:
@@ -80,6 +80,16 @@ class HistoryFile:
                 db, until, span_seconds, service_id, with_services=with_services
             )
         )
+
+    def read_requests(self, until: int, span_seconds: int, routes: Sequence[str]) -> History:
+        """Return the requests of some routes.
+
+        Raises:
+            UnavailableError: the disk fails.
+        """
+        from worker.history.queries import read_requests  # noqa: PLC0415 -- only when asked
+
+        return self._use(lambda db: read_requests(db, until, span_seconds, routes))
 
     def _use(self, act: Callable[[sqlite3.Connection], T]) -> T:
         """Call a function with the open file; if that is damaged, again after a repair."""

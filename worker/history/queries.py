@@ -7,6 +7,7 @@ from __future__ import annotations
 
 # ruff: noqa: S608 -- Only constants are put into the statements.
 import sqlite3
+from collections.abc import Sequence
 
 import msgspec
 
@@ -15,6 +16,7 @@ from proto.monitoring.history import (
     DeploymentMark,
     History,
     Point,
+    RequestPoint,
     ServiceUsage,
     choose_tier,
 )
@@ -50,6 +52,26 @@ def read_history(
         ],
         services=_read_services(db, bounds) if with_services else [],
     )
+
+
+def read_requests(
+    db: sqlite3.Connection, until: int, span_seconds: int, routes: Sequence[str]
+) -> History:
+    """Return the sum of some routes' requests through this node; 0 in a step that had none."""
+    tier, since = choose_tier(span_seconds), until - span_seconds
+    step_seconds = TIERS[tier].step_seconds
+    sums = ", ".join(f"sum({_NUMBER.format(name)})" for name in ("requests", "errors"))
+    rows = db.execute(
+        f"SELECT CAST(time AS INTEGER), {sums} FROM steps LEFT JOIN requests "
+        "ON (requests.tier, requests.number) = (steps.tier, steps.number) "
+        f"AND route IN ({','.join('?' * len(routes))}) "
+        "WHERE steps.tier = ? AND time BETWEEN ? AND ? GROUP BY steps.number",
+        (*routes, tier, since - step_seconds + 1, until),
+    )
+    points = [
+        RequestPoint(time=time, requests=count, errors=errors) for time, count, errors in rows
+    ]
+    return History(since=since, until=until, step_seconds=step_seconds, requests=points)
 
 
 def _read_points(db: sqlite3.Connection, bounds: dict[str, int], service_id: str) -> list[Point]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import NoReturn, TypeVar
@@ -17,6 +17,7 @@ from proto.monitoring.history import TIERS, History, NodeStats
 from proto.objects.memory import MemoryUse
 from worker.history.file import HistoryFile
 from worker.history.sampler import Sampler, Tasks
+from worker.history.samples import subtract_requests
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -32,13 +33,20 @@ class Recorder:
     """The history of this node."""
 
     def __init__(
-        self, file: HistoryFile, sampler: Sampler, tasks: Callable[[], Tasks], clock: Clock
+        self,
+        file: HistoryFile,
+        sampler: Sampler,
+        tasks: Callable[[], Tasks],
+        clock: Clock,
+        requests: Callable[[], Mapping[str, tuple[int, int]]] = dict,
     ) -> None:
-        """Take the parts; `tasks` is called in the event loop, and must return a copy."""
+        """Take the parts; `tasks` and `requests` run in the event loop, and return copies."""
         self._file = file
         self._sampler = sampler
         self._tasks = tasks
         self._clock = clock
+        self._requests = requests
+        self._counted: Mapping[str, tuple[int, int]] = {}
         self._thread = ThreadPoolExecutor(1, "history")
         self._is_closed = False
 
@@ -59,11 +67,16 @@ class Recorder:
             UnavailableError: the machine's counters cannot be read.
         """
 
-        def sample(tasks: Tasks) -> None:
-            if self._sampler.age_seconds >= age_seconds_min:
-                self._file.write(*self._sampler.take_sample(tasks))
+        def sample(tasks: Tasks, counted: Mapping[str, tuple[int, int]]) -> None:
+            if self._sampler.age_seconds < age_seconds_min:
+                return
+            taken, deployments = self._sampler.take_sample(tasks)
+            if taken is not None:
+                taken = taken._replace(requests=subtract_requests(self._counted, counted))
+                self._counted = counted
+            self._file.write(taken, deployments)
 
-        await self._call(partial(sample, self._tasks()))
+        await self._call(partial(sample, self._tasks(), self._requests()))
 
     async def measure(self) -> NodeStats:
         """Return what the machine uses now.
@@ -100,6 +113,16 @@ class Recorder:
         return msgspec.structs.replace(
             history, capacity=stats.capacity, warnings=[stats.warning] if stats.warning else []
         )
+
+    async def read_requests(self, until: int, span_seconds: int, routes: Sequence[str]) -> History:
+        """Return the requests of some routes through this node's proxy.
+
+        Raises:
+            UnavailableError: the disk fails.
+        """
+        if self._requests():
+            await self.record(FRESH_SECONDS)
+        return await self._call(partial(self._file.read_requests, until, span_seconds, routes))
 
     def close(self) -> None:
         """Let the thread end after the jobs that callers wait for, and refuse later ones."""

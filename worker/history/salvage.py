@@ -82,3 +82,5 @@ def _copy(source: sqlite3.Connection, target: sqlite3.Connection, path: Path) ->
     for step in target.execute("SELECT tier, number FROM steps").fetchall():
         rows = read("SELECT * FROM totals WHERE tier = ? AND number = ?", "series {}", *step)
         _insert_rows(target, "totals", 3, (r for r in rows if r[:2] == step and r[2] in known))
+        rows = read("SELECT * FROM requests WHERE tier = ? AND number = ?", "route {}", *step)
+        _insert_rows(target, "requests", 2, (row for row in rows if row[:2] == step))

@@ -51,12 +51,14 @@ class Sample(NamedTuple):
     """The use in the `seconds` before the time `end`.
 
     `services` has the name and the use of each service by its ID; None if they are not known.
+    `requests` has those of each route through this node's proxy, and how many of them failed.
     """
 
     end: float
     seconds: float
     node: Totals
     services: Mapping[str, tuple[str, Totals]] | None = None
+    requests: Mapping[str, tuple[int, int]] = {}
 
     def start_of_step(self, step_seconds: int) -> int:
         """Return the beginning of the step that the sample counts for."""
@@ -84,6 +86,19 @@ def _subtract_devices(
         sum(max(new[0] - old[0], 0) for old, new in both),
         sum(max(new[1] - old[1], 0) for old, new in both),
     )
+
+
+def subtract_requests(
+    before: Mapping[str, tuple[int, int]], now: Mapping[str, tuple[int, int]]
+) -> dict[str, tuple[int, int]]:
+    """Return the requests and errors between two readings. A proxy's counts may begin again."""
+    found = {}
+    for route, (requests, errors) in now.items():
+        old = before.get(route, (0, 0))
+        old = old if old[0] <= requests and old[1] <= errors else (0, 0)
+        if requests > old[0]:
+            found[route] = requests - old[0], errors - old[1]
+    return found
 
 
 def add_task(totals: Totals, before: Counters, now: Counters, seconds: float) -> Totals:

@@ -46,6 +46,10 @@ CREATE TABLE IF NOT EXISTS totals (
     {", ".join(f"{field} INTEGER" for field in Totals._fields)},
     PRIMARY KEY (tier, number, series)
 ) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS requests (
+    tier INTEGER, number INTEGER, route TEXT, requests INTEGER, errors INTEGER,
+    PRIMARY KEY (tier, number, route)
+) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS deployments (
     id INTEGER PRIMARY KEY, service_id TEXT, name TEXT, version INTEGER, time REAL, image TEXT,
     fingerprint INTEGER, UNIQUE (service_id, time)

@@ -21,6 +21,10 @@ _ADD_NODE = f"INSERT INTO totals VALUES (?, ?, {NODE_SERIES}, {_VALUES}) {_MERGE
 _ADD_SERVICE = (
     f"INSERT INTO totals SELECT ?, ?, id, {_VALUES} FROM series WHERE service_id = ? {_MERGE}"  # noqa: S608 -- constants
 )
+_ADD_REQUESTS = (
+    "INSERT INTO requests VALUES (?, ?, ?, ?, ?) ON CONFLICT (tier, number, route) "
+    "DO UPDATE SET requests = requests + excluded.requests, errors = errors + excluded.errors"
+)
 
 
 def write_samples(
@@ -60,6 +64,9 @@ def _add_sample(db: sqlite3.Connection, sample: Sample) -> None:
         db.executemany(
             _ADD_SERVICE, ((tier, number, *totals, key) for key, (_, totals) in services.items())
         )
+        db.executemany(
+            _ADD_REQUESTS, ((tier, number, route, *sums) for route, sums in sample.requests.items())
+        )
 
 
 def _find_or_add_step(db: sqlite3.Connection, tier: int, sample: Sample) -> int:
@@ -76,6 +83,7 @@ def _find_or_add_step(db: sqlite3.Connection, tier: int, sample: Sample) -> int:
     number = int(newest or 0) + 1
     oldest = number - span_seconds // step_seconds
     db.execute("DELETE FROM totals WHERE tier = ? AND number < ?", (tier, oldest))
+    db.execute("DELETE FROM requests WHERE tier = ? AND number < ?", (tier, oldest))
     db.execute("DELETE FROM steps WHERE tier = ? AND number < ?", (tier, oldest))
     if tier == _COARSEST:
         db.execute("DELETE FROM series WHERE last_step < ?", (oldest,))
@@ -112,6 +120,7 @@ def _make_room(db: sqlite3.Connection, bytes_max: int) -> None:
         db.execute(
             "DELETE FROM totals WHERE tier = ? AND number = ? AND series > ?", (*step, NODE_SERIES)
         )
+        db.execute("DELETE FROM requests WHERE tier = ? AND number = ?", step)
         marked = db.execute(
             "UPDATE steps SET service_seconds = 0 WHERE tier = ? AND number = ?", step
         )

@@ -60,6 +60,10 @@ class TrafficMeter:
             except SwarmError as error:
                 log.debug("traffic_not_reported", error=error.message)
 
+    def count_requests(self) -> dict[str, tuple[int, int]]:
+        """Return the requests and the errors of each route that has had any."""
+        return {route: (sums.requests, sums.errors) for route, sums in self._totals.items()}
+
     def families(self) -> list[Family]:
         """Return the metrics of the routes that have had requests."""
         totals = sorted(self._totals.items())

@@ -146,6 +146,10 @@ class NodeProxy:
         """Return the metrics of the routes."""
         return [] if self._meter is None else self._meter.families()
 
+    def count_requests(self) -> dict[str, tuple[int, int]]:
+        """Return the requests and the errors of each route since the proxy has started."""
+        return {} if self._meter is None else self._meter.count_requests()
+
     async def adopt(self) -> None:
         """Take over the HAProxy that an earlier daemon has left."""
         if self.proxy is None and self._run_dir.is_dir() and any(self._run_dir.iterdir()):

@@ -14,7 +14,7 @@ from proto.monitoring.history import TIERS, describe_deployment
 from proto.objects import ContainerSpec, ServiceSpec, TaskSpec
 from worker.history import writing
 from worker.history.file import UNSAVED_MAX, HistoryFile
-from worker.history.samples import Sample, Totals
+from worker.history.samples import Sample, Totals, subtract_requests
 from worker.history.schema import PAGE_BYTES, connect
 
 HOUR, DAY, MIB = 3600, 86_400, 1 << 20
@@ -136,7 +136,7 @@ def test_scaling_is_no_deployment_but_a_rollback_is(path, monkeypatch):
 _CRASH = """
 import os, pathlib, sys
 from worker.history.file import HistoryFile
-from worker.history.samples import Sample, Totals
+from worker.history.samples import Sample, Totals, subtract_requests
 
 class Services(dict):
     calls = 0
@@ -221,3 +221,16 @@ def test_the_machines_samples_wait_for_a_disk_that_takes_none(path, monkeypatch)
     node, web = (file.read(int(last.end), 30 * DAY, name).points for name in ("", "web"))
     assert (file.fault, sum(point.seconds for point in node)) == ("", (UNSAVED_MAX + 2) * 60)
     assert [(point.seconds, point.cpus) for point in web] == [(60, 1), (60, 1)]
+
+
+def test_requests_are_summed_by_route_and_expire(path):
+    """A step without requests has a point too, and a proxy's counts may begin again."""
+    counts = subtract_requests(
+        {"a": (5, 1), "b": (90, 0)}, {"a": (15, 3), "b": (4, 4), "c": (1, 0)}
+    )
+    write_all(path, [sample(START + 60)._replace(requests=counts), sample(START + 120)])
+    history = HistoryFile(path).read_requests(START + 120, HOUR, ["a", "b"])
+    assert [(p.requests, p.errors) for p in history.requests] == [(14, 6), (0, 0)]
+    write_all(path, minutes(400)[2:])
+    with contextlib.closing(sqlite3.connect(path)) as db:
+        assert db.execute("SELECT DISTINCT tier FROM requests").fetchall() == [(1,), (2,)]
