@@ -51,6 +51,7 @@ from proto.world import get_world
 
 if TYPE_CHECKING:
     import engine.alerts.table
+    import engine.applications.table
     import engine.backups.table
     import engine.git.table
     import engine.history.table
@@ -165,6 +166,7 @@ _GROUPS = (
     RouteGroup(engine.storage.table.ROUTES, "imagestore", "registry"),
     RouteGroup(engine.space.table.ROUTES, "disk", "imagestore"),
     RouteGroup(engine.ui.table.ROUTES, "stacks", "usage", "watch"),
+    RouteGroup(engine.applications.table.ROUTES, "applications"),
     RouteGroup(engine.history.table.ROUTES, "history"),
     RouteGroup(engine.keptlogs.table.ROUTES, "logs"),
     RouteGroup(engine.routes.openapi.ROUTES, "openapi"),

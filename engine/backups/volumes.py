@@ -25,7 +25,7 @@ from engine.requests import (
 from manager.access.actions import HOST_ACCESS
 from manager.access.rights import Rights
 from manager.backups import requests
-from manager.backups.coverage import list_omitted
+from manager.backups.coverage import list_excluded, list_omitted
 from manager.backups.jobs import require_target
 from manager.backups.waits import explain_waits
 from manager.controllers.backups.inventory import update_all_sets, update_sets
@@ -55,6 +55,7 @@ async def get_status(request: web.Request) -> web.StreamResponse:
             is_restored=awaits_takeover(view),
             is_isolated=is_isolated(view),
             omitted=tuple(sorted(set(omitted))),
+            excluded=tuple(list_excluded(view)) if has_target and rights.is_admin else (),
         )
     )
 

@@ -35,7 +35,7 @@ _DISABLED = "the proxy is not enabled: an administrator can run swarm proxy enab
 _NO_PROXY = "the proxy runs on no node: an administrator sees why with swarm proxy status"
 
 
-class _Requests(NamedTuple):
+class RecentRequests(NamedTuple):
     """The recent requests of a service, and whether the caller may see its tasks."""
 
     traffic: Mapping[str, Traffic]
@@ -43,7 +43,7 @@ class _Requests(NamedTuple):
     shows_tasks: bool
 
 
-def _traffic_to_json(requests: _Requests, route: str) -> WireTraffic:
+def _traffic_to_json(requests: RecentRequests, route: str) -> WireTraffic:
     traffic = requests.traffic.get(route, Traffic())
     own = (counts for key, counts in requests.counts.items() if key.route == route)
     total = reduce(Counts.plus, own, Counts())
@@ -58,7 +58,7 @@ def _traffic_to_json(requests: _Requests, route: str) -> WireTraffic:
 
 
 def _list_route_tasks(
-    view: View, service: Service, route: str, requests: _Requests, serving: Sequence[Task]
+    view: View, service: Service, route: str, requests: RecentRequests, serving: Sequence[Task]
 ) -> Iterator[WireRouteTask]:
     counted = {k.task_id: c for k, c in requests.counts.items() if k.route == route}
     busy = (key for key, c in counted.items() if c.answered or c.failed or c.waiting)
@@ -107,8 +107,8 @@ def _fault(view: View, route: Route, table: RouteTable, *, are_all_closed: bool)
     return ""
 
 
-def _rows(
-    view: View, traffic: Mapping[ServiceID, _Requests], now: float, *, is_admin: bool
+def describe_routes(
+    view: View, traffic: Mapping[ServiceID, RecentRequests], now: float, *, is_admin: bool
 ) -> Iterator[WireRoute]:
     """Describe the routes of the services that are keys of `traffic`."""
     settings, table = proxy_settings(view), route_table(view)
@@ -166,7 +166,7 @@ async def list_routes(request: web.Request) -> web.StreamResponse:
         view.services.find("routed", True), lambda service: resource_of("service", service)
     )
     traffic = {
-        service.id: _Requests(
+        service.id: RecentRequests(
             control.recent_traffic(service.id),
             control.count_requests(service.id),
             shows_tasks=_shows_tasks(request, service),
@@ -175,6 +175,6 @@ async def list_routes(request: web.Request) -> web.StreamResponse:
         if not names or not names.isdisjoint((service.id, service.spec.name))
     }
     now, is_admin = request.app[CLOCK].wall(), rights_of(request).is_admin
-    found = _rows(view, traffic, now, is_admin=is_admin)
+    found = describe_routes(view, traffic, now, is_admin=is_admin)
     rows = await run_in_thread(request, lambda: list(found))
     return json_response(sorted(rows, key=lambda row: (row.host, row.path, row.service_name)))

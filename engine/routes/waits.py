@@ -15,7 +15,7 @@ from engine.gate.nodes import node_resource
 from engine.gate.policy import Resource
 from engine.gate.route import Consistency, Doc, Place, Route
 from engine.gate.targets import resource_of
-from engine.gate.visibility import visibility_of
+from engine.gate.visibility import Visibility, visibility_of
 from engine.requests import CLOCK, backend_of, json_response
 from engine.routes.services import SERVICE
 from gotext.timestamps import rfc3339
@@ -71,6 +71,16 @@ def _describe(view: View, service: Service, awaited: Awaited) -> Resource:
     return Resource(awaited.kind, awaited.id, awaited.name, collection=collection)
 
 
+def read_shown_reason(
+    view: View, visibility: Visibility, service: Service, wait: Wait, task_ids: Sequence[str]
+) -> str:
+    """Return a wait's message, unless that may name what the caller does not see."""
+    # It may be the error of the tasks.
+    named = (*wait.objects, *([Awaited("task", "", "")] if task_ids else []))
+    is_whole = visibility.shows(*(_describe(view, service, found) for found in named))
+    return wait.reason if is_whole else ""
+
+
 async def list_all(request: web.Request) -> web.StreamResponse:
     """List all waits of a service, without the tasks and objects that the caller may not see."""
     from manager.orchestrator.waits.listing import list_waits  # noqa: PLC0415 -- rarely used
@@ -84,12 +94,10 @@ async def list_all(request: web.Request) -> web.StreamResponse:
 
     def to_wire(wait: Wait, task_ids: Sequence[str]) -> _WireWait:
         shown = [found for found in map(describe, wait.objects) if visibility.shows(found)]
-        # The message may name the objects, and may be the error of the tasks.
-        is_whole = len(shown) == len(wait.objects) and (shows_tasks or not task_ids)
         return _WireWait(
             kind=wait.kind,
             blocks=[word for flag, word in _BLOCKED.items() if flag in wait.blocks],
-            reason=wait.reason if is_whole else "",
+            reason=read_shown_reason(view, visibility, service, wait, task_ids),
             tasks=list(task_ids) if shows_tasks else [],
             objects=[_WireAwaited(found.kind, found.id, found.name) for found in shown],
             until=None if wait.until is None else rfc3339(wait.until),

@@ -29,11 +29,25 @@ class _ClusterObject(InCollection):
     UpdatedAt: str
 
 
+class _JobRun(TypedDict):
+    JobIteration: NotRequired[_ObjectVersion]
+    DueAt: str
+    StartedAt: NotRequired[str]
+    EndedAt: NotRequired[str]
+    Outcome: str
+    Reason: NotRequired[str]
+
+
+class _JobStatus(TypedDict):
+    Runs: NotRequired[list[_JobRun]]
+
+
 class Service(_ClusterObject):
     """`GET /services/{id}`."""
 
     Spec: ServiceSpec
     PreviousSpec: NotRequired[ServiceSpec]
+    JobStatus: NotRequired[_JobStatus]
 
 
 class UpdateResult(TypedDict):

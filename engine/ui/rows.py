@@ -26,6 +26,7 @@ from proto.objects import (
     Service,
     ServiceSpec,
     Task,
+    WaitKind,
     is_job,
 )
 from proto.routing.routes import read_routes
@@ -33,6 +34,7 @@ from proto.services.choices import is_stopped
 from proto.states import TaskState
 from proto.text import printable
 
+_NO_VOLUME = "waiting for a missing volume"
 _Mode = Literal["replicated", "global", "replicated-job", "global-job"]
 _MODES: dict[type, _Mode] = {
     ReplicatedMode: "replicated",
@@ -123,7 +125,8 @@ def task_row(task: Task, spec: ServiceSpec, *, is_up_to_date: bool) -> TaskRow:
         spec_version=task.spec_version,
         node_i_d=task.node_id,
         slot=task.slot,
-        err=task_error(status, spec),
+        # That message lists commands; the state of the service has these remedies as data.
+        err=_NO_VOLUME if status.wait is WaitKind.VOLUME_MISSING else task_error(status, spec),
         container_i_d=printable(status.container_id),
         up_to_date=is_up_to_date,
     )

@@ -115,7 +115,7 @@ def find_unlisted(view: View) -> Iterator[tuple[Service, Node]]:
     known = {(row.node_id, user.service_id) for row in view.table(BackupSet) for user in row.users}
     paths = {(row.node_id, row.name) for row in view.table(BackupSet) if row.is_present}
     for service in _list_applications(view):
-        has_volumes = any(map(_is_wanted, service.spec.task.container.mounts))
+        has_volumes = any(map(is_wanted_mount, service.spec.task.container.mounts))
         binds = [mount.source for mount in list_service_binds(service) if mount.labels]
         lacking = {
             node.id: node
@@ -135,6 +135,7 @@ def _list_running(view: View, service: Service) -> Iterator[tuple[Task, Node]]:
             yield task, node
 
 
-def _is_wanted(mount: Mount) -> bool:
+def is_wanted_mount(mount: Mount) -> bool:
+    """Tell whether a mount is that of a volume which is to be backed up."""
     is_supported = mount.type == "volume" and not _describe_unsupported(mount)
     return is_supported and not mount.is_unwritten and ENABLED.of(mount.volume_labels) == "true"

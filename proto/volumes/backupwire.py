@@ -109,12 +109,14 @@ class WireBackupStatus(_Wire, frozen=True, kw_only=True):
 
     `IsIsolated` is true in a trial whose tasks reach nothing outside. `Omitted` describes the bind
     mounts and the volumes of standalone containers that are neither backed up nor opted out.
+    `Excluded` has all data that is not backed up, for administrators.
     """
 
     has_target: bool
     is_restored: bool
     is_isolated: bool = False
     omitted: tuple[str, ...] = ()
+    excluded: tuple[str, ...] = ()
 
 
 class WireTarget(_Wire, frozen=True, kw_only=True):

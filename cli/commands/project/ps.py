@@ -6,18 +6,19 @@ from functools import cache, partial
 from http import HTTPStatus
 from typing import Any
 
+import msgspec
+
 from cli.commands import common
 from cli.commands.project.locating import LOCATING, open_project
 from cli.commands.stacks.addresses import describe_ports, find_address
-from cli.commands.stacks.objects import stack_filter
 from cli.errors import DaemonError
-from cli.formats.project import VIEW, collect_facts, format_row
+from cli.formats.project import VIEW, format_row
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from cli.specs.routes import has_routes
 from proto.monitoring.alertwire import ALERTS_PATH
-from proto.routing.proxywire import ROUTES_PATH
-from proto.services.states import decide_state
+from proto.services.applicationwire import APPLICATIONS_PATH, WireApplication, WireCondition
+
+_UNKNOWN = WireCondition(label="Unknown", tone="plain")
 
 
 def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -28,37 +29,32 @@ def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
     if flags.is_on("services"):
         console.write("".join(f"{name}\n" for name in services))
         return
-    tasks = console.engine.get("/tasks", stack_filter(project.stack, **common.UP_TO_DATE))
-    alerts = _fetch_details(console, ALERTS_PATH, "alerts")
-    is_routed = any(has_routes(service["Spec"]) for service in services.values())
-    routes = _fetch_details(console, ROUTES_PATH, "routes") if is_routed else []
+    listed = _fetch_details(console, APPLICATIONS_PATH, "states", {"stack": project.stack})
+    known = {
+        row.id: row
+        for application in msgspec.convert(listed, list[WireApplication])
+        for row in application.services
+    }
     find_node, rows = cache(partial(find_address, console)), []
     for name, service in services.items():
-        own = [route for route in routes if route["ServiceID"] == service["ID"]]
-        facts = collect_facts(service, tasks, own, alerts, console.now)
-        if facts.running < facts.desired or facts.update or facts.is_job:
-            waits = _fetch_details(console, f"/services/{service['ID']}/waits", f"waits of {name}")
-            facts = facts._replace(waits=tuple((row["Kind"], row["Reason"]) for row in waits))
-        addresses = [
-            *filter(None, (row["URL"] for row in own)),
-            *describe_ports(service, find_node),
-        ]
-        rows.append(format_row(name, service, decide_state(facts), addresses))
+        row = known.get(service["ID"])
+        addresses = [*(row.addresses if row else ()), *describe_ports(service, find_node)]
+        rows.append(format_row(name, service, row.state if row else _UNKNOWN, addresses))
     common.show(console, flags, VIEW, rows)
     # The alert of a node or a network stands for those of the services that it affects.
-    for alert in alerts:
+    for alert in _fetch_details(console, ALERTS_PATH, "alerts", {}):
         if alert["Severity"] == "critical" and not alert["Object"].startswith("service/"):
             console.warn(f"warning: {alert['Summary']}")
 
 
-def _fetch_details(console: Console, path: str, what: str) -> list[Any]:
+def _fetch_details(console: Console, path: str, what: str, query: dict[str, str]) -> list[Any]:
     """Return a list, or warn that the user or the daemon has none."""
     try:
-        return list(console.engine.get(path))
+        return list(console.engine.get(path, query))
     except DaemonError as error:
         if error.status not in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:
             raise
-        console.warn(f"warning: the states do not reflect the {what}: {error.reason}")
+        console.warn(f"warning: the {what} are not known: {error.reason}")
         return []
 
 

@@ -367,6 +367,11 @@ def _describe_failure(view: View, start: Service) -> str:
     return ""
 
 
+def list_migrations(view: View, service: Service) -> list[Service]:
+    """Return the services whose completion a service awaits."""
+    return [other for _, other, kind in _conditions(view, service) if kind is Condition.COMPLETED]
+
+
 def _conditions(view: View, service: Service) -> Iterator[tuple[str, Service, Condition]]:
     """Yield the services that have to have a condition, with the names that the label has."""
     for name, condition in dependencies_of(service.spec.labels).items():

@@ -100,12 +100,14 @@ def _find_own_backup(view: View, row: LocalVolume) -> BackupEntry | None:
     return None if is_blank else entry
 
 
-def _list_remedies(
+def list_remedies(
     view: View, row: LocalVolume, name_node: Callable[[NodeID], str]
 ) -> Iterator[Remedy]:
+    """Yield the ways to bring the data of a volume back, the newest data first."""
     for found in list_trashed(view, row.name):
         if (found.node_id, found.volume_created_at) == (row.node_id, row.volume_created_at):
-            yield Remedy("the trash", f"swarm volume trash restore {found.entry_id}")
+            command = f"swarm volume trash restore {found.entry_id}"
+            yield Remedy("the trash", command, "restore-trash", found.entry_id)
             break
     if (entry := _find_own_backup(view, row)) is not None:
         yield suggest_backup(row.name, entry)
@@ -113,13 +115,18 @@ def _list_remedies(
         node = name_node(other.node_id)
         used = f", last used {rfc3339(int(other.used_at))}," if other.used_at else ""
         command = f"swarm volume recover --from {node} {_name_volume(view, row, name_node)}"
-        yield Remedy(f"volume {other.name} on {node}{used}", command)
+        yield Remedy(f"volume {other.name} on {node}{used}", command, "use-copy", other.node_id)
 
 
 def _name_volume(view: View, row: LocalVolume, name_node: Callable[[NodeID], str]) -> str:
     """Return the arguments of `swarm volume recover` that mean a row."""
     is_alone = all(other.id == row.id for other in list_recoverable(view, row.name))
     return row.name if is_alone else f"--node {name_node(row.node_id)} {row.name}"
+
+
+def format_fresh_start(view: View, row: LocalVolume, name_node: Callable[[NodeID], str]) -> str:
+    """Return the command that gives a volume up."""
+    return f"swarm volume recover --empty {_name_volume(view, row, name_node)}"
 
 
 def list_recoverable(view: View, name: str) -> list[LocalVolume]:
@@ -137,8 +144,8 @@ def describe_absence(view: View, row: LocalVolume, name_node: Callable[[NodeID],
     else:
         verb = "is missing on" if row.removal is None else "was pruned from"
         what = f"{verb} node {name_node(row.node_id)}"
-    remedies = list(_list_remedies(view, row, name_node))
-    fresh_start = f"swarm volume recover --empty {_name_volume(view, row, name_node)}"
+    remedies = list(list_remedies(view, row, name_node))
+    fresh_start = format_fresh_start(view, row, name_node)
     hint = "; if it was converted, see swarm volume adopt" * row.is_unconfirmed
     return f"{what}: {join_remedies(remedies, fresh_start)}{hint}"
 

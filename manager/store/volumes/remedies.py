@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from gotext.timestamps import rfc3339
 from manager.store.backups import get_target
@@ -18,6 +18,8 @@ class Remedy(NamedTuple):
 
     source: str
     command: str
+    kind: Literal["restore-trash", "restore-backup", "use-copy"] = "use-copy"
+    source_id: str = ""
 
 
 def find_backup(
@@ -42,7 +44,8 @@ def find_backup(
 def suggest_backup(name: str, entry: BackupEntry) -> Remedy:
     """Return the restore of one backup of a volume."""
     source = f"its backup of {rfc3339(int(entry.taken_at))}"
-    return Remedy(source, f"swarm volume restore --id {entry.id[:12]} {name}")
+    command = f"swarm volume restore --id {entry.id[:12]} {name}"
+    return Remedy(source, command, "restore-backup", entry.id)
 
 
 def join_remedies(remedies: list[Remedy], fresh_start: str) -> str:

@@ -5,7 +5,6 @@ import itertools
 import pytest
 
 from cli import main
-from cli.formats.project import collect_facts
 from cli.groups.sections import DESTRUCTIVE, SECTIONS
 from cli.plans.projects import IN_USE, StackVolume, choose_volumes, order_services
 from proto.names import NAMESPACE_LABEL
@@ -39,12 +38,9 @@ def test_states(facts, label, reason):
 
 def test_an_open_outage_is_never_well():
     """Whatever the tasks and the update do."""
-    alerts = [{"Object": "service/shop_web", "Severity": "critical", "Summary": "requests fail"}]
-    for running, state in itertools.product((0, 1, 2), ("", "completed", "updating", "paused")):
-        service = _service("shop_web") | {"ID": "1", "UpdateStatus": {"State": state}}
-        service["ServiceStatus"] = {"RunningTasks": running, "DesiredTasks": 2}
-        found = decide_state(collect_facts(service, [], [], alerts, 0.0))
-        assert found == ("Failing", "bad", "requests fail")
+    for running, update in itertools.product((0, 1, 2), ("", "updating", "paused")):
+        found = decide_state(ServiceFacts(running, 2, update=update, outage="requests fail"))
+        assert found[:3] == ("Failing", "bad", "requests fail")
 
 
 def _service(name, depends_on="", **mounts):

@@ -1,0 +1,1 @@
+"""The list of applications, with their states; see README.md."""
