@@ -1,4 +1,4 @@
-"""The web UI in Chromium, with 1,000 services and 10,000 tasks: `make bench NAME=ui`.
+"""The web UI with 200 stacks, 1,000 services and 10,000 tasks: `make bench NAME=ui`.
 
 Prints one JSON line; ONLY selects among its parts. The manager is a real daemon, and the tasks are
 on 50 simulated workers. The browser, which has no GPU, shares the machine with them.
@@ -6,7 +6,7 @@ on 50 simulated workers. The browser, which has no GPU, shares the machine with 
 - `paint`: ms from the start of a navigation, with an empty cache and a new connection, to the frame
   after the one that first shows the data. `tasks_ms` is when all 10,000 tasks have arrived.
 - `event`: ms from just before the request that scales a service to the frame that shows it.
-- `requests`: for each page, its API requests with 10 services and with 1,000.
+- `requests`: for each page, its API requests with 5 services and with 1,000.
 - `script`: compressed KiB of the first page, and of all pages without the editor and the terminal.
 - `logs`: a real container writes 1,000 lines a second. The page's heap after a garbage collection,
   its DOM nodes and the daemon's RSS are read when the page's buffer is full, and LOG_SECONDS later.
@@ -29,17 +29,18 @@ from lab.lab import Lab
 from proto.names import NAMESPACE_LABEL
 from tests.integration.cluster.conftest import Cluster
 from tests.support.labnames import own_name
-from tests.ui.browser import Tab, chromium
+from tests.ui.browser import FIRST_PAGE, Tab, chromium
 from tests.ui.site import PASSWORD, Site
 
-STACKS, SERVICES_PER_STACK, REPLICAS, NODES = 100, 10, 10, 50
+STACKS, SERVICES_PER_STACK, NODES = 200, 5, 50
+REPLICAS = int(os.environ.get("REPLICAS", "10"))
 ROUNDS = int(os.environ.get("ROUNDS", "5"))
 LOG_SECONDS = int(os.environ.get("LOG_SECONDS", "40"))
 LOG_WARMUP_SECONDS, SETTLE_MS = 15, 1_000
 PARTS = os.environ.get("ONLY", "paint,event,requests,script,logs").split(",")
 FIRST = "app000_web0"
 PAGES = (
-    *("/", "/stacks", "/stacks/app000", "/services", f"/services/{FIRST}", "/nodes"),
+    *("/", "/cluster", "/stacks/app000", "/services", f"/services/{FIRST}", "/nodes"),
     *("/networks", "/volumes", "/containers", "/secrets", "/configs", "/repositories", "/builds"),
     *("/vulnerabilities", "/users", "/teams", "/collections", "/grants", "/audit"),
 )
@@ -142,7 +143,8 @@ def summary(values):
 def paint(browser):
     figures = {}
     for name, path, wanted in (
-        ("overview", "/", [".tile-value", f"{STACKS * SERVICES_PER_STACK:,}"]),
+        ("applications", "/", ["tbody tr .badge", "Running"]),
+        ("overview", "/cluster", [".tile-value", f"{STACKS * SERVICES_PER_STACK:,}"]),
         ("services", "/services", ["tbody tr", FIRST]),
     ):
         useful, complete = [], []
@@ -169,7 +171,7 @@ def scale(site, replicas):
 def event(browser):
     figures, others = {}, (STACKS * SERVICES_PER_STACK - 1) * REPLICAS
     for name, path, wanted in (
-        ("overview", "/", lambda count: [".tile-value", f"/ {others + count:,}"]),
+        ("overview", "/cluster", lambda count: [".tile-value", f"/ {others + count:,}"]),
         ("services", "/services", lambda count: ["tbody tr .metered", f"/{count}"]),
     ):
         with browser.tab() as tab:
@@ -207,10 +209,11 @@ def script(browser):
       .filter(({ name }) => name.endsWith(".js")).map((js) => [js.name, js.encodedBodySize]))"""
     with browser.tab() as tab:
         tab.open("/")
-        tab.wait_for("Overview")
+        tab.wait_for(FIRST_PAGE)
         first = sum(tab.page.evaluate(loaded).values())
-        for link in tab.page.get_by_role("navigation", name="Main").get_by_role("link").all():
-            link.click()
+        links = tab.page.get_by_role("navigation", name="Main").locator("a")
+        for entry in links.all_text_contents():
+            tab.go(entry.rstrip("0123456789"))
             tab.page.wait_for_timeout(SETTLE_MS / 4)
         total = sum(tab.page.evaluate(loaded).values())
     return {"first_kib": round(first / 1024, 1), "all_pages_kib": round(total / 1024, 1)}

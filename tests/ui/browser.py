@@ -1,6 +1,7 @@
 """Chromium in the network of a lab, and what the tests do with a page of the UI."""
 
 import contextlib
+import re
 import shlex
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from tests.support import needs
 ROOT = Path(__file__).parents[2]
 AXE = ROOT / "ui/node_modules/axe-core/axe.min.js"
 DEADLINE_MS = 90_000
+FIRST_PAGE = "Application overview"
 DESKTOP, PHONE = {"width": 1360, "height": 850}, {"width": 390, "height": 800}
 _PASTE = """(element, text) => {
   const clipboardData = new DataTransfer();
@@ -82,16 +84,20 @@ class Tab:
         self.page.get_by_label("User name").fill(name)
         self.page.get_by_label("Password").fill(password)
         self.button("Sign in").click()
-        self.wait_for("Overview")
+        self.wait_for(FIRST_PAGE)
 
     def wait_for(self, title):
         """Wait for the page with a title."""
         expect(self.page.get_by_role("heading", level=1)).to_have_text(title)
 
     def go(self, entry):
-        """Follow a link of the sidebar."""
+        """Follow a link of the sidebar, after that of its section if that is closed."""
         menu = self.page.get_by_role("navigation", name="Main")
-        menu.get_by_role("link", name=entry, exact=True).click()
+        link = menu.locator("a", has_text=re.compile(rf"^{entry}\d*$"))
+        link.wait_for(state="attached")
+        if not link.is_visible():
+            link.locator("xpath=../preceding-sibling::a[1]").click()
+        link.click()
 
     def section(self, name):
         """Choose one of the page's tabs."""

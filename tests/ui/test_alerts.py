@@ -47,7 +47,7 @@ def test_an_alert_is_sent_marked_silenced_and_resolved(site, receiver, admin):
         assert "sesame" not in admin.page.content()
         faults = faults_of(admin, "alert-channels")
     admin.section("Alerts")
-    expect(admin.row("service/broken")).to_contain_text("swarm service ps broken")
+    expect(admin.row("service/broken")).to_contain_text("Its page has the error")
     admin.main.get_by_text("Log of the first failed task").click()
     expect(admin.row("service/broken")).to_contain_text("It wrote no output.")
     command = admin.act("Silence service/broken", {"For": "90m"})

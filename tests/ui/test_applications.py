@@ -30,7 +30,7 @@ secrets:
 
 def fill_application(tab, source, values):
     """Open the form for a new application, and fill it in."""
-    tab.go("Stacks")
+    tab.go("Applications")
     tab.link("New application").click()
     tab.button(source).click()
     if "Secret's name" in values:
@@ -40,7 +40,7 @@ def fill_application(tab, source, values):
 
 
 def step(tab, title):
-    """Return one of the cards Build, Rollout and Address."""
+    """Return one of the cards Last deployment, Services and Address."""
     return tab.main.locator(".steps .card", has=tab.page.get_by_role("heading", name=title))
 
 
@@ -57,7 +57,7 @@ def test_an_image_gets_variables_a_volume_and_an_address(site, admin):
     admin.act("Enable proxy")
     admin.act("Review and create")
     admin.wait_for("web")
-    expect(step(admin, "Rollout")).to_contain_text("Running")
+    expect(step(admin, "Services")).to_contain_text("Running")
     expect(step(admin, "Address")).to_contain_text(re.compile("Live.*web.test"))
     key = read_in_task(site, "web_app", "/run/secrets/KEY")
     assert re.fullmatch("[0-9a-f]{36}", key)

@@ -57,11 +57,19 @@ def verify_and_drill(cluster, admin):
     expect(admin.main).not_to_contain_text(re.compile("Last restored\\s*Not yet"))
 
 
+def delete_backup(admin, backup):
+    """Delete one backup of the orders."""
+    admin.link("orders").click()
+    assert admin.act(f"Delete {backup}") == f"swarm volume rm-backups --id {backup} orders"
+    expect(admin.row("Deletion of backups")).to_contain_text("Done")
+    admin.go("Backups")
+
+
 def test_members_back_up_and_restore_only_their_volumes(site, admin, new_tab, tmp_path):
     """The administrator also has the target, and sees a failure on the page and as an alert."""
     cluster = site.cluster
     admin.go("Backups")
-    expect(admin.main).to_contain_text("swarm backup-target set")
+    expect(admin.link("Set up backups")).to_be_visible()
     site.post("/access/v1/collections", {"Path": "/Shared/shop"})
     create_service(cluster, "orders", "", "", "--collection", "/Shared/shop")
     create_service(cluster, "payroll", "")
@@ -99,6 +107,7 @@ def test_members_back_up_and_restore_only_their_volumes(site, admin, new_tab, tm
 
     expect(admin.main).to_contain_text(str(tmp_path / "target"))
     verify_and_drill(cluster, admin)
+    delete_backup(admin, backup)
     (tmp_path / "target").rename(tmp_path / "unmounted")
     assert admin.act("Back up everything") == "swarm backup-target run"
     expect(admin.row(re.compile("Backup of volume payroll"))).to_contain_text("Failed")

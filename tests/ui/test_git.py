@@ -114,9 +114,9 @@ def test_from_an_empty_cluster_to_a_private_application_on_https(site, server, n
     tab.act("Enable proxy")
     assert TOKEN not in tab.act("Review and create")
     tab.wait_for("shop")
-    expect(step(tab, "Build")).to_contain_text(re.compile("Built.*Open the shop"))
+    expect(step(tab, "Last deployment")).to_contain_text(re.compile("Succeeded.*Open the shop"))
     expect(tab.main.get_by_role("log")).to_contain_text("ADD rootfs.tar")
-    expect(step(tab, "Rollout")).to_contain_text("Running")
+    expect(step(tab, "Services")).to_contain_text("Running")
     expect(step(tab, "Address")).to_contain_text("Live")
     with tab.page.expect_popup() as popup:
         tab.link("shop.test").click()
@@ -128,7 +128,7 @@ def test_from_an_empty_cluster_to_a_private_application_on_https(site, server, n
     tab.act("Settings", {"Check every": "1s"})
     repository.commit({"web/counter": COUNTER.replace("version 1", "version 2")}, message="Repaint")
     tab.section("Deployments")
-    expect(tab.row("Repaint")).to_contain_text("Deployed")
+    expect(tab.row("Repaint")).to_contain_text("Succeeded")
     assert count_visits(shop, "Shop, version 2") > visits
     tab.section("Volumes")
     expect(tab.row("shop_data")).to_have_count(1)
@@ -152,13 +152,13 @@ def test_a_dockerfile_with_a_wrong_token_a_failed_build_drift_and_a_preview(site
     repository.commit(
         {"Dockerfile": f"{DOCKERFILE}RUN echo out of $((6 * 7)); false"}, message="Oops"
     )
-    expect(step(admin, "Build")).to_contain_text(re.compile("Failed.*Oops"))
+    expect(step(admin, "Last deployment")).to_contain_text(re.compile("Failed.*Oops"))
     expect(admin.main.get_by_role("log")).to_contain_text("out of 42")
     expect(step(admin, "Address")).to_contain_text("Live")
     faults += faults_of(admin, "git-failed")
     repository.commit({"Dockerfile": DOCKERFILE, "page": "two"}, message="Second post")
-    expect(admin.row("Second post")).to_contain_text("Deployed")
-    expect(step(admin, "Rollout")).to_contain_text("Running")
+    expect(admin.row("Second post")).to_contain_text("Succeeded")
+    expect(step(admin, "Services")).to_contain_text("Running")
     faults += faults_of(admin, "git-deployments")
 
     site.swarm("service", "scale", "-d", "blog_app=2")
@@ -175,7 +175,7 @@ def test_a_dockerfile_with_a_wrong_token_a_failed_build_drift_and_a_preview(site
     admin.button("Remove").click()
     expect(admin.dialog).to_contain_text("Preview blog-feature-draft")
     admin.submit()
-    admin.wait_for("Stacks")
+    admin.wait_for("Application overview")
     expect(admin.row("blog")).to_have_count(0)
     _eventually(lambda: "blog" not in site.swarm("service", "ls"))
     assert faults == []

@@ -69,10 +69,10 @@ def test_theme_is_kept_and_the_menu_opens_on_a_phone(admin):
     admin.page.set_viewport_size(PHONE)
     admin.page.get_by_role("button", name="Menu").click()
     admin.page.get_by_role("button", name="Use the dark theme").click()
-    admin.go("Stacks")
+    admin.go("Applications")
     expect(admin.page.get_by_role("navigation", name="Main")).to_be_hidden()
     admin.page.reload()
-    admin.wait_for("Stacks")
+    admin.wait_for("Application overview")
     expect(admin.page.locator("html")).to_have_attribute("data-theme", "dark")
 
 
@@ -115,7 +115,7 @@ def test_user_without_grants_deploys_into_the_private_collection(site, new_tab):
     site.add_user("newcomer")
     tab = new_tab()
     tab.sign_in("newcomer", PASSWORD)
-    expect(tab.main).to_contain_text("None yet")
+    expect(tab.main).to_contain_text("No applications yet")
     tab.link("Deploy stack").click()
     tab.main.get_by_label("Stack name").fill("mine")
     tab.write_compose("services: {web: {image: 'web:1', deploy: {replicas: 0}}}")

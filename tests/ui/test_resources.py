@@ -125,11 +125,11 @@ def test_node_is_labelled_drained_promoted_and_removed(site, admin):
     for button, state in (("Activate", "Ready"), ("Pause", "Paused"), ("Promote", "Manager")):
         admin.act(button)
         expect(header).to_contain_text(state)
-    admin.go("Overview")
+    admin.go("Health")
     expect(admin.main.locator(".tile").first).to_contain_text("2 / 2")
     admin.link("w1").click()
     admin.act("Demote")
-    admin.go("Overview")
+    admin.go("Health")
     expect(admin.main.locator(".tile").first).to_contain_text("1 / 1")
     admin.link("w1").click()
     assert admin.act("Remove") == "swarm node rm --force w1"

@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
+from tests.ui.test_pages import faults_of
+
 pytestmark = pytest.mark.integration
 
 MARKUP = "<img src=x onerror=alert(1)>"
@@ -63,8 +65,9 @@ def test_update_is_paused_and_rolled_back(site, admin):
     expect(admin.main).to_contain_text("Updating: 1 of 2 tasks replaced")
     admin.act("Pause")
     expect(admin.main).to_contain_text("Update paused: 1 of 2")
-    admin.go("Overview")
+    admin.go("Health")
     expect(admin.main.locator(".map-task.outdated", has_text="rolling")).to_have_count(1)
+    admin.go("Applications")
     admin.link("rolling").click()
     admin.section("Revisions")
     expect(admin.main.locator(".diff")).to_contain_text("+ ContainerSpec.Env: B=it's")
@@ -81,7 +84,7 @@ def test_paused_update_resumes(site, admin):
     assert admin.act("Resume") == "swarm service update --resume steps"
     expect(admin.main.locator(".page-header .badge")).to_have_text("Running")
     expect(admin.row("previous version")).to_have_count(0)
-    admin.button("Roll back").click()
+    admin.button("Roll back").first.click()
     expect(admin.dialog).to_contain_text("- TaskTemplate.ContainerSpec.Env: VERSION=2")
     admin.submit()
     assert "Env" not in site.get("/services/steps")["Spec"]["TaskTemplate"]["ContainerSpec"]
@@ -90,10 +93,10 @@ def test_paused_update_resumes(site, admin):
 def test_pending_and_failed_tasks_say_why(site, admin):
     """Also on the overview."""
     start_service(site, admin, "picky", "--constraint", "node.labels.gpu==yes")
-    expect(admin.main.get_by_role("alert")).to_contain_text("the node has no such label")
+    expect(admin.main.locator(".notice")).to_contain_text("the node has no such label")
     start_service(site, admin, "broken", command=("sh", "-c", "exit 3"))
     expect(admin.row("non-zero exit (3)").first).to_be_visible()
-    admin.go("Overview")
+    admin.go("Applications")
     expect(admin.main).to_contain_text("No suitable node")
     expect(admin.main).to_contain_text("non-zero exit (3)")
     site.swarm("service", "rm", "picky", "broken")
@@ -116,12 +119,45 @@ def test_logs_and_labels_stay_text(site, admin, options):
     admin.main.get_by_label("Search logs").fill("IMG")
     expect(lines).to_contain_text([MARKUP, MARKUP])
     assert admin.main.locator("img").count() == 0
-    admin.main.get_by_label("Search logs").fill(f"{name}.2 red")
-    expect(lines).to_have_text(re.compile(rf"{name}\.2 red é$"))
+    admin.main.get_by_label("Search logs").fill("é")
+    expect(lines).to_have_text([re.compile(rf"{name}\.[12] red é$")] * 2)
     with admin.page.expect_download() as download:
         admin.button("Download").click()
-    assert Path(download.value.path()).read_text().endswith(f" {name}.2 | red é\n")
+    assert f" {name}.2 | red é\n" in Path(download.value.path()).read_text()
     site.swarm("service", "rm", name)
+
+
+def test_search_and_download_cover_the_whole_log(site, admin):
+    """The line is far above those that the page begins with."""
+    script = "echo 'ERROR (payment) 4711'; seq 2000; sleep 9999"
+    start_service(site, admin, "far", command=("sh", "-c", script))
+    admin.section("Logs")
+    expect(admin.main).to_contain_text("Search and Download cover all")
+    with admin.page.expect_download() as download:
+        admin.button("Download").click()
+    assert len(Path(download.value.path()).read_text().splitlines()) == 2001
+    admin.main.get_by_label("Search logs").fill("error (pay")
+    expect(admin.main.locator(".log-line")).to_have_text([re.compile("4711")])
+    admin.main.get_by_label("Until").fill("2020-01-01T00:00")
+    expect(admin.main.get_by_role("log")).to_have_text("No line matches.")
+    site.swarm("service", "rm", "far")
+
+
+def test_a_cron_job_has_its_next_run_and_the_logs_of_its_last(site, admin):
+    """Between its runs it is scheduled."""
+    options = ("--mode", "replicated-job", "--label", "swarm.job.schedule=0 0 1 1 *")
+    create = ("service", "create", "-d", "--no-resolve-image", "--name", "report", *options)
+    site.swarm(*create, "web:1", "echo", "42 orders")
+    expect(admin.row("report")).to_contain_text("Scheduled")
+    admin.link("report").click()
+    expect(admin.main).to_contain_text("Next run: 1/1/")
+    assert admin.act("Run now") == "swarm service update --force report"
+    expect(admin.main.get_by_role("table", name="runs")).to_contain_text("Complete")
+    assert faults_of(admin, "cron") == []
+    admin.link("Log").click()
+    expect(admin.main.get_by_role("log")).to_contain_text("42 orders")
+    assert faults_of(admin, "cron-log") == []
+    site.swarm("service", "rm", "report")
 
 
 def test_terminal_on_a_worker(site, admin):
@@ -172,7 +208,8 @@ def test_stack_with_files_is_deployed_pruned_and_removed(site, admin):
     admin.button("Remove").click()
     expect(admin.dialog).to_contain_text("Network site_default")
     assert admin.submit() == "swarm stack rm site"
-    expect(admin.main).to_contain_text("No stacks yet")
+    expect(admin.main).to_contain_text("Application overview")
+    expect(admin.row("site")).to_have_count(0)
     assert site.get("/configs") == []
 
 

@@ -79,7 +79,7 @@ def test_totp_code_is_asked_for_after_the_password(site, new_tab):
     expect(tab.main.get_by_role("alert")).to_contain_text("has been used already")
     code.fill(code_at(secret, int(time.time() // 30) + 1))
     code.press("Enter")
-    tab.wait_for("Overview")
+    tab.wait_for("Application overview")
 
 
 @pytest.mark.usefixtures("provider")

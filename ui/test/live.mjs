@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Replica } from "../src/live/replica";
-import { currentTasks, quorumOf, serviceStatus } from "../src/live/status";
+import { currentTasks, quorumOf } from "../src/live/status";
 import { pickTiles } from "../src/pages/overview/tiles";
 import { pointOf } from "../src/pages/usage/samples";
 
@@ -24,23 +24,6 @@ test("old rows stay until a new snapshot is complete", () => {
   assert.equal(replica.takeChanged(), undefined);
   replica.endSnapshot();
   assert.deepEqual([...replica.takeChanged().keys()], ["a"]);
-});
-
-test("a service fails only while a slot that lacks a task has an error", () => {
-  const label = (service, ...tasks) =>
-    serviceStatus({ Mode: "replicated", ...service }, tasks).label;
-  assert.equal(label({ Desired: 1 }, FAILED, task("ready")), "Failing");
-  assert.equal(label({ Desired: 1, Running: 1 }, FAILED, task("running")), "Running");
-  assert.equal(
-    label({ Desired: 2, Running: 1 }, FAILED, task("running"), task("new", { Slot: 2 })),
-    "Starting",
-  );
-  assert.equal(label({ Desired: 2, Running: 1 }, task("pending", { Err: "no node" })), "Degraded");
-  assert.equal(label({ Stopped: true }, FAILED), "Stopped");
-  assert.equal(
-    label({ Mode: "replicated-job", Desired: 1, Completed: 1 }, FAILED, task("complete")),
-    "Complete",
-  );
 });
 
 test("a failure is current until its slot runs again", () => {

@@ -57,6 +57,37 @@ export interface Answer {
   FreeMemoryBytes: number;
 }
 
+export interface Application {
+  Name: string;
+  Kind: "stack" | "service" | "run";
+  Collection: string;
+  State: Condition;
+  Services: ApplicationService[];
+  AddressState?: Condition;
+  Commit?: string;
+  Revision?: number;
+  RequestsPerSecond?: number;
+  ErrorRatio?: number;
+  Backup?: ApplicationBackup;
+}
+
+export interface ApplicationBackup {
+  Label: string;
+  Tone: "good" | "plain" | "busy" | "warn" | "bad";
+  TakenAt?: string;
+}
+
+export interface ApplicationService {
+  ID: string;
+  Name: string;
+  State: Condition;
+  Addresses?: string[];
+  RunsOnce?: boolean;
+  NextRunAt?: string;
+  TaskID?: string;
+  Remedies?: Remedy[];
+}
+
 export interface Arrival {
   Name: string;
   From: string;
@@ -129,6 +160,7 @@ export interface BackupStatus {
   IsRestored: boolean;
   IsIsolated: boolean;
   Omitted: string[];
+  Excluded: string[];
 }
 
 export interface Bucket {
@@ -278,6 +310,13 @@ export interface Collection {
 export interface CommitResult {
   Fingerprint: string;
   Images: Record<string, string>;
+}
+
+export interface Condition {
+  Label: string;
+  Tone: "good" | "plain" | "busy" | "warn" | "bad";
+  Reason?: string;
+  Cause?: "" | "task-failed" | "run-failed" | "migration-failed" | "requests-failed" | "route-unserved" | "volume-missing" | "update-paused" | "waiting" | "alert" | "deployment-failed" | "fetch-failed";
 }
 
 export interface ConfigReference {
@@ -660,6 +699,7 @@ export interface History {
   Capacity: Capacity | null;
   Services: ServiceUsage[];
   Warnings: string[];
+  Requests: RequestPoint[];
 }
 
 export interface HostConfig {
@@ -705,6 +745,19 @@ export interface Job {
   Done: number;
   Total: number;
   CreatedAt: string;
+}
+
+export interface JobRun {
+  JobIteration?: ObjectVersion;
+  DueAt: string;
+  StartedAt?: string;
+  EndedAt?: string;
+  Outcome: string;
+  Reason?: string;
+}
+
+export interface JobStatus {
+  Runs?: JobRun[];
 }
 
 export interface JoinTokens {
@@ -1041,6 +1094,15 @@ export interface Quota {
   VolumeBytes?: number;
 }
 
+export interface Remedy {
+  Kind: "run-again" | "skip-migration" | "resume" | "pause" | "roll-back" | "restore-trash" | "restore-backup" | "use-copy" | "start-empty" | "inspect-volume";
+  Name?: string;
+  NodeID?: string;
+  ID?: string;
+  Source?: string;
+  Command?: string;
+}
+
 export interface Removal {
   IDs: string[];
   KeptSeconds: number;
@@ -1103,6 +1165,12 @@ export interface Request {
   termination: string;
 }
 
+export interface RequestPoint {
+  Time: number;
+  Requests: number;
+  Errors: number;
+}
+
 export interface ResourceRequirements {
   Limits?: Resources;
   Reservations?: Resources;
@@ -1123,6 +1191,12 @@ export interface RestartPolicy {
   Delay?: number;
   MaxAttempts: number;
   Window?: number;
+}
+
+export interface RestoredVolume {
+  Name: string;
+  Node: string;
+  Warnings: string[];
 }
 
 export interface Review {
@@ -1248,6 +1322,7 @@ export interface Service {
   UpdatedAt: string;
   Spec: ServiceSpec;
   PreviousSpec?: ServiceSpec;
+  JobStatus?: JobStatus;
 }
 
 export interface ServiceRevision {
@@ -1525,6 +1600,25 @@ export interface Traffic {
   Answered: number;
   Failed: number;
   Waiting: number;
+}
+
+export interface Trash {
+  Volumes: TrashedVolume[];
+  UnreachableNodes: string[];
+  KeptSeconds: number;
+}
+
+export interface TrashedVolume {
+  ID: string;
+  Name: string;
+  Driver: string;
+  Collection: string;
+  Nodes: string[];
+  Reason: string;
+  Origin: string;
+  Size: number;
+  RemovedAt: string;
+  ExpiresAt: string;
 }
 
 export interface Ulimit {

@@ -20,7 +20,12 @@ export function Empty({ title, icon: Icon = Inbox, command, action, children }: 
       <strong>{title}</strong>
       {children && <p>{children}</p>}
       {action}
-      {command && <Command text={command} />}
+      {command && (
+        <details>
+          <summary class="muted">On the command line</summary>
+          <Command text={command} />
+        </details>
+      )}
     </div>
   );
 }

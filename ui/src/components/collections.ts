@@ -10,20 +10,25 @@ import { reportFailure } from "./Toasts";
 
 const COLLECTIONS = "/access/v1/collections";
 
-function fieldOf(collections: Collection[], action: string): FieldSpec {
+function fieldOf(collections: Collection[], action: string, instead = "/"): FieldSpec {
+  const own = account.value?.DefaultCollection || "/";
   const usable = collections.filter(({ Path }) => !denied(action, { Collection: Path }));
   return {
     label: "Collection",
     options: [
-      ["", `Default (${account.value?.DefaultCollection || "/"})`],
+      ["", `Default (${own === "/" ? instead : own})`],
       ...usable.map(({ Path }) => [Path, Path] as const),
     ],
   };
 }
 
-/** For a form on a page. */
-export function useCollectionField(action: string): FieldSpec {
-  return fieldOf(useResource<Collection[]>(COLLECTIONS, { on: ["access"] }).data ?? [], action);
+/** For a form on a page. `instead` is where the object goes if the default is the root. */
+export function useCollectionField(action: string, instead?: string): FieldSpec {
+  return fieldOf(
+    useResource<Collection[]>(COLLECTIONS, { on: ["access"] }).data ?? [],
+    action,
+    instead,
+  );
 }
 
 /** For a dialog, whose fields are fixed when it opens. Returns the handler of its button. */

@@ -1,4 +1,4 @@
-// What the state of a task, service or node means to a user. Pure.
+// What the state of a task or node means to a user; `applications.ts` has those of services. Pure.
 
 import type { ClusterNode, PortConfig, ServiceRow, TaskRow } from "@/api/wire";
 import type { Status } from "@/components/Badge";
@@ -8,13 +8,6 @@ import { groupBy, sortBy } from "@/lib/lists";
 const FAILED = new Set(["failed", "rejected", "orphaned"]);
 const ENDED = new Set([...FAILED, "complete", "shutdown", "remove"]);
 const WANTED = new Set(["ready", "running", "complete"]);
-
-const UPDATES: Record<string, Status> = {
-  updating: { tone: "busy", label: "Updating" },
-  paused: { tone: "warn", label: "Update paused" },
-  rollback_started: { tone: "busy", label: "Rolling back" },
-  rollback_paused: { tone: "warn", label: "Rollback paused" },
-};
 
 export const hasFailed = (task: TaskRow) => FAILED.has(task.State);
 export const isWanted = (task: TaskRow) => WANTED.has(task.DesiredState);
@@ -44,64 +37,9 @@ export function currentTasks(tasks: readonly TaskRow[]): TaskRow[] {
   });
 }
 
-/** The error that explains why a service lacks tasks, if one does. */
-export function serviceProblem(service: ServiceRow, tasks: readonly TaskRow[]): string | undefined {
-  return findProblemTask(service, tasks)?.Err;
-}
-
-/** The task that has that error. */
-export function findProblemTask(
-  service: ServiceRow,
-  tasks: readonly TaskRow[],
-): TaskRow | undefined {
-  if (!isJob(service) && (service.Running ?? 0) >= (service.Desired ?? 0)) return undefined;
-  const waiting = tasks.find((t) => t.Err && isActive(t) && isWanted(t) && !isRunning(t));
-  if (waiting) return waiting;
-  const slotOf = (task: TaskRow) => task.Slot ?? task.NodeID;
-  const current = tasks.filter((task) => task.UpToDate);
-  const isDone = (task: TaskRow) =>
-    isRunning(task) || (isJob(service) && task.State === "complete");
-  const healthy = new Set(current.filter(isDone).map(slotOf));
-  return current
-    .filter((task) => task.Err && hasFailed(task) && !healthy.has(slotOf(task)))
-    .sort((a, b) => Date.parse(b.Timestamp) - Date.parse(a.Timestamp))[0];
-}
-
-export function serviceStatus(service: ServiceRow, tasks: readonly TaskRow[]): Status {
-  const { Running = 0, Desired = 0 } = service;
-  const update = UPDATES[service.UpdateState ?? ""];
-  if (update) return update;
-  if (service.Stopped && !Desired) return { tone: "plain", label: "Stopped" };
-  if (serviceProblem(service, tasks)) {
-    return Running ? { tone: "warn", label: "Degraded" } : { tone: "bad", label: "Failing" };
-  }
-  if (isJob(service)) {
-    if (tasks.some(isActive)) return { tone: "busy", label: "Running" };
-    return { tone: "plain", label: service.Completed ? "Complete" : "Idle" };
-  }
-  if (service.Completed) return { tone: "plain", label: "Complete" };
-  if (Running < Desired) return { tone: "busy", label: "Starting" };
-  return Desired ? { tone: "good", label: "Running" } : { tone: "plain", label: "No tasks" };
-}
-
-/** Whether an update or a rollback has begun and not ended. It may be paused. */
-export const isUpdating = (service: ServiceRow) =>
-  Object.hasOwn(UPDATES, service.UpdateState ?? "");
-
 export function updateProgress(service: ServiceRow, tasks: readonly TaskRow[]): string {
   const done = tasks.filter((task) => isRunning(task) && task.UpToDate).length;
   return `${done} of ${plural(service.Desired ?? 0, "task")} replaced`;
-}
-
-export const needsAttention = ({ tone }: Status) => tone === "bad" || tone === "warn";
-
-/** The status of a stack: that of the service which is worst off. */
-export function worstStatus(statuses: readonly Status[]): Status {
-  for (const tone of ["bad", "warn", "busy", "good", "plain"]) {
-    const found = statuses.find((status) => status.tone === tone);
-    if (found) return found;
-  }
-  return { tone: "plain", label: "No services" };
 }
 
 export function nodeStatus(node: ClusterNode): Status {
@@ -114,6 +52,9 @@ export function nodeStatus(node: ClusterNode): Status {
   if (node.Spec.Availability === "pause") return { tone: "warn", label: "Paused" };
   return { tone: "good", label: "Ready" };
 }
+
+export const isUp = (node: ClusterNode) =>
+  node.Status.State === "ready" && node.ManagerStatus?.Reachability !== "unreachable";
 
 /** How many managers there are, and how many more may fail before the quorum is lost. */
 export function quorumOf(nodes: readonly ClusterNode[]) {

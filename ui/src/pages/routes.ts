@@ -15,7 +15,6 @@ import { ServicePage } from "./services/ServicePage";
 import { Services } from "./services/Services";
 import { Deploy } from "./stacks/Deploy";
 import { StackPage } from "./stacks/StackPage";
-import { Stacks } from "./stacks/Stacks";
 import { TaskPage } from "./tasks/TaskPage";
 import { VolumePage } from "./volumes/VolumePage";
 import { Volumes } from "./volumes/Volumes";
@@ -31,7 +30,8 @@ export const routes: readonly Route[] = [
     "/alerts",
     lazy(async () => (await import("./alerts/AlertsPage")).AlertsPage),
   ),
-  { path: "/stacks", page: Stacks },
+  { path: "/cluster", page: lazy(async () => (await import("./overview/Cluster")).Cluster) },
+  { path: "/stacks", page: Overview },
   // No stack has this name, since names begin with a letter or digit.
   { path: "/stacks/-/new", page: Deploy },
   {
@@ -60,6 +60,11 @@ export const routes: readonly Route[] = [
     lazy(async () => (await import("./replication/ReplicatedPage")).ReplicatedPage),
   ),
   ...withTabs("/volumes/:node/:name", VolumePage),
+  { path: "/trash", page: lazy(async () => (await import("./volumes/Trash")).Trash) },
+  {
+    path: "/backups/-/target",
+    page: lazy(async () => (await import("./backups/TargetForm")).TargetForm),
+  },
   { path: "/backups", page: lazy(async () => (await import("./backups/Backups")).Backups) },
   {
     path: "/backups/:name",

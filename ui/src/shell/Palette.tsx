@@ -8,14 +8,14 @@ import { matcher } from "@/lib/lists";
 import { nodeName, nodes, services, servicesByStack } from "@/live/store";
 import { navigate } from "@/router/location";
 import { href } from "@/router/match";
-import { visibleGroups } from "./navigation";
+import { visibleSections } from "./navigation";
 
 const RESULTS_MAX = 10;
 
 type Target = [label: string, kind: string, icon: LucideIcon, href: string];
 
 function targets(): Target[] {
-  const pages = visibleGroups().flatMap(([, entries]) => entries);
+  const pages = visibleSections().flatMap((section) => section.pages);
   const stacks = [...servicesByStack.value.keys()];
   return [
     ...pages.map(({ label, icon, path }): Target => [label, "Page", icon, `/ui${path}`]),

@@ -1,18 +1,62 @@
-import { CircleUser, LogOut, Menu, Moon, Search, Sun } from "lucide-preact";
+import { Bell, CircleUser, LogOut, Menu, Moon, Search, Sun } from "lucide-preact";
 import { useEffect, useState } from "preact/hooks";
+import type { Alert } from "@/api/wire";
+import { Badge } from "@/components/Badge";
 import { Button } from "@/components/Button";
 import { reportFailure } from "@/components/Toasts";
+import { plural } from "@/lib/format";
+import { useOpenAlerts } from "@/pages/alerts/open";
 import { pathname } from "@/router/location";
 import { account, signOut } from "@/session/session";
-import { visibleGroups } from "./navigation";
+import type { Entry } from "./entry";
+import { type Section, visibleSections } from "./navigation";
 import { openPalette } from "./Palette";
 import { theme, toggleTheme } from "./theme";
 
+const isBelow = (path: string) =>
+  path === "/" ? pathname.value === "/" : `${pathname.value}/`.startsWith(`${path}/`);
+const isCurrent = ({ path, also = [] }: Entry) => [path, ...also].some(isBelow);
+const mark = (isMarked: boolean) => (isMarked ? "page" : undefined);
+
+function AlertCount({ alerts }: { alerts: readonly Alert[] }) {
+  const tone = alerts.some(({ Severity }) => Severity === "critical") ? "bad" : "warn";
+  return <Badge tone={tone}>{alerts.length}</Badge>;
+}
+
+function SectionLinks({ section, alerts }: { section: Section; alerts: readonly Alert[] }) {
+  const { label, icon: Icon, pages } = section;
+  const isOpen = pages.some(isCurrent);
+  const isSingle = pages[0]?.label === label;
+  return (
+    <>
+      <a class="nav-link" href={`/ui${pages[0]?.path}`} aria-current={mark(isOpen && isSingle)}>
+        <Icon />
+        {label}
+        {pages[0]?.path === "/alerts" && alerts.length > 0 && <AlertCount alerts={alerts} />}
+      </a>
+      {!isSingle && (
+        <div class={isOpen ? "nav-pages" : "nav-pages closed"}>
+          {pages.map((page) => (
+            <a
+              key={page.path}
+              class="nav-link"
+              href={`/ui${page.path}`}
+              aria-current={mark(isCurrent(page))}
+            >
+              {page.label}
+            </a>
+          ))}
+        </div>
+      )}
+    </>
+  );
+}
+
 export function Sidebar() {
+  const alerts = useOpenAlerts().data ?? [];
   const [isOpen, setOpen] = useState(false);
   const here = pathname.value;
   useEffect(() => setOpen(false), [here]);
-  const current = (path: string) => (`${here}/`.startsWith(`${path}/`) ? "page" : undefined);
   const isDark = theme.value === "dark";
   return (
     <header class={isOpen ? "sidebar open" : "sidebar"}>
@@ -20,6 +64,16 @@ export function Sidebar() {
         <a class="brand" href="/ui/">
           Swarm
         </a>
+        {alerts.length > 0 && (
+          <a
+            class="nav-link top-alerts"
+            href="/ui/alerts"
+            aria-label={plural(alerts.length, "open alert")}
+          >
+            <Bell />
+            <AlertCount alerts={alerts} />
+          </a>
+        )}
         <span class="menu-toggle">
           <Button
             kind="quiet"
@@ -37,20 +91,17 @@ export function Sidebar() {
           <kbd>Ctrl K</kbd>
         </button>
         <nav aria-label="Main">
-          {visibleGroups().map(([title, entries]) => (
-            <div key={title}>
-              {title && <div class="nav-group">{title}</div>}
-              {entries.map(({ label, path, icon: Icon }) => (
-                <a key={path} class="nav-link" href={`/ui${path}`} aria-current={current(path)}>
-                  <Icon />
-                  {label}
-                </a>
-              ))}
-            </div>
+          {visibleSections().map((section) => (
+            <SectionLinks key={section.label} section={section} alerts={alerts} />
           ))}
         </nav>
         <div class="account">
-          <a class="nav-link" href="/ui/profile" title="Profile" aria-current={current("/profile")}>
+          <a
+            class="nav-link"
+            href="/ui/profile"
+            title="Profile"
+            aria-current={mark(isBelow("/profile"))}
+          >
             <CircleUser />
             <span class="truncate">{account.value?.Name}</span>
           </a>

@@ -5,6 +5,8 @@ export interface Entry {
   label: string;
   /** Without the prefix /ui. The entry is marked as current on this page and those below it. */
   path: string;
+  /** Other paths on and below which it is current. */
+  also?: readonly string[];
   icon: LucideIcon;
   /** Returns a reason if the entry is to be hidden from this user. */
   hidden?: () => string | undefined;

@@ -10,30 +10,18 @@ import { Loaded, Notice } from "@/components/Notice";
 import { Table } from "@/components/Table";
 import { Time } from "@/components/Time";
 import { capitalize } from "@/lib/format";
-import { nodeName, nodes, services } from "@/live/store";
+import { useApplications } from "@/live/applications";
 import { queryParam } from "@/router/location";
-import { href } from "@/router/match";
 import { adminOnly, denied } from "@/session/rights";
 import { LastLines } from "../logs/LastLines";
 import { silence } from "./actions";
+import { adviceOf, summaryOf } from "./advice";
 import { ALERTS, CHANNELS, POLL, toneOf } from "./api";
+import { findPage } from "./links";
 
-/** Links a node or a service to its history, if it still exists, a volume to its copies or backups, and a stack. */
 export function ObjectLink({ object, rule }: { object: string; rule?: string }) {
-  const volume = object.match(/^volume\/(.+)/)?.[1];
-  if (volume && rule?.startsWith("volume-"))
-    return <a href={href`/volumes/-/${volume}`}>{object}</a>;
-  if (!denied("backup.list")) {
-    if (object === "backup") return <a href="/ui/backups">{object}</a>;
-    if (volume) return <a href={href`/backups/${volume}`}>{object}</a>;
-  }
-  if (object === "proxy") return <a href="/ui/routes">{object}</a>;
-  const stack = object.match(/^stack\/(.+)/)?.[1];
-  if (stack) return <a href={href`/stacks/${stack}/deployments`}>{object}</a>;
-  const node = nodes.value.find(({ ID }) => object === `node/${nodeName(ID)}`);
-  if (node) return <a href={href`/nodes/${node.ID}`}>{object}</a>;
-  const service = services.value.find(({ Name }) => object === `service/${Name}`);
-  return service ? <a href={href`/services/${service.Name}`}>{object}</a> : object;
+  const to = findPage(object, rule);
+  return to ? <a href={to}>{object}</a> : object;
 }
 
 /** Reads the log only on request, since it may hold secrets. */
@@ -42,19 +30,17 @@ function FirstFailure({ task, object }: { task: string; object: string }) {
   return (
     <details onToggle={(event) => setOpen(event.currentTarget.open)}>
       <summary>Log of the first failed task</summary>
-      {isOpen && (
-        <LastLines task={task} allHref={href`/services/${object.replace("service/", "")}/logs`} />
-      )}
+      {isOpen && <LastLines task={task} service={object.replace("service/", "")} />}
     </details>
   );
 }
 
-function Details({ alert }: { alert: Alert }) {
+function Details({ alert, summary }: { alert: Alert; summary: string }) {
   return (
     <div class="alert-text">
-      <strong>{capitalize(alert.Summary)}</strong>
+      <strong>{capitalize(summary)}</strong>
       {!alert.ResolvedAt && alert.Affects && <p>{capitalize(alert.Affects)}</p>}
-      {!alert.ResolvedAt && <p class="muted">{capitalize(alert.Advice)}</p>}
+      {!alert.ResolvedAt && <p class="muted">{capitalize(adviceOf(alert))}</p>}
       {!alert.ResolvedAt && alert.TaskID && !denied("task.logs", alert) && (
         <FirstFailure task={alert.TaskID} object={alert.Object} />
       )}
@@ -74,6 +60,8 @@ function Details({ alert }: { alert: Alert }) {
 export function AlertList() {
   const all = Boolean(queryParam("all"));
   const alerts = useResource<Alert[]>(ALERTS, { ...POLL, query: { all } });
+  const isOfService = alerts.data?.some((alert) => alert.Object.startsWith("service/"));
+  const applications = useApplications(isOfService ? {} : false).data;
   const channels = useResource<Channel[]>(adminOnly() ? undefined : CHANNELS, { on: ["alert"] });
   return (
     <>
@@ -119,8 +107,8 @@ export function AlertList() {
               {
                 title: "Alert",
                 wrap: true,
-                value: (alert) => alert.Summary,
-                cell: (alert) => <Details alert={alert} />,
+                value: (alert) => summaryOf(alert, applications),
+                cell: (alert) => <Details alert={alert} summary={summaryOf(alert, applications)} />,
               },
               {
                 title: "Object",

@@ -9,7 +9,7 @@ import { Notice } from "@/components/Notice";
 import { Page } from "@/components/Page";
 import { capitalize, messageOf } from "@/lib/format";
 import { queryParam } from "@/router/location";
-import { denied } from "@/session/rights";
+import { adminOnly, denied } from "@/session/rights";
 import { RemoveButton } from "../common";
 import { FIELDS as GIT_FIELDS } from "../git/settings";
 import { ProxyOffNotice, useProxy } from "../proxy/ProxyStatus";
@@ -51,7 +51,12 @@ export function NewApplication() {
   };
   const props = { application, change };
   const suggested = kind === "compose" ? "" : suggestName(application[kind]);
-  const collection = useCollectionField("stack.deploy");
+  const collection = useCollectionField(
+    "stack.deploy",
+    kind === "git" && !adminOnly()
+      ? `/Stacks/${application.name || suggested || "NAME"}`
+      : undefined,
+  );
 
   async function submit(event: Event) {
     event.preventDefault();
@@ -76,7 +81,7 @@ export function NewApplication() {
   }
 
   return (
-    <Page title="New application" crumbs={[["Stacks", "/ui/stacks"]]}>
+    <Page title="New application" crumbs={[["Applications", "/ui/"]]}>
       <form class="stack form-page" onSubmit={submit}>
         <Card title="Source" actions={<Segments label="Source" param="from" options={KINDS} />}>
           {kind === "git" && <GitSource {...props} />}

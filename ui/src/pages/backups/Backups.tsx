@@ -1,4 +1,4 @@
-import { Archive, ArchiveRestore, ShieldCheck } from "lucide-preact";
+import { Archive, ArchiveRestore, ShieldCheck, Trash2 } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useResource } from "@/api/resource";
 import type { BackupSet, BackupStatus, Target } from "@/api/wire";
@@ -22,29 +22,36 @@ import { LastGood, LastRestored, MissingVolumes, Problems, statusOf, TargetNotic
 export function Backups() {
   const { jobs, sets, status, poll } = useBackups();
   const target = useResource<Target>(adminOnly() ? undefined : TARGET, poll);
+  const excluded =
+    status.data?.Excluded?.filter((text) => !status.data?.Omitted.includes(text)) ?? [];
   const error = target.error ?? status.error ?? jobs.error;
   return (
     <Page
       title="Backups"
       actions={
-        target.data?.URL && (
-          <>
-            <Button icon={ShieldCheck} onClick={verify}>
-              Verify
-            </Button>
-            <Button icon={ArchiveRestore} onClick={drill}>
-              Drill
-            </Button>
-            <Button
-              kind="primary"
-              icon={Archive}
-              denied={cannotBackUp(status.data)}
-              onClick={backUpEverything}
-            >
-              Back up everything
-            </Button>
-          </>
-        )
+        <>
+          <Button icon={Trash2} href="/ui/trash">
+            Trash
+          </Button>
+          {target.data?.URL && (
+            <>
+              <Button icon={ShieldCheck} onClick={verify}>
+                Verify
+              </Button>
+              <Button icon={ArchiveRestore} onClick={drill}>
+                Drill
+              </Button>
+              <Button
+                kind="primary"
+                icon={Archive}
+                denied={cannotBackUp(status.data)}
+                onClick={backUpEverything}
+              >
+                Back up everything
+              </Button>
+            </>
+          )}
+        </>
       }
     >
       {error && !sets.error && <Notice tone="warn">{capitalize(error)}</Notice>}
@@ -52,6 +59,15 @@ export function Backups() {
       <MissingVolumes />
       {target.data?.URL && <TargetCard target={target.data} />}
       <Loaded of={sets}>{(rows) => <SetTable rows={rows} status={status.data} />}</Loaded>
+      {excluded.length > 0 && (
+        <Card title="Not backed up" flush>
+          <ul class="items">
+            {excluded.map((text) => (
+              <li key={text}>{capitalize(text)}</li>
+            ))}
+          </ul>
+        </Card>
+      )}
       <Jobs jobs={jobs.data ?? []} sets={sets.data ?? []} />
     </Page>
   );
@@ -61,7 +77,14 @@ function TargetCard({ target }: { target: Target }) {
   const cluster = target.Cluster;
   return (
     <div class="columns">
-      <Card title="Target">
+      <Card
+        title="Target"
+        actions={
+          <Button small href="/ui/backups/-/target">
+            Change
+          </Button>
+        }
+      >
         <Facts
           of={{
             URL: <code>{target.URL}</code>,

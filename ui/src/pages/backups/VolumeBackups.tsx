@@ -1,4 +1,4 @@
-import { Archive } from "lucide-preact";
+import { Archive, Trash2 } from "lucide-preact";
 import type { Backup, BackupSet, BackupStatus } from "@/api/wire";
 import type { Tone } from "@/components/Badge";
 import { type Status, StatusBadge } from "@/components/Badge";
@@ -13,7 +13,7 @@ import { bytes, capitalize, shortId } from "@/lib/format";
 import { queryParam } from "@/router/location";
 import type { PageProps } from "@/router/Routes";
 import { denied } from "@/session/rights";
-import { backUp, cancelRestore, restore, type VolumeChoice } from "./actions";
+import { backUp, cancelRestore, removeBackup, restore, type VolumeChoice } from "./actions";
 import { isPresent } from "./api";
 import { cannotBackUp, cannotRestore, useBackups } from "./data";
 import { Jobs } from "./Jobs";
@@ -160,16 +160,26 @@ function BackupTable({ set, status }: { set: BackupSet; status: BackupStatus | u
           },
           mayRestore && {
             title: "Actions",
-            width: "92px",
+            width: "124px",
             cell: (backup) => (
-              <Button
-                small
-                label={`Restore ${shortId(backup.ID)}`}
-                denied={cannotRestore(status)}
-                onClick={() => restore(set, backup)}
-              >
-                Restore
-              </Button>
+              <>
+                <Button
+                  small
+                  label={`Restore ${shortId(backup.ID)}`}
+                  denied={cannotRestore(status)}
+                  onClick={() => restore(set, backup)}
+                >
+                  Restore
+                </Button>
+                <Button
+                  kind="quiet"
+                  small
+                  icon={Trash2}
+                  label={`Delete ${shortId(backup.ID)}`}
+                  denied={denied("backup.remove", set) ?? cannotBackUp(status)}
+                  onClick={() => removeBackup(set, backup)}
+                />
+              </>
             ),
           },
         ]}

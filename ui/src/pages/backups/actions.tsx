@@ -103,6 +103,21 @@ export function restore(set: BackupSet, backup: Backup): void {
   });
 }
 
+export function removeBackup(set: BackupSet, backup: Backup): void {
+  openAction({
+    title: `Delete a backup of ${set.Name}`,
+    verb: "Delete",
+    danger: true,
+    description: "This cannot be undone.",
+    affects: [`Backup ${shortId(backup.ID)} from ${new Date(backup.TakenAt).toLocaleString()}`],
+    command: () => cli("volume rm-backups", flag("id", shortId(backup.ID)), set.Name),
+    run: async () => {
+      await post(`${VOLUMES}/remove`, { Name: set.Name, BackupID: backup.ID });
+      return `Queued the deletion of backup ${shortId(backup.ID)}.`;
+    },
+  });
+}
+
 export function cancelRestore(set: BackupSet): void {
   openAction({
     title: `Cancel the restore of ${set.Name}`,

@@ -4,17 +4,14 @@ import { useResource } from "@/api/resource";
 import type { Alert, BackupSet, BackupStatus } from "@/api/wire";
 import type { Status, Tone } from "@/components/Badge";
 import { Button } from "@/components/Button";
-import { Card } from "@/components/Card";
-import { Command } from "@/components/Code";
 import { Notice } from "@/components/Notice";
 import { Time } from "@/components/Time";
 import { capitalize } from "@/lib/format";
 import { adminOnly, denied } from "@/session/rights";
+import { adviceOf } from "../alerts/advice";
 import { ALERTS, POLL } from "../alerts/api";
 import { takeOver } from "./actions";
 import { findLastGood, isPresent } from "./api";
-
-const SET_TARGET = "swarm backup-target set URL --recipient backup.key.pub";
 
 const MISSING_SHOWN_MAX = 10;
 
@@ -54,7 +51,7 @@ export function MissingVolumes({ services }: { services?: readonly string[] }) {
   if (!alerts.length) return null;
   const lines = alerts
     .slice(0, MISSING_SHOWN_MAX)
-    .map(({ Summary, Advice }) => `${Summary}. ${Advice}`);
+    .map((alert) => `${alert.Summary}. ${adviceOf(alert)}`);
   if (alerts.length > lines.length)
     lines.push(`Alerts lists ${alerts.length - lines.length} more.`);
   return (
@@ -88,20 +85,20 @@ export function TargetNotices({ status }: { status: BackupStatus | undefined }) 
           {status.Omitted.map(capitalize).join("\n")}
         </Notice>
       ) : null}
-      {status?.HasTarget === false && adminOnly() && (
-        <Notice tone="warn" title="No backup target">
+      {status?.HasTarget === false && (
+        <Notice
+          tone="warn"
+          title="No backup target"
+          actions={
+            !adminOnly() && (
+              <Button kind="primary" href="/ui/backups/-/target">
+                Set up backups
+              </Button>
+            )
+          }
+        >
           Nothing is backed up until an administrator sets one.
         </Notice>
-      )}
-      {status?.HasTarget === false && !adminOnly() && (
-        <Card title="No backup target">
-          <p>
-            Nothing is backed up. Create a key, and set a target: an S3 bucket, an SFTP server or a
-            directory. Keep the private key outside the cluster.
-          </p>
-          <Command text="swarm backup-key backup.key" />
-          <Command text={SET_TARGET} />
-        </Card>
       )}
     </>
   );

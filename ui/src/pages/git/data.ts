@@ -42,8 +42,3 @@ export async function unfollowIfAllowed(stack: string): Promise<void> {
 export async function saveSource(stack: string, request: object, collection = ""): Promise<void> {
   await post(followPath(stack), request, { query: { collection } });
 }
-
-export function useSources(): Source[] {
-  const options = { on: ["stack"], everyMs: POLL_MS.other, isOptional: true };
-  return useResource<Source[] | null>("/git/v1/stacks", options).data ?? [];
-}

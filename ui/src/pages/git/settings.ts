@@ -51,6 +51,13 @@ export const FIELDS = {
     hint: "Such as 30s or 5m. A webhook makes the check immediate.",
     required: true,
   },
+  "on-failure": {
+    label: "If a rollout fails",
+    options: [
+      ["revert", "The failed service gets its old version back"],
+      ["rollback", "The whole stack is rolled back"],
+    ],
+  },
   previews: {
     label: "Previews",
     placeholder: "feature/*",
@@ -74,6 +81,7 @@ export function readValues(source?: Source): Values {
     service: source?.Service ?? "",
     port: `${source?.Port || ""}`,
     interval: durationText(source?.IntervalSeconds ?? 60),
+    "on-failure": source?.OnFailure ?? "revert",
     previews: source?.Previews ?? "",
     "preview-domain": source?.PreviewDomain ?? "",
   };
@@ -94,6 +102,7 @@ export function buildRequest(values: Partial<Values>) {
     Service: text("service"),
     Port: ifGiven(values.port, Number),
     IntervalSeconds: ifGiven(values.interval, parseDuration),
+    OnFailure: text("on-failure"),
     Previews: text("previews"),
     PreviewDomain: text("preview-domain"),
   };

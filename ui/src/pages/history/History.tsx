@@ -1,33 +1,26 @@
 import { useState } from "preact/hooks";
 import { useResource } from "@/api/resource";
-import type { Alert, Capacity, History as HistoryData, ServiceUsage } from "@/api/wire";
-import { Badge } from "@/components/Badge";
+import type { Capacity, History as HistoryData, Point, ServiceUsage } from "@/api/wire";
 import { Button } from "@/components/Button";
-import { Card } from "@/components/Card";
-import { Segments } from "@/components/Filters";
 import { Loaded, Notice } from "@/components/Notice";
 import { Table } from "@/components/Table";
 import { bytes, capitalize, grouped, plural } from "@/lib/format";
-import { parseDuration } from "@/lib/units";
 import { servicesById } from "@/live/store";
-import { queryParam } from "@/router/location";
 import { href, path } from "@/router/match";
-import { ALERTS } from "../alerts/api";
-import { type ChartSpec, formatMoment, HistoryChart } from "./HistoryChart";
-import { listMarks, type Mark } from "./layout";
+import { type ChartSpec, HistoryChart } from "./HistoryChart";
+import { listMarks } from "./layout";
+import { listCrashes, Marks, REFRESH_MS, readSpan, SpanChoice, useAllAlerts } from "./parts";
+import { RequestChart, useRequests } from "./Requests";
 
-const SPANS = ["1h", "6h", "24h", "7d", "30d"];
-const REFRESH_MS = 30_000;
-const LISTED_MARKS_MAX = 5;
 const LISTED_SERVICES_MAX = 10;
 
 const percent = (share: number) => `${Number((100 * share).toFixed(1))}%`;
 const rate = (count: number) => `${bytes(count)}/s`;
 
 /** A node has a capacity, and a service has none. */
-function chooseCharts(capacity: Capacity | null): ChartSpec[] {
+function chooseCharts(capacity: Capacity | null): ChartSpec<Point>[] {
   const cores = capacity?.CPUs || 1;
-  const cpu: ChartSpec = {
+  const cpu: ChartSpec<Point> = {
     title: "CPU",
     note: capacity ? `of ${plural(cores, "CPU")}` : "100% is one core",
     format: percent,
@@ -35,7 +28,7 @@ function chooseCharts(capacity: Capacity | null): ChartSpec[] {
     least: 0.1,
     lines: [{ value: (point) => point.CPUs / cores }],
   };
-  const memory: ChartSpec = {
+  const memory: ChartSpec<Point> = {
     title: "Memory",
     note: capacity ? `of ${bytes(capacity.MemoryBytes)}` : "of all tasks",
     format: bytes,
@@ -46,7 +39,7 @@ function chooseCharts(capacity: Capacity | null): ChartSpec[] {
       { label: "peak", value: (point) => point.PeakMemoryBytes },
     ],
   };
-  const space: ChartSpec | null = capacity && {
+  const space: ChartSpec<Point> | null = capacity && {
     title: "Disk space",
     note: `of ${bytes(capacity.DiskBytes)}`,
     format: bytes,
@@ -55,7 +48,7 @@ function chooseCharts(capacity: Capacity | null): ChartSpec[] {
     lines: [{ value: (point) => point.DiskBytes }],
   };
   const rates = { note: "", format: rate, least: 1024 };
-  const disk: ChartSpec = {
+  const disk: ChartSpec<Point> = {
     ...rates,
     title: "Disk I/O",
     lines: [
@@ -63,7 +56,7 @@ function chooseCharts(capacity: Capacity | null): ChartSpec[] {
       { label: "written", value: (point) => point.WriteRate },
     ],
   };
-  const network: ChartSpec = {
+  const network: ChartSpec<Point> = {
     ...rates,
     title: "Network",
     lines: [
@@ -77,32 +70,26 @@ function chooseCharts(capacity: Capacity | null): ChartSpec[] {
 /** What a node or a service has used, with its deployments and alerts. */
 export function History(props: { kind: "node" | "service"; id: string; name: string }) {
   const { kind, id, name } = props;
-  const seconds = parseDuration(SPANS.find((span) => span === queryParam("span")) ?? "1h");
+  const seconds = readSpan();
+  const service = kind === "service" ? servicesById.value?.get(id) : undefined;
+  const requests = useRequests(service?.Addresses && { service: id }).data;
   const history = useResource<HistoryData>(path`/history/v1/${`${kind}s`}/${id}`, {
     query: { seconds, services: kind === "node" },
     everyMs: REFRESH_MS,
   });
-  const alerts = useResource<Alert[]>(ALERTS, {
-    query: { all: true },
-    on: ["alert"],
-    everyMs: REFRESH_MS,
-  });
+  const alerts = useAllAlerts();
   const [pointer, setPointer] = useState<number | undefined>(undefined);
   return (
     <>
-      <div class="row">
-        <Segments
-          label="Time span"
-          param="span"
-          options={SPANS.map((span, i) => [i ? span : "", span])}
-        />
-        {history.data && (
-          <span class="muted">Means over {plural(history.data.StepSeconds / 60, "minute")}</span>
-        )}
-      </div>
+      <SpanChoice history={history.data} />
       <Loaded of={history}>
         {(data) => {
-          const marks = listMarks(data, alerts.data ?? [], `${kind}/${name}`);
+          const marks = listMarks(
+            data,
+            alerts.data ?? [],
+            `${kind}/${name}`,
+            listCrashes(service ? [service] : []),
+          );
           return (
             <>
               {data.Warnings.map((warning) => (
@@ -112,6 +99,14 @@ export function History(props: { kind: "node" | "service"; id: string; name: str
               ))}
               {!data.Points.length && <Notice>Nothing was recorded in this time.</Notice>}
               <div class="history">
+                {requests && (
+                  <RequestChart
+                    history={requests}
+                    marks={marks}
+                    pointer={pointer}
+                    onPointer={setPointer}
+                  />
+                )}
                 {chooseCharts(data.Capacity).map((spec) => (
                   <HistoryChart
                     key={spec.title}
@@ -130,28 +125,6 @@ export function History(props: { kind: "node" | "service"; id: string; name: str
         }}
       </Loaded>
     </>
-  );
-}
-
-function Marks({ marks, error }: { marks: readonly Mark[]; error: string | undefined }) {
-  const more = marks.length - LISTED_MARKS_MAX;
-  return (
-    <Card title="Deployments and alerts">
-      <ul class="history-marks">
-        {error && <li class="muted">Alerts are not marked: {error}</li>}
-        {marks.slice(0, LISTED_MARKS_MAX).map(({ kind, tone, time, text }) => (
-          <li key={`${time} ${text}`}>
-            <span class="muted">{formatMoment(time)}</span>
-            <Badge tone={tone}>{kind}</Badge>
-            <span class="truncate" title={text}>
-              {text}
-            </span>
-          </li>
-        ))}
-        {more > 0 && <li class="muted">and {grouped(more)} earlier</li>}
-        {!marks.length && <li class="muted">None in this time.</li>}
-      </ul>
-    </Card>
   );
 }
 

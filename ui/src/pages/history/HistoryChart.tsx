@@ -1,12 +1,11 @@
-import type { History as HistoryData, Point } from "@/api/wire";
 import { sortBy } from "@/lib/lists";
 import { axisTop } from "../usage/samples";
-import { type Mark, placePoint, placeTime, splitAtGaps } from "./layout";
+import { type Mark, placePoint, placeTime, type Series, type Step, splitAtGaps } from "./layout";
 
 /** How near to a mark the pointer has to be, in percent of the width. */
 const REACH = 1.5;
 
-export interface ChartSpec {
+export interface ChartSpec<P> {
   title: string;
   note: string;
   format: (value: number) => string;
@@ -14,11 +13,11 @@ export interface ChartSpec {
   top?: number;
   least: number;
   /** The second line is dashed. */
-  lines: readonly { label?: string; value: (point: Point) => number }[];
+  lines: readonly { label?: string; value: (point: P) => number }[];
 }
 
-interface Props extends ChartSpec {
-  history: HistoryData;
+interface Props<P extends Step> extends ChartSpec<P> {
+  history: Series<P>;
   marks: readonly Mark[];
   /** Where the pointer is on any of the page's charts, in percent of the width. */
   pointer: number | undefined;
@@ -31,15 +30,15 @@ export function formatMoment(time: number, hasDate = true): string {
   return new Date(time * 1000).toLocaleString(undefined, { ...date, ...clock });
 }
 
-export function HistoryChart(props: Props) {
+export function HistoryChart<P extends Step>(props: Props<P>) {
   const { title, format, lines, history, marks, pointer, onPointer } = props;
   const { Points, Since, Until, StepSeconds } = history;
   const values = lines.flatMap(({ value }) => Points.map(value));
   const top = props.top || axisTop(values, props.least);
-  const x = (point: Point) => placePoint(history, point).toFixed(2);
+  const x = (point: P) => placePoint(history, point).toFixed(2);
   const y = (value: number) => (100 - Math.min(100, (100 * value) / top)).toFixed(2);
   const reach = Math.max(REACH, (100 * StepSeconds) / (Until - Since));
-  const distance = (point: Point) => Math.abs(placePoint(history, point) - (pointer ?? 0));
+  const distance = (point: P) => Math.abs(placePoint(history, point) - (pointer ?? 0));
   const near = pointer === undefined ? [] : Points.filter((point) => distance(point) <= reach);
   const shown = pointer === undefined ? Points.at(-1) : sortBy(near, distance)[0];
   const pointed = marks.find(
@@ -91,14 +90,18 @@ export function HistoryChart(props: Props) {
               <path d={`M${from} 100V0H${to}`} />
             </g>
           ) : (
-            <path key={`${time} ${text}`} class="chart-deployment" d={`M${from} -4V100`} />
+            <path
+              key={`${time} ${text}`}
+              class={kind === "Crash" ? "chart-crash" : "chart-deployment"}
+              d={`M${from} -4V100`}
+            />
           );
         })}
         {lines.map(({ label, value }, i) => (
           <g key={label} class={i ? "outdated second" : "busy"}>
             {splitAtGaps(history).map((run) => {
               const line = run.map((point) => `${x(point)},${y(value(point))}`).join(" ");
-              const [first, last] = [run[0] as Point, run.at(-1) as Point];
+              const [first, last] = [run[0] as P, run.at(-1) as P];
               return (
                 <g key={first.Time}>
                   {!i && <polygon points={`${x(first)},100 ${line} ${x(last)},100`} />}

@@ -24,7 +24,7 @@ export const routes: readonly Route[] = [
 ];
 
 export const entries: readonly Entry[] = [
-  { label: "Repositories", path: "/repositories", icon: Package },
+  { label: "Repositories", path: "/repositories", icon: Package, also: ["/images"] },
   { label: "Builds", path: "/builds", icon: Hammer },
   { label: "Vulnerabilities", path: "/vulnerabilities", icon: Bug },
   { label: "Policies", path: "/policies", icon: ShieldCheck },

@@ -1,6 +1,7 @@
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { visibleRange } from "@/lib/lists";
 import type { LogLine } from "./parse";
+import { escapePattern } from "./query";
 
 const LINE_PX = 20; // As in console.css.
 const SOURCE_COLOURS = 6;
@@ -19,11 +20,9 @@ function colourOf(source: string): number {
 }
 
 function highlighted(text: string, search: string) {
-  const words = search.split(/\s+/).filter(Boolean);
-  if (!words.length) return text;
-  const pattern = words.map((word) => word.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&")).join("|");
+  if (!search) return text;
   return text
-    .split(new RegExp(`(${pattern})`, "i"))
+    .split(new RegExp(`(${escapePattern(search)})`, "i"))
     .map((part, i) => (i % 2 ? <mark key={i}>{part}</mark> : part));
 }
 

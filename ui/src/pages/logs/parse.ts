@@ -4,6 +4,7 @@ const HEADER_BYTES = 8;
 const LINE_CHARACTERS_MAX = 16_384;
 const PREFIX = /^(\d{4}-\S+Z) (\S*) /;
 const TASK_DETAIL = /com\.docker\.swarm\.task\.id=(\w+)/;
+const NAME_DETAIL = /com\.docker\.swarm\.service\.name=([\w.-]+)/;
 // Control sequences (colours), control strings (links, titles), other escapes, control characters.
 // Source: ECMA-48, sections 5.4 and 5.6.
 const ESCAPES =
@@ -14,6 +15,8 @@ export interface LogLine {
   /** RFC 3339 with nine decimals, so that text order is time order. Empty for the server's errors. */
   time: string;
   task: string;
+  /** The name of its service, if the line is from a search. */
+  service?: string;
   text: string;
   isError: boolean;
 }
@@ -25,7 +28,9 @@ export function stripEscapes(text: string): string {
 function lineOf(record: string, isError: boolean): LogLine {
   const [prefix = "", time = "", details = ""] = PREFIX.exec(record) ?? [];
   const text = record.slice(prefix.length, prefix.length + LINE_CHARACTERS_MAX);
+  const service = NAME_DETAIL.exec(details)?.[1];
   return {
+    ...(service && { service }),
     time,
     task: TASK_DETAIL.exec(details)?.[1] ?? "",
     text: stripEscapes(text),

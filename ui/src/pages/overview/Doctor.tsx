@@ -26,10 +26,7 @@ export function Doctor() {
       title="Doctor"
       flush
       actions={
-        <>
-          <code class="muted">swarm doctor</code>
-          <Button kind="quiet" small icon={RefreshCw} label="Check again" onClick={checks.reload} />
-        </>
+        <Button kind="quiet" small icon={RefreshCw} label="Check again" onClick={checks.reload} />
       }
     >
       <Loaded of={checks}>{(all) => <Findings checks={all} />}</Loaded>

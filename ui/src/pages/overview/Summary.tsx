@@ -1,10 +1,11 @@
 import { Activity, Boxes, type LucideIcon, Server, ShieldCheck } from "lucide-preact";
-import type { ClusterNode } from "@/api/wire";
+import type { Application } from "@/api/wire";
 import type { Status } from "@/components/Badge";
 import { grouped, plural } from "@/lib/format";
 import { sum } from "@/lib/lists";
-import { isJob, needsAttention, quorumOf, serviceStatus } from "@/live/status";
-import { link, nodes, services, tasksOf } from "@/live/store";
+import { isTroubled, statesOf, toStatus, useApplications } from "@/live/applications";
+import { isJob, isUp, quorumOf } from "@/live/status";
+import { link, nodes, services } from "@/live/store";
 
 interface TileProps {
   title: string;
@@ -38,9 +39,6 @@ function quorumStatus(spare: number): Status {
   return { tone: "good", label: `Quorum, ${spare} to spare` };
 }
 
-const isUp = (node: ClusterNode) =>
-  node.Status.State === "ready" && node.ManagerStatus?.Reachability !== "unreachable";
-
 function nodesStatus(): Status {
   const down = nodes.value.filter((node) => !isUp(node)).length;
   const closed = nodes.value.filter((node) => node.Spec.Availability !== "active").length;
@@ -49,18 +47,18 @@ function nodesStatus(): Status {
   return { tone: "good", label: "All ready" };
 }
 
-function servicesStatus(): Status {
-  const statuses = services.value.map((service) => serviceStatus(service, tasksOf(service)));
-  const troubled = statuses.filter(needsAttention).length;
-  const busy = statuses.filter(({ tone }) => tone === "busy").length;
+function servicesStatus(applications: Application[] | undefined): Status {
+  const states = [...statesOf(applications).values()].map(({ State }) => State);
+  const troubled = states.filter(isTroubled).length;
+  const busy = states.filter(({ Tone }) => Tone === "busy").length;
   if (troubled) return { tone: "bad", label: `${plural(troubled, "needs", "need")} attention` };
   if (busy) return { tone: "busy", label: `${busy} changing` };
-  return statuses.length
-    ? { tone: "good", label: "All healthy" }
-    : { tone: "plain", label: "None yet" };
+  if (states.some(({ Tone }) => Tone === "good")) return { tone: "good", label: "All healthy" };
+  return services.value.length ? toStatus(states[0]) : { tone: "plain", label: "None yet" };
 }
 
 export function Summary() {
+  const applications = useApplications().data;
   const quorum = quorumOf(nodes.value);
   const lasting = services.value.filter((service) => !isJob(service));
   const desired = sum(lasting, (service) => service.Desired);
@@ -95,7 +93,7 @@ export function Summary() {
         icon={Boxes}
         href="/ui/services"
         value={services.value.length}
-        status={servicesStatus()}
+        status={servicesStatus(applications)}
       />
       <Tile
         title="Tasks"

@@ -28,7 +28,8 @@ function statusOf(route: Route): Status {
   if (route.Error) return { tone: "bad", label: "Not served" };
   const label = `${route.HealthyTasks} of ${route.DesiredTasks}`;
   if (!route.HealthyTasks) return { tone: "bad", label };
-  return { tone: route.HealthyTasks < route.DesiredTasks ? "warn" : "good", label };
+  // A task that runs may still fail its requests, so this count is never green.
+  return { tone: route.HealthyTasks < route.DesiredTasks ? "warn" : "plain", label };
 }
 
 function certificateOf({ Certificate: certificate }: Route): string {
@@ -64,7 +65,7 @@ const columns = (hasService: boolean): (Column<Route> | false)[] => [
     cell: (route) => <a href={href`/services/${route.ServiceName}`}>{route.ServiceName}</a>,
   },
   {
-    title: "Healthy",
+    title: "Tasks",
     width: "120px",
     value: (route) => statusOf(route).label,
     cell: (route) => <StatusBadge status={statusOf(route)} />,

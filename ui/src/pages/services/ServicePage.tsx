@@ -8,7 +8,8 @@ import { Loaded } from "@/components/Notice";
 import { type Link, Page } from "@/components/Page";
 import { cli } from "@/lib/command";
 import { shortImage } from "@/lib/format";
-import { isJob, serviceStatus } from "@/live/status";
+import { statesOf, toStatus, useApplications } from "@/live/applications";
+import { isJob } from "@/live/status";
 import { services, servicesById, tasksOf } from "@/live/store";
 import { href, path } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
@@ -21,8 +22,10 @@ import { TaskTable } from "../tasks/TaskTable";
 import { TaskTerminal } from "../terminal/TaskTerminal";
 import { Usage } from "../usage/Usage";
 import { cannotScale, edit, remove, restart, rollBack, scale, start, stop } from "./actions";
-import { Problem, UpdateProgress } from "./Notices";
+import { ServiceNotice } from "./Notices";
 import { Revisions } from "./Revisions";
+import { Runs } from "./Runs";
+import { runAgain } from "./remedies";
 import { Settings } from "./Settings";
 
 const LIST: Link = ["Services", "/ui/services"];
@@ -30,27 +33,30 @@ const LIST: Link = ["Services", "/ui/services"];
 export function ServicePage({ params: { name = "", tab } }: PageProps) {
   const row = services.value.find(({ Name, ID }) => Name === name || ID === name);
   const details = useResource<Service>(row && path`/services/${row.ID}`, { version: row?.Version });
+  const applications = useApplications(row ? { service: row.ID } : false).data;
   if (!row) return <Missing noun="service" name={name} list={LIST} isKnown={servicesById.value} />;
   const base = href`/services/${name}`;
   const tasks = tasksOf(row);
+  const known = statesOf(applications).get(row.ID);
   const facts = [shortImage(row.Image), row.Mode];
   const labels = Object.keys(details.data?.Spec.Labels ?? {});
   const hasRoutes = labels.some((label) => /^swarm\.route(\.|$)/.test(label));
-  if (!isJob(row)) facts.push(`${row.Running ?? 0} of ${row.Desired ?? 0} running`);
+  if (!isJob(row) && !known?.RunsOnce)
+    facts.push(`${row.Running ?? 0} of ${row.Desired ?? 0} running`);
   return (
     <Page
       title={row.Name}
       crumbs={
         row.Stack
           ? [
-              ["Stacks", "/ui/stacks"],
+              ["Applications", "/ui/"],
               [row.Stack, href`/stacks/${row.Stack}`],
             ]
           : [LIST]
       }
-      badge={<StatusBadge status={serviceStatus(row, tasks)} />}
+      badge={<StatusBadge status={toStatus(known?.State)} />}
       subtitle={facts.join(" · ")}
-      actions={<Actions row={row} service={details.data} />}
+      actions={<Actions row={row} service={details.data} runsOnce={known?.RunsOnce} />}
       tabs={[
         ["Tasks", base],
         !denied("container.stats", row) && ["History", `${base}/history`],
@@ -61,10 +67,12 @@ export function ServicePage({ params: { name = "", tab } }: PageProps) {
         ["Inspect", `${base}/inspect`],
       ]}
     >
-      <UpdateProgress service={row} />
+      <ServiceNotice row={known} isBrief={Boolean(tab)} />
       {!tab && (
         <>
-          <Problem service={row} />
+          {details.data?.JobStatus?.Runs && (
+            <Runs service={details.data} nextAt={known?.NextRunAt} />
+          )}
           {Boolean(row.Running) && (
             <Usage scope={{ service: row.ID }} denied={denied("container.stats", row)} />
           )}
@@ -77,6 +85,7 @@ export function ServicePage({ params: { name = "", tab } }: PageProps) {
         <Logs
           path={path`/services/${row.ID}/logs`}
           name={row.Name}
+          isKept
           command={cli("service logs --follow", row.Name)}
         />
       )}
@@ -90,7 +99,8 @@ export function ServicePage({ params: { name = "", tab } }: PageProps) {
   );
 }
 
-function Actions({ row, service }: { row: ServiceRow; service: Service | undefined }) {
+function Actions(props: { row: ServiceRow; service?: Service; runsOnce?: boolean }) {
+  const { row, service, runsOnce = isJob(row) } = props;
   const reason = denied("service.update", row);
   // These dialogs start from the spec, which must be the current one.
   const current = service && service.Version.Index >= row.Version ? service : undefined;
@@ -110,8 +120,12 @@ function Actions({ row, service }: { row: ServiceRow; service: Service | undefin
       >
         Update
       </Button>
-      <Button icon={RotateCw} denied={reason} onClick={() => restart(row)}>
-        Restart
+      <Button
+        icon={runsOnce ? Play : RotateCw}
+        denied={reason}
+        onClick={() => (runsOnce ? runAgain : restart)(row)}
+      >
+        {runsOnce ? "Run now" : "Restart"}
       </Button>
       {!isJob(row) && (
         <>

@@ -6,14 +6,13 @@ import { Button } from "@/components/Button";
 import { Table } from "@/components/Table";
 import { Time } from "@/components/Time";
 import { shortImage, shortUrl } from "@/lib/format";
-import { isJob, portsText, serviceStatus } from "@/live/status";
-import { tasksOf } from "@/live/store";
+import { type States, toStatus } from "@/live/applications";
+import { isJob, portsText } from "@/live/status";
 import { href } from "@/router/match";
 import { denied } from "@/session/rights";
+import { formatMoment } from "../history/HistoryChart";
 import { AddressLinks } from "../proxy/Address";
 import { cannotScale, restart, scale } from "./actions";
-
-const statusOf = (service: ServiceRow) => serviceStatus(service, tasksOf(service));
 
 export function Replicas({ running = 0, desired = 0 }: { running?: number; desired?: number }) {
   return (
@@ -26,11 +25,22 @@ export function Replicas({ running = 0, desired = 0 }: { running?: number; desir
 
 interface Props {
   rows: readonly ServiceRow[];
+  states: States;
   empty: ComponentChildren;
   toolbar?: ComponentChildren;
 }
 
-export function ServiceTable(props: Props) {
+/** How many tasks run; for a job, when it runs next or how many have completed. */
+export function TaskCount({ service, states }: { service: ServiceRow; states: States }) {
+  const { RunsOnce = isJob(service), NextRunAt } = states.get(service.ID) ?? {};
+  if (!RunsOnce) return <Replicas running={service.Running} desired={service.Desired} />;
+  if (service.Running) return <span class="muted">{service.Running} running</span>;
+  if (!NextRunAt) return <span class="muted">{service.Completed ?? 0} done</span>;
+  return <span class="muted">Next at {formatMoment(Date.parse(NextRunAt) / 1000)}</span>;
+}
+
+export function ServiceTable({ states, ...props }: Props) {
+  const statusOf = (service: ServiceRow) => toStatus(states.get(service.ID)?.State);
   return (
     <Table
       {...props}
@@ -52,12 +62,7 @@ export function ServiceTable(props: Props) {
           title: "Tasks",
           width: "15%",
           value: (service) => service.Running ?? 0,
-          cell: (service) =>
-            isJob(service) ? (
-              <span class="muted">{service.Completed ?? 0} done</span>
-            ) : (
-              <Replicas running={service.Running} desired={service.Desired} />
-            ),
+          cell: (service) => <TaskCount service={service} states={states} />,
         },
         {
           title: "Image",

@@ -96,7 +96,7 @@ function DeployForm({ stack, base, stored }: FormProps) {
     setPlanning(false);
   }
 
-  const crumbs: Link[] = [["Stacks", "/ui/stacks"]];
+  const crumbs: Link[] = [["Applications", "/ui/"]];
   if (stack) crumbs.push([stack, href`/stacks/${stack}`]);
   const missing = !draft.name
     ? "Enter the stack's name."

@@ -1,39 +1,42 @@
+import { GitCommitHorizontal } from "lucide-preact";
 import type { ComponentChildren } from "preact";
-import type { Revision, ServiceRow, Source } from "@/api/wire";
-import { type Status, StatusBadge } from "@/components/Badge";
+import type { Application, Revision, ServiceRow, Source } from "@/api/wire";
+import { Badge, type Status, StatusBadge } from "@/components/Badge";
 import { Card } from "@/components/Card";
-import { Notice } from "@/components/Notice";
+import { Empty } from "@/components/Empty";
+import { Loaded } from "@/components/Notice";
+import { type Column, Table } from "@/components/Table";
 import { Time } from "@/components/Time";
 import { capitalize } from "@/lib/format";
-import { isJob, needsAttention, serviceStatus, worstStatus } from "@/live/status";
-import { tasksOf } from "@/live/store";
+import { sortBy } from "@/lib/lists";
+import { isTroubled, toStatus } from "@/live/applications";
+import { queryParam } from "@/router/location";
 import { href } from "@/router/match";
-import { GitDeployments } from "../git/GitDeployments";
+import { denied } from "@/session/rights";
+import { POLL_MS } from "../git/data";
 import { shortCommit } from "../git/status";
 import { Address } from "../proxy/Address";
 import { ProxyOffNotice, useProxy } from "../proxy/ProxyStatus";
 import { AddRouteButton, RouteProblems, useRoutes } from "../proxy/RouteTable";
-import { Problem, UpdateProgress } from "../services/Notices";
-import { Replicas } from "../services/ServiceTable";
-import { RevisionTable } from "./Revisions";
-import { addressStatus, buildStatus, WAITING } from "./steps";
+import { ServiceNotices } from "../services/Notices";
+import { DeploymentCard } from "./DeploymentCard";
+import { useDeployments } from "./data";
+import { type Entry, listEntries } from "./entries";
+import { RevisionCards } from "./Revisions";
 
 const SHOWN_MAX = 6;
-// Each of them may send a request.
-const EXPLAINED_MAX = 3;
 
 interface Props {
   stack: string;
+  application: Application | undefined;
   services: readonly ServiceRow[];
   source: Source | null;
   revisions: Revision[];
 }
 
-const statusOf = (service: ServiceRow) => serviceStatus(service, tasksOf(service));
-
-function Step(props: { title: string; status: Status; children: ComponentChildren }) {
+function Step(props: { title: string; status?: Status; children: ComponentChildren }) {
   return (
-    <Card title={props.title} actions={<StatusBadge status={props.status} />}>
+    <Card title={props.title} actions={props.status && <StatusBadge status={props.status} />}>
       {props.children}
     </Card>
   );
@@ -43,89 +46,150 @@ function More({ of }: { of: readonly unknown[] }) {
   return of.length > SHOWN_MAX ? <small>and {of.length - SHOWN_MAX} more</small> : null;
 }
 
-/** The build, the rollout and the address of a stack, and its earlier deployments. */
-export function Deployments({ stack, services, source, revisions }: Props) {
-  const { data: routes = [], error } = useRoutes(services);
-  const proxy = useProxy().data;
-  const last = source?.LastDeployment;
-  const troubled = services.filter((service) => needsAttention(statusOf(service)));
-  const none: Status = { tone: "plain", label: "None" };
-  const isWaiting = !services.length || services.some((service) => service.Addresses);
+/** The newest deployment, the services and the addresses of a stack. */
+function Steps({ application, services, source, last }: Props & { last: Entry | undefined }) {
+  const states = application?.Services ?? [];
+  const urls = [...new Set(services.flatMap(({ Addresses = [] }) => Addresses))];
   return (
-    <>
-      <div class="steps">
-        <Step title="Build" status={buildStatus(source)}>
-          {!source && <p class="muted">The stack runs images that exist already.</p>}
-          {source && !last && <p class="muted">It starts when the repository is fetched.</p>}
-          {last && (
-            <div>
-              <p class="truncate">
-                <code>{shortCommit(last.Commit)}</code> {last.Subject}
-              </p>
-              <small>
-                {last.Author} · <Time at={last.StartedAt} />
-              </small>
-            </div>
-          )}
-        </Step>
-        <Step
-          title="Rollout"
-          status={services.length ? worstStatus(services.map(statusOf)) : WAITING}
-        >
-          {!services.length && <p class="muted">The services start after the build.</p>}
-          {[...new Set([...troubled, ...services])].slice(0, SHOWN_MAX).map((service) => (
-            <div key={service.ID} class="step-row">
-              <a class="truncate" href={href`/services/${service.Name}`}>
-                {service.Name}
+    <div class="steps">
+      <Step title="Last deployment" status={last?.status}>
+        {last ? (
+          <div>
+            <p class="truncate">
+              {last.deployment?.Commit && <code>{shortCommit(last.deployment.Commit)} </code>}
+              {capitalize(last.text)}
+            </p>
+            <small>
+              {last.author && `${last.author} · `}
+              <Time at={last.time} />
+            </small>
+          </div>
+        ) : (
+          <p class="muted">
+            {source ? "It starts when the repository is fetched." : "None is recorded."}
+          </p>
+        )}
+      </Step>
+      <Step title="Services">
+        {!services.length && <p class="muted">They start after the build.</p>}
+        {sortBy(states, ({ State }) => Number(!isTroubled(State)))
+          .slice(0, SHOWN_MAX)
+          .map(({ ID, Name, State }) => (
+            <div key={ID} class="step-row">
+              <a class="truncate" href={href`/services/${Name}`}>
+                {Name}
               </a>
-              {isJob(service) ? (
-                <StatusBadge status={statusOf(service)} />
-              ) : (
-                <Replicas running={service.Running} desired={service.Desired} />
-              )}
+              <StatusBadge status={toStatus(State)} />
             </div>
           ))}
-          <More of={services} />
-        </Step>
-        <Step
-          title="Address"
-          status={
-            routes.length ? worstStatus(routes.map(addressStatus)) : isWaiting ? WAITING : none
-          }
-        >
-          {routes
-            .filter((route) => route.URL)
-            .slice(0, SHOWN_MAX)
-            .map((route) => (
-              <strong key={`${route.ServiceID} ${route.URL}`} class="truncate">
-                <Address url={route.URL} />
-              </strong>
-            ))}
-          <More of={routes} />
-          {!routes.length && isWaiting && (
-            <p class="muted">{source?.Host || "Routes appear with their services."}</p>
-          )}
-          {!routes.length && !isWaiting && (
-            <div>
-              <AddRouteButton small services={services} />
-            </div>
-          )}
-        </Step>
-      </div>
-      {error && <Notice tone="warn">{capitalize(error)}</Notice>}
+        <More of={states} />
+      </Step>
+      <Step
+        title="Address"
+        status={application?.AddressState && toStatus(application.AddressState)}
+      >
+        {urls.slice(0, SHOWN_MAX).map((url) => (
+          <strong key={url} class="truncate">
+            <Address url={url} />
+          </strong>
+        ))}
+        <More of={urls} />
+        {!services.length && (
+          <p class="muted">{source?.Host || "Routes appear with their services."}</p>
+        )}
+        {services.length > 0 && !urls.length && (
+          <div>
+            <AddRouteButton small services={services} />
+          </div>
+        )}
+      </Step>
+    </div>
+  );
+}
+
+const columnsOf = (stack: string, live: Entry | undefined): Column<Entry>[] => [
+  {
+    title: "Deployment",
+    cell: ({ key, text, deployment, revision }) => (
+      <a href={`${href`/stacks/${stack}/deployments`}?${key}`} title={text}>
+        {deployment?.Commit && <code>{shortCommit(deployment.Commit)} </code>}
+        {capitalize(text) || (revision ? `Revision ${revision}` : `Deployment ${deployment?.ID}`)}
+      </a>
+    ),
+  },
+  { title: "Result", width: "124px", cell: ({ status }) => <StatusBadge status={status} /> },
+  {
+    title: "Revision",
+    width: "130px",
+    optional: true,
+    cell: (entry) => (
+      <span class="row">
+        {entry.revision || ""}
+        {entry === live && <Badge>Current</Badge>}
+      </span>
+    ),
+  },
+  { title: "By", width: "16%", optional: true, cell: ({ author }) => author },
+  { title: "Started", width: "130px", optional: true, cell: ({ time }) => <Time at={time} /> },
+];
+
+/** The deployments and revisions of a stack, with the newest or the one in the address. */
+export function Deployments(props: Props) {
+  const { stack, application, services, source, revisions } = props;
+  const deployments = useDeployments(stack, POLL_MS.watched);
+  const routes = useRoutes(services).data ?? [];
+  const proxy = useProxy().data;
+  const entries = listEntries(deployments.data ?? [], revisions);
+  const ofRevision = (number: unknown) =>
+    entries.find(({ revision }) => `${revision}` === `${number}`);
+  const asked =
+    entries.find(({ key }) => key === `id=${queryParam("id")}`) ??
+    ofRevision(queryParam("revision"));
+  const shown = asked ?? entries[0];
+  const owner = services[0] ?? source ?? undefined;
+  // The deployment shows the same task's error and lines, and the notices then only the remedies.
+  const isExplained = shown === entries[0] && Boolean(shown?.deployment?.Failures?.length);
+  return (
+    <>
+      <ServiceNotices rows={application?.Services} isBrief={isExplained} />
+      <Steps {...props} last={entries[0]} />
       {routes.length > 0 && <ProxyOffNotice proxy={proxy} />}
       {proxy?.Enabled !== false && <RouteProblems routes={routes} />}
-      {troubled
-        .slice(0, EXPLAINED_MAX)
-        .map((service) => [
-          <UpdateProgress key={`update ${service.ID}`} service={service} isNamed />,
-          <Problem key={service.ID} service={service} isNamed />,
-        ])}
-      {source ? (
-        <GitDeployments source={source} />
-      ) : (
-        <RevisionTable stack={stack} rows={revisions} />
-      )}
+      <Loaded of={deployments}>
+        {() => (
+          <>
+            {shown?.deployment && (
+              <DeploymentCard
+                {...{ stack, source, owner }}
+                entry={shown}
+                deployment={shown.deployment}
+                isNewest={shown === entries[0]}
+                live={application?.Revision}
+              />
+            )}
+            <Table
+              noun="deployments"
+              title="Deployments"
+              rows={entries}
+              rowKey={({ key }) => key}
+              columns={columnsOf(stack, ofRevision(application?.Revision))}
+              empty={
+                <Empty icon={GitCommitHorizontal} title="No deployments yet">
+                  {!source &&
+                    "Docker's client deploys a stack object by object, which records none."}
+                </Empty>
+              }
+            />
+            {shown && revisions.some(({ Revision }) => Revision === shown.revision) && (
+              <RevisionCards
+                stack={stack}
+                revision={shown.revision}
+                denied={denied("stack.rollback", owner)}
+              />
+            )}
+          </>
+        )}
+      </Loaded>
     </>
   );
 }

@@ -6,6 +6,7 @@ import { Button } from "@/components/Button";
 import { Loaded, Notice } from "@/components/Notice";
 import { type Link, Page } from "@/components/Page";
 import { plural } from "@/lib/format";
+import { statesOf, toStatus, useApplications } from "@/live/applications";
 import { servicesById, servicesByStack, tasksOf } from "@/live/store";
 import { lazy } from "@/router/lazy";
 import { href, path } from "@/router/match";
@@ -18,22 +19,26 @@ import { SourceNotices } from "../git/SourceNotices";
 import { describeRef, shortCommit } from "../git/status";
 import { Logs } from "../logs/Logs";
 import { RouteTable } from "../proxy/RouteTable";
+import { ServiceNotices } from "../services/Notices";
 import { ServiceTable } from "../services/ServiceTable";
 import { TaskTable } from "../tasks/TaskTable";
 import { Usage } from "../usage/Usage";
 import { VariableTable } from "../variables/VariableTable";
 import { remove, rollBack } from "./actions";
-import { Revisions } from "./Revisions";
-import { summaryOf } from "./Stacks";
 
 const Deployments = lazy(async () => (await import("./Deployments")).Deployments);
+const StackHistory = lazy(async () => (await import("../history/Requests")).StackHistory);
 const SourceSettings = lazy(async () => (await import("../git/SourceSettings")).SourceSettings);
 const StackBackups = lazy(async () => (await import("./Storage")).StackBackups);
 const StackVolumes = lazy(async () => (await import("./Storage")).StackVolumes);
 
-const LIST: Link = ["Stacks", "/ui/stacks"];
+const LIST: Link = ["Applications", "/ui/"];
 
-export function StackPage({ params: { name = "", tab } }: PageProps) {
+export function StackPage({ params: { name = "", tab: asked } }: PageProps) {
+  // Revisions are in the list of deployments.
+  const tab = asked === "revisions" ? "deployments" : asked;
+  const applications = useApplications({ stack: name }).data;
+  const application = applications?.[0];
   const history = useResource<Revision[]>(path`/stacks/v1/${name}/revisions`, { on: ["stack"] });
   const followed = useSource(name, tab === "deployments" ? POLL_MS.watched : POLL_MS.other);
   const source = followed.data ?? undefined;
@@ -48,12 +53,12 @@ export function StackPage({ params: { name = "", tab } }: PageProps) {
   const base = href`/stacks/${name}`;
   const owner = services[0] ?? source;
   const cannotDeploy = denied("stack.deploy", owner);
-  const { status, collections } = summaryOf(name, services, source);
+  const { State, Commit, Revision, Collection = "/" } = application ?? {};
   const facts = [
     plural(services.length, "service"),
-    latest && `revision ${latest.Revision}`,
-    source?.Commit && `${shortCommit(source.Commit)} of ${describeRef(source)}`,
-    collections !== "/" && collections,
+    Revision && `revision ${Revision}`,
+    Commit && source && `${shortCommit(Commit)} of ${describeRef(source)}`,
+    Collection !== "/" && Collection,
   ];
   const isFirst = (history.data?.length ?? 0) < 2;
   const deploy = source ? (
@@ -69,7 +74,7 @@ export function StackPage({ params: { name = "", tab } }: PageProps) {
     <Page
       title={name}
       crumbs={source?.Parent ? [LIST, [source.Parent, href`/stacks/${source.Parent}/git`]] : [LIST]}
-      badge={<StatusBadge status={status} />}
+      badge={<StatusBadge status={toStatus(State)} />}
       subtitle={facts.filter(Boolean).join(" · ")}
       actions={
         <>
@@ -90,20 +95,34 @@ export function StackPage({ params: { name = "", tab } }: PageProps) {
       tabs={[
         ["Services", base],
         ["Deployments", `${base}/deployments`],
+        !denied("container.stats", owner) && ["History", `${base}/history`],
         ["Tasks", `${base}/tasks`],
         ["Logs", `${base}/logs`],
         ["Variables", `${base}/variables`],
         ["Volumes", `${base}/volumes`],
         !denied("backup.list", owner) && ["Backups", `${base}/backups`],
-        ["Revisions", `${base}/revisions`],
         ["Git", `${base}/git`],
       ]}
     >
       {source && (!tab || tab === "deployments" || tab === "git") && (
         <SourceNotices source={source} denied={cannotDeploy} />
       )}
+      {!tab && State?.Cause === "deployment-failed" && (
+        <Notice
+          tone={State.Tone}
+          title="The last deployment has failed"
+          actions={
+            <Button small href={`${base}/deployments`}>
+              Show the deployment
+            </Button>
+          }
+        >
+          {State.Reason}
+        </Notice>
+      )}
+      {!tab && <ServiceNotices rows={application?.Services} />}
       {!tab && <RouteTable title="Addresses" services={services} />}
-      {!tab && <ServiceTable rows={services} empty={null} />}
+      {!tab && <ServiceTable rows={services} states={statesOf(applications)} empty={null} />}
       {!tab && services[0] && (
         <Usage scope={{ stack: name }} denied={denied("container.stats", owner)} />
       )}
@@ -113,6 +132,7 @@ export function StackPage({ params: { name = "", tab } }: PageProps) {
             <Deployments
               stack={name}
               services={services}
+              application={application}
               source={found}
               revisions={history.data ?? []}
             />
@@ -120,7 +140,8 @@ export function StackPage({ params: { name = "", tab } }: PageProps) {
         </Loaded>
       )}
       {tab === "tasks" && <TaskTable tasks={services.flatMap(tasksOf)} />}
-      {tab === "logs" && <Logs path={path`/stacks/v1/${name}/logs`} name={name} />}
+      {tab === "logs" && <Logs path={path`/stacks/v1/${name}/logs`} name={name} isKept />}
+      {tab === "history" && <StackHistory stack={name} services={services} />}
       {tab === "variables" && (
         <>
           {source?.Parent ? (
@@ -139,13 +160,6 @@ export function StackPage({ params: { name = "", tab } }: PageProps) {
       )}
       {tab === "volumes" && <StackVolumes stack={name} />}
       {tab === "backups" && <StackBackups stack={name} />}
-      {tab === "revisions" && (
-        <Loaded of={history}>
-          {(rows) => (
-            <Revisions stack={name} rows={rows} denied={denied("stack.rollback", owner)} />
-          )}
-        </Loaded>
-      )}
       {tab === "git" && (
         <Loaded of={followed}>
           {(found) => <SourceSettings stack={name} source={found} denied={cannotDeploy} />}

@@ -66,7 +66,7 @@ export const remove = reportFailure(async (stack: string, source?: Source) => {
         });
       }
       if (failures.length) throw new Error(failures.join("\n"));
-      navigate("/ui/stacks");
+      navigate("/ui/");
       return `Removed ${stack}.`;
     },
   });
