@@ -49,14 +49,13 @@ class _Step(NamedTuple):
 _STEPS = (
     _Step("swarm proxy enable --issuer cluster", is_shown=False),
     _Step("swarm up --quiet", "A Compose project goes up"),
+    _Step("swarm ps"),
     _Step("swarm exec db sh -c 'echo tea > /data/products'"),
     _Step(
         "sed -i '1a cat /etc/shop.conf' web/start",
         "A broken version explains itself, and gives way",
     ),
     _Step("swarm up --quiet", code=1),
-    _Step("sleep 6", is_shown=False),
-    _Step("swarm ps"),
     _Step("sed -i 2d web/start", is_shown=False),
     _Step("swarm down -v --yes", "A removal can be taken back"),
     _Step("swarm volume trash restore shop_db"),
@@ -90,14 +89,14 @@ def _run_steps(lab: Lab, folder: Path) -> Iterator[tuple[str, str]]:
 def _draw_terminal(lines: Iterable[tuple[str, str]]) -> str:
     rows = [
         f'<text x="{_MARGIN}" y="{_MARGIN // 2 + _LINE_HEIGHT * i}" fill="{_COLOURS[kind]}">'
-        f"{html.escape(text)}</text>"
+        f"{html.escape(text).replace(' ', '&#160;')}</text>"
         for i, (kind, text) in enumerate(lines)
     ]
     width, height = round(_COLUMNS * _CHARACTER_WIDTH) + 2 * _MARGIN, _LINE_HEIGHT * (len(rows) + 1)
     head = (
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" '
         f'viewBox="0 0 {width} {height}" '
-        'font-family="Menlo, Consolas, DejaVu Sans Mono, monospace" font-size="13" xml:space="preserve">'
+        'font-family="Menlo, Consolas, DejaVu Sans Mono, monospace" font-size="13">'
     )
     return "\n".join(
         (head, '<rect width="100%" height="100%" rx="8" fill="#0d1117"/>', *rows, "</svg>\n")
