@@ -178,7 +178,7 @@ ROUTES = (
         },
         doc=Doc(
             "Have the newest commit built and deployed again.",
-            query={"force": "With 1, despite a missing file or variable, or a new meaning."},
+            query={"force": "With 1, despite a missing file or variable, or a new mode."},
             response=WireSource,
         ),
     ),

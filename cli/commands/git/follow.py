@@ -38,7 +38,7 @@ _FIELDS = {
     "Tag": Flag("tag", "string", "Tag to follow instead of a branch"),
     "Directory": Flag("directory", "path", "Directory of the stack in the repository"),
     "Files": Flag("compose-file", "strings", "Compose file in that directory", "c", many=True),
-    "Compose": Flag("compose", "", "Give the files the meaning that they have for Docker Compose"),
+    "Compose": Flag("compose", "", "Read the files as Docker Compose does, like swarm up"),
     "IntervalSeconds": Flag(
         "interval", "duration", "Time between polls (default 1m)", parse=_parse_seconds
     ),
@@ -57,9 +57,7 @@ _FIELDS = {
     ),
 }
 _DETACH = Flag("detach", "", "Exit immediately instead of showing the deployment", "d")
-_FORCE = Flag(
-    "force", "", "Accept a missing file or variable, a new meaning, or an undone rollback"
-)
+_FORCE = Flag("force", "", "Accept a missing file or variable, a new mode, or an undone rollback")
 
 
 def _follow(console: Console, flags: Flags, arguments: list[str]) -> None:

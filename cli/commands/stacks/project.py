@@ -36,7 +36,7 @@ def with_project(
 
     if (answer := stored or fetch_project(console, stack)) is None:
         raise CommandError(
-            "this cluster cannot give a stack Compose's meaning yet: upgrade swarmd on all "
+            "this cluster has no Compose mode yet: upgrade swarmd on all "
             "managers, or use `swarm stack deploy`"
         )
     settings, stored = loaded.settings, msgspec.convert(answer, WireStoredProject)

@@ -39,7 +39,7 @@ from proto.objects import (
 from proto.states import TaskState
 from proto.volumes.anonymous import ORIGIN_LABEL
 
-LEVEL_PROBLEM = f"Compose's meaning needs feature level {COMPOSE_LEVEL}: upgrade all managers"
+LEVEL_PROBLEM = f"Compose mode needs feature level {COMPOSE_LEVEL}: upgrade all managers"
 _NO_DATA = frozenset({VolumeContent.EMPTY, VolumeContent.MISSING})
 
 
@@ -122,7 +122,7 @@ def judge_project(view: View, deployment: Deployment) -> Verdict:
         if stored is None or deployment.restores:
             return Verdict(None)
         problem = (
-            "it has Compose's meaning, but its files were read with that of docker stack: deploy "
+            "it is in Compose mode, but its files were read as docker stack reads them: deploy "
             "it with `swarm up`"
         )
         return Verdict(None, problems=(problem,))
@@ -159,7 +159,7 @@ def _find_question(view: View, stored: StackProject | None, deployment: Deployme
     if not view.services.count("stack", stack):
         return ""
     if stored is None:
-        return f"stack {stack} has the meaning of docker stack, and would get Compose's"
+        return f"stack {stack} was deployed as by docker stack, and would change to Compose mode"
 
     def has_same_files() -> bool:
         texts = decode_state(revisions_of(view, stack)[0].data).compose_files.values()

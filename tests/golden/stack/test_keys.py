@@ -1,4 +1,4 @@
-"""`docs/stacks.md` ends with a table of all compose file keys; SWARM_REWRITE=1 rewrites it.
+"""`docs/stacks.md` has a table of all compose file keys; SWARM_REWRITE=1 rewrites it.
 
 What it says is tried out: a key is honoured if it changes the requests to the cluster. The lists of
 keys beside this file are those of two schemas, without anything else that these contain: that of
@@ -258,9 +258,9 @@ def table_rows() -> str:
 
 def test_the_page_says_what_becomes_of_each_key() -> None:
     """None of either schema is missing."""
-    prose, head, _ = PAGE.read_text().partition(TABLE_HEAD)
+    prose, head, rest = PAGE.read_text().partition(TABLE_HEAD)
     assert head, "the page has lost the head of its table"
-    found = prose + head + table_rows()
+    found = prose + head + table_rows() + "".join(rest.partition("\n## ")[1:])
     if os.environ.get("SWARM_REWRITE") == "1":
         PAGE.write_text(found)
     assert PAGE.read_text() == found

@@ -34,7 +34,7 @@ async def test_meaning_changes_by_a_confirmation_and_by_a_rollback(deploy, contr
     with pytest.raises(InvalidError, match="would get Compose's: confirm"):
         await deploy(HOME)
     await deploy(HOME, is_confirmed=True)
-    with pytest.raises(InvalidError, match="it has Compose's meaning"):
+    with pytest.raises(InvalidError, match="it is in Compose mode"):
         await deploy(None)
     for meaning in ("stack", "compose"):
         await roll_back(control)
