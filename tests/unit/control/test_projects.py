@@ -31,7 +31,7 @@ async def deploy(control, store):
 async def test_meaning_changes_by_a_confirmation_and_by_a_rollback(deploy, control):
     """An older client cannot undo it by accident."""
     await deploy(None)
-    with pytest.raises(InvalidError, match="would get Compose's: confirm"):
+    with pytest.raises(InvalidError, match="would change to Compose mode: confirm"):
         await deploy(HOME)
     await deploy(HOME, is_confirmed=True)
     with pytest.raises(InvalidError, match="it is in Compose mode"):
