@@ -32,7 +32,7 @@ from stack.loading import Manifest
 from stack.names import DEFAULT_NETWORK as DEFAULT_NETWORK  # noqa: PLC0414 -- exported
 from stack.names import undefined, undefined_names
 from stack.order import ROLLBACK, UPDATE, choose_orders
-from stack.ports import common_address
+from stack.ports import label_ports
 from stack.references import is_variable_secret, name_variable_secret
 from stack.securityoptions import has_no_new_privileges
 
@@ -195,8 +195,9 @@ class Conversion:
         for key, (label, _) in CHOICE_KEYS.items():
             if key in service:
                 labels.setdefault(label, service[key])
-        if address := common_address(port.get("host_ip", "") for port in service.get("ports", ())):
-            labels.setdefault(PUBLISH_ADDRESS.label, address)
+        if PUBLISH_ADDRESS.label not in labels:
+            for label, text in label_ports(service.get("ports", ()))[0].items():
+                labels.setdefault(label, text)
         task: Body = {
             "ContainerSpec": self._container(service, identifiers),
             "Resources": _with_swap(_resources(deploy.get("resources", {})), service),

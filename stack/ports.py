@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import NamedTuple
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
 
 from proto.address import PORT_MAX
 from proto.errors import InvalidError
 from proto.services.choices import PUBLISH_ADDRESS
+from proto.services.portaddresses import ADDRESSES_LABEL, format_addresses
 from proto.text import whole_number
 
 PROTOCOLS = ("tcp", "udp", "sctp")
@@ -42,6 +43,25 @@ def common_address(addresses: Iterable[str]) -> str | None:
     """
     found = {PUBLISH_ADDRESS.of({PUBLISH_ADDRESS.label: one}) or "" for one in addresses}
     return None if len(found) > 1 else "".join(found)
+
+
+def label_ports(ports: Sequence[Mapping[str, Any]]) -> tuple[dict[str, str], bool]:
+    """Return the labels for the addresses of a stack file's ports, and whether they cover all.
+
+    Only the restricted ports are listed, so a node of an earlier version closes no public one.
+    """
+    addresses = [port.get("host_ip", "") for port in ports]
+    if address := common_address(addresses):
+        return {PUBLISH_ADDRESS.label: address}, True
+    keys = [(str(p.get("protocol", "tcp")).lower(), int(p.get("published") or 0)) for p in ports]
+    listed, is_whole = {}, True
+    for port, key, text in zip(ports, keys, addresses, strict=True):
+        is_listable = key[1] and keys.count(key) == 1 and port.get("mode") != "host"
+        if is_listable and (own := common_address([text])):
+            listed[key] = own
+        elif text not in {"", "0.0.0.0", "::"}:  # noqa: S104 -- only compared
+            is_whole = False
+    return ({ADDRESSES_LABEL: format_addresses(listed)} if listed else {}), is_whole
 
 
 def split_host(text: str) -> tuple[str, str]:

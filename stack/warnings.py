@@ -17,7 +17,7 @@ from stack.dependencies import apply_one_off_policies
 from stack.duplicates import duplicated
 from stack.hostaccess import RESERVED_DEVICES, allowable, hint, is_honoured, keys_of
 from stack.loading import Manifest
-from stack.ports import common_address
+from stack.ports import label_ports
 from stack.securityoptions import has_no_new_privileges, ignored_security_options
 
 UNSUPPORTED = frozenset(
@@ -66,9 +66,11 @@ def warnings_of(manifest: Manifest, allowed: Collection[str] = ()) -> Iterator[s
         distinct = duplicated(service)
         for key in distinct:
             yield f"service {name}: {key} has several items for one place, and only one is used\n"
-        addresses = [port.get("host_ip", "") for port in (service | distinct).get("ports", ())]
-        if any(addresses) and not common_address(addresses):
-            yield f"service {name}: its ports are published on all addresses of all nodes\n"
+        ports = (service | distinct).get("ports", ())
+        labels, is_whole = label_ports(ports)
+        if not is_whole:
+            which = "some of its ports" if labels else "its ports"
+            yield f"service {name}: {which} are published on all addresses of all nodes\n"
 
 
 def _warn_of_file_labels(manifest: Manifest) -> Iterator[str]:

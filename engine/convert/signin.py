@@ -8,6 +8,7 @@ import msgspec
 from typing_extensions import override
 
 from proto.access.signin import WEB_PORT_DEFAULT
+from proto.objects import WebSettings
 from proto.routing.issuer import WireCertificate
 
 WEB_NODE_PATH = "/web/v1/node"
@@ -179,6 +180,19 @@ class WireWebSpec(_Request, frozen=True):
     certificate: str = ""
     key: str = ""
     certificate_for: str = ""
+
+
+def complete_web_spec(asked: WireWebSpec, old: WebSettings) -> WireWebSpec:
+    """Give a request the stored hosts and certificate, unless it has its own."""
+    asked = msgspec.structs.replace(asked, hosts=asked.hosts or old.hosts)
+    if asked.certificate or asked.key or asked.certificate_for:
+        return asked
+    return msgspec.structs.replace(
+        asked,
+        certificate=old.certificate_pem,
+        key=old.key_pem,
+        certificate_for=old.certificate_host,
+    )
 
 
 class WireWebNode(_Wire, frozen=True):

@@ -307,7 +307,12 @@ ROUTES = (
         _WEB,
         bytes_max=_SETTINGS_BYTES_MAX,
         audit_details=lambda _request, asked: {"port": str(asked.port)},
-        doc=Doc("Open the HTTPS port, or change it.", request=wire.WireWebSpec, status=204),
+        doc=Doc(
+            "Open the HTTPS port, or change it.",
+            query={"keep": "With 1, hosts and a certificate that the body lacks stay as they are."},
+            request=wire.WireWebSpec,
+            status=204,
+        ),
     ),
     _write(
         "POST",

@@ -13,6 +13,8 @@ HOLD_SECONDS = 30.0
 """How long an unplanned outage lasts before it is an alert."""
 PLANNED_SECONDS = 600.0
 """The same for a consequence of planned work, such as a drain, a reboot or an update."""
+PLANNED_OUTAGE_SECONDS = 180.0
+"""The same if that work leaves a route without a task, which its visitors notice."""
 
 
 class Cover(Enum):
@@ -69,6 +71,10 @@ class Condition(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.rule}/{self.identity}"
 
 
-def choose_hold(*, is_planned: bool, seconds: float = HOLD_SECONDS) -> float:
+def choose_hold(
+    *, is_planned: bool, seconds: float = HOLD_SECONDS, is_site_down: bool = False
+) -> float:
     """Return how long a condition must last."""
-    return PLANNED_SECONDS if is_planned else seconds
+    if not is_planned:
+        return seconds
+    return PLANNED_OUTAGE_SECONDS if is_site_down else PLANNED_SECONDS

@@ -101,6 +101,12 @@ class Health(NamedTuple):
         status = self.service.update_status
         return status is not None and status.state.is_active
 
+    @property
+    def is_site_down(self) -> bool:
+        """Whether a route has lost its tasks; a new one has had no visitors."""
+        tasks = (task for slot in self.lacking for task in self.slots[slot])
+        return bool(self.dark_routes) and any(task.status.running_at for task in tasks)
+
     def is_down(self, now: float) -> bool:
         """Tell whether no task serves, apart from the moments between crashes."""
         return bool(self.dark_routes) or (

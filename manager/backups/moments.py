@@ -13,7 +13,9 @@ from manager.backups.retention import find_last_good
 from manager.backups.sets import find_schedule, list_services, list_sets_on, read_policy
 from manager.store import View
 from manager.store.backups import get_target
+from manager.store.interruptions.successors import list_needed
 from manager.store.replicated import list_kept_names
+from proto.errors import PreconditionError
 from proto.ids import ServiceID
 from proto.levels import VOLUMES_LEVEL
 from proto.objects import BackupEntry, BackupSet, Node
@@ -131,6 +133,25 @@ def list_recovery_warnings(view: View) -> list[str]:
                 "backups are from different moments"
             )
     return warnings
+
+
+def refuse_mixed_restore(view: View, row: BackupSet) -> None:
+    """Raise `PreconditionError` if tasks would start on a restored volume and newer others."""
+    linked = _list_linked(view, row, list_sets_on(view, row.node_id), lambda r: r.is_present)
+    others = [other for other in linked if other.id != row.id]
+    writers = {service_id for service_id, _ in _find_writers(view, row)} if others else set()
+    running = sorted(
+        service.spec.name
+        for service in list_services(view, row)
+        if service.id in writers and list_needed(view, [service])
+    )
+    if running:
+        names = " ".join(running)
+        raise PreconditionError(
+            f"volume {row.name} was not restored: its service would run on it and on the newer "
+            f"{_join_names(others)}. Run swarm service stop {names}, restore each volume, and "
+            "start it again; if the volumes are independent, add --force"
+        )
 
 
 def describe_others(view: View, row: BackupSet, entry: BackupEntry, name: str, node: Node) -> str:

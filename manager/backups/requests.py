@@ -20,6 +20,7 @@ from manager.backups.jobs import (
     record_failure,
     require_target,
 )
+from manager.backups.moments import refuse_mixed_restore
 from manager.backups.namesakes import list_existing, list_lost, list_predecessors
 from manager.backups.placement import choose_node
 from manager.backups.retention import find_last_good
@@ -197,6 +198,9 @@ def plan_restore(
         )
     if name == row.name and own is None and owner is None:
         _refuse_other_node(view, row, node)
+    is_in_place = name == row.name and row.is_present and node.id == row.node_id
+    if is_in_place and not choice.force and view.require_cluster().spec.refuses_harm:
+        refuse_mixed_restore(view, row)
     return row, entry, node
 
 

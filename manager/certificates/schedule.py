@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import zlib
 
 from msgspec.structs import replace
@@ -113,8 +114,18 @@ def retry_time(retry: AcmeRetry, settings: IssuerSettings) -> float:
 
 def renewal_time(row: ManagedCertificate, settings: IssuerSettings) -> float:
     """Return when an ACME certificate needs a successor; 0 for at once."""
-    is_due = row.is_requested or row.order is not None or row.directory != settings.directory
-    return 0.0 if is_due else row.renew_at
+    if row.is_requested or row.order is not None:
+        return 0.0
+    if row.directory == settings.directory:
+        return row.renew_at
+    # No client trusts a staging certificate, so a trusted one serves for as long as it can.
+    is_trial = row.chain_pem and _is_staging(settings.directory) and not _is_staging(row.directory)
+    return row.not_after if is_trial else 0.0
+
+
+def _is_staging(directory: str) -> bool:
+    """Recognize the hosts of Let's Encrypt's and Google's, and others that say so."""
+    return bool(re.match(r"https://[^/]*\b(staging\b|test-api\b)", directory))
 
 
 def order_time(row: ManagedCertificate, settings: IssuerSettings, account: AcmeAccount) -> float:

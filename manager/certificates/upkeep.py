@@ -120,7 +120,8 @@ def acme_agenda(view: View, sources: Mapping[str, Source], now: float) -> list[D
         if not settings.uses_dns(host):
             due = replace(due, at=max(due.at, ready_at))
         check_at = max(row.check_at, schedule.retry_time(account.retry, settings))
-        if max(check_at, now) < schedule.renewal_time(row, settings):
+        is_own = row.directory == settings.directory  # Another server knows nothing of it.
+        if is_own and max(check_at, now) < schedule.renewal_time(row, settings):
             due = Due(check_at, host, is_order=False)
         agenda.append((max(due.at, now), not (due.is_order and row.chain_pem), due))
     return [due for _, _, due in sorted(agenda)]

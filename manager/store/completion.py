@@ -96,6 +96,13 @@ def find_one_offs(stack: str, specs: Iterable[ServiceSpec]) -> dict[str, set[str
     return found
 
 
+def is_awaited(view: View, service: Service) -> bool:
+    """Tell whether another service of its stack awaits a service's completion."""
+    stack = service.spec.labels.get(NAMESPACE_LABEL, "")
+    specs = (row.spec for row in view.services.find("stack", stack))
+    return bool(find_one_offs(stack, specs).get(service.spec.name))
+
+
 def is_server(view: View, service: Service) -> bool:
     """Tell whether a one-off service looks like a server, which a rollback has to start.
 
@@ -103,9 +110,7 @@ def is_server(view: View, service: Service) -> bool:
     """
     if not runs_once(service.spec.labels):
         return False
-    stack = service.spec.labels.get(NAMESPACE_LABEL, "")
-    specs = (row.spec for row in view.services.find("stack", stack))
-    if find_one_offs(stack, specs).get(service.spec.name):
+    if is_awaited(view, service):
         return False
     statuses = [task.status for task in view.tasks.find("service_id", service.id)]
     has_served = any(s.running_at and s.state is not TaskState.FAILED for s in statuses)

@@ -11,6 +11,8 @@ from proto.objects.spec import Stored
 ALERT_SETTINGS_ID = "alerts"
 BACKUP_STATUS_ID = "backup"
 WARNING, CRITICAL = "warning", "critical"
+TAKEOVER_RULE = "takeover-waiting"
+"""The only rule of which a restored cluster tells its channels."""
 ERRORS_RULE, FLAPPING_RULE = "route-errors", "route-flapping"
 """The rules that judge a route by what its clients get."""
 

@@ -1,7 +1,7 @@
 """The address of each published port, for a service that has several. Pure.
 
-`swarm.publish.address` is then the loopback address, and this label lists the other ports. So a
-version that does not know the label opens no port too widely.
+This label lists the ports that do not have `swarm.publish.address`. In a Compose project that is
+the loopback address, so a version that does not know the label opens no port too widely.
 """
 
 from __future__ import annotations

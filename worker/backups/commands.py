@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -20,6 +21,19 @@ from worker.runtime.descendants import kill_family, list_family
 
 _OUTPUT_SECONDS_MAX = 2.0
 """How long to wait for the last error output, which a process left behind may keep open."""
+_PIPE = re.compile(r"(?<!\|)\|(?!\|)")
+_WITH_PIPEFAIL = (
+    'if (set -o pipefail) 2>/dev/null; then exec sh -c "set -o pipefail; $1"; fi; '
+    'if command -v bash >/dev/null; then exec bash --posix -o pipefail -c "$1"; fi; '
+    'exec sh -c "$1"'
+)
+"""The dash of Debian 12 and Ubuntu 24.04 lacks the option, but their images have bash."""
+
+
+def build_argv(kind: str, text: str) -> tuple[str, ...]:
+    """Return the process of a command. A dump fails if any command of a pipe does."""
+    is_piped = kind == "dump" and _PIPE.search(text)
+    return ("sh", "-c", _WITH_PIPEFAIL, "sh", text) if is_piped else ("sh", "-c", text)
 
 
 async def run_command(
@@ -36,7 +50,7 @@ async def run_command(
     """
     is_restore, errors = kind == "restore", ErrorLines()
     command = await host.standalone.begin_command(
-        container, ExecCommand(("sh", "-c", text), has_input=is_restore)
+        container, ExecCommand(build_argv(kind, text), has_input=is_restore)
     )
     readers = [asyncio.create_task(errors.read(command.outputs["stderr"]))]
     if kind != "dump":  # Checkers report what they find on either output.

@@ -177,7 +177,12 @@ RESTORE = Spec(
         Flag("at", "string", "Use the last good backup until an age (2h) or a time (default: now)"),
         Flag("cancel", "", "End a restore that runs or waits"),
         DETACH,
-        Flag("force", "", "Let --to replace the content of a volume that exists", "f"),
+        Flag(
+            "force",
+            "",
+            "Let --to replace a volume, or restore one of several of a running service",
+            "f",
+        ),
         _ID,
         Flag("node", "string", "The volume's node, or another one if that is gone"),
         Flag("to", "string", "Fill the volume with this name, and leave the original alone"),

@@ -47,7 +47,7 @@ def _enable(console: Console, flags: Flags, _arguments: list[str]) -> None:
         body |= {"Certificate": pem_in(flags["cert"]), "Key": pem_in(flags["key"])}
     if host := flags.text("certificate-for"):
         body["CertificateFor"] = host
-    console.engine.post(_PATH, body)
+    console.engine.post(_PATH, body, query={"keep": None if flags.is_on("reset") else "1"})
     if former != body["Port"] and _is_connected_by(console, former):
         console.line(f"The HTTPS port is moving to {body['Port']}.")
         return
@@ -121,6 +121,7 @@ ENABLE = Spec(
             "p",
             parse=unsigned,
         ),
+        Flag("reset", "", "Drop the hosts and the certificate that this command does not name"),
     ),
     "[OPTIONS]",
 )

@@ -8,6 +8,7 @@ from typing import Any
 from cli.connection.transport import filters
 from cli.errors import CommandError, DaemonError
 from cli.program import Console
+from proto.services.choices import VOLUME_STAY
 
 
 def running_on(console: Console, node_id: str) -> list[Any]:
@@ -17,8 +18,14 @@ def running_on(console: Console, node_id: str) -> list[Any]:
     return [task for task in tasks if task.get("Slot") and task["Status"]["State"] == "running"]
 
 
-def warn_of_stranded(console: Console, node_id: str, tasks: Sequence[Any]) -> None:
-    """Warn of those of `tasks` that would have no node once this node is drained."""
+def warn_of_stranded(
+    console: Console, node_id: str, tasks: Sequence[Any], *, refuses_stops: bool = False
+) -> None:
+    """Warn of those of `tasks` that would have no node once this node is drained.
+
+    Raises:
+        CommandError: with `refuses_stops`, one of them has volumes, and so would be stopped.
+    """
     if not tasks:
         return
     try:
@@ -26,11 +33,29 @@ def warn_of_stranded(console: Console, node_id: str, tasks: Sequence[Any]) -> No
     except DaemonError as error:
         console.warn(f"cannot check whether other nodes can take the tasks: {error.message}")
         return
-    names = _service_names(console, tasks).values() if forecast["Waiting"] else ()
+    names = _service_names(console, tasks) if forecast["Waiting"] else {}
     for waiting in forecast["Waiting"]:
-        if waiting["Service"] in names:
+        if waiting["Service"] in names.values():
             count = "1 task" if waiting["Tasks"] == 1 else f"{waiting['Tasks']} tasks"
             console.warn(f"service {waiting['Service']}: {count} cannot move: {waiting['Reason']}")
+    bound = {names.get(task["ServiceID"]) for task in tasks if _has_local_volume(task)}
+    stopped = sorted({row["Service"] for row in forecast["Waiting"]} & bound)
+    if stopped and refuses_stops:
+        raise CommandError(
+            f"the node was not drained, since that would stop {', '.join(stopped)}: add "
+            "--migrate-volumes to move the data first, or --force to let the tasks wait for it"
+        )
+
+
+def _has_local_volume(task: Any) -> bool:
+    return any(
+        mount.get("Type") == "volume"
+        and mount.get("Source")
+        and VOLUME_STAY.of(options.get("Labels") or {}) == "true"
+        and not (options.get("DriverConfig") or {}).get("Options")
+        for mount in task["Spec"]["ContainerSpec"].get("Mounts") or ()
+        for options in [mount.get("VolumeOptions") or {}]
+    )
 
 
 def refuse_stranded(console: Console, stopped: Sequence[Any]) -> None:

@@ -143,8 +143,10 @@ def _drain(console: Console, flags: Flags, arguments: list[str]) -> None:
         is_late = DRAIN_ORDER.of(spec.get("Labels") or {}) == "start-first"
         if is_late or flags.is_on("wait"):
             tasks = node_drain.running_on(console, node["ID"])
-            node_drain.warn_of_stranded(console, node["ID"], tasks)
-            moving.extend(tasks if is_late else ())
+            is_strict = is_late and not flags.is_on("force")
+            refuses = is_strict and flags.is_on("wait")
+            node_drain.warn_of_stranded(console, node["ID"], tasks, refuses_stops=refuses)
+            moving.extend(tasks if is_strict else ())
         if is_late and flags.is_on("wait") and "start-first" not in flags:
             console.warn(
                 f"node {node['Description']['Hostname']} has the label {DRAIN_ORDER.label}, so "
@@ -260,6 +262,7 @@ UPDATE = with_collection(
 DRAIN = Spec(
     _drain,
     (
+        Flag("force", "", "With --start-first and --wait, also stop the tasks that cannot move"),
         Flag("migrate-volumes", "", "First move the local volumes of services to other nodes"),
         Flag(
             "start-first",

@@ -6,6 +6,7 @@ from typing import Any
 
 from cli.commands import common
 from cli.connection.transport import Query, quoted
+from cli.consent import with_consent
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from cli.signin.listings import PROVIDERS, provider_rows
@@ -105,8 +106,8 @@ def _remove(console: Console, _flags: Flags, arguments: list[str]) -> None:
 
 _TYPE = Flag("type", "string", "oidc or ldap")
 _SEVERAL = "PROVIDER [PROVIDER...]"
-CREATE = Spec(_create, (_TYPE, *_SETTINGS), "[OPTIONS] PROVIDER", least=1, most=1)
-UPDATE = Spec(_update, _SETTINGS, "[OPTIONS] PROVIDER", least=1, most=1)
+CREATE = with_consent(Spec(_create, (_TYPE, *_SETTINGS), "[OPTIONS] PROVIDER", least=1, most=1))
+UPDATE = with_consent(Spec(_update, _SETTINGS, "[OPTIONS] PROVIDER", least=1, most=1))
 LIST = Spec(_list, (common.FORMAT, common.QUIET_IDS), "[OPTIONS]")
 INSPECT = Spec(_inspect, (common.INSPECT_FORMAT,), f"[OPTIONS] {_SEVERAL}", least=1, most=None)
 REMOVE = Spec(_remove, (), _SEVERAL, least=1, most=None)

@@ -7,6 +7,7 @@ from aiohttp import web
 
 from engine.consistency.repeats import is_gone, settle_removal
 from engine.convert import signin as wire
+from engine.convert.consequences import read_consent
 from engine.gate.policy import Resource
 from engine.requests import CLOCK, RNG, attempt_of, backend_of, body_decoder, flag, json_response
 from engine.signin.outbound import talking_to
@@ -80,10 +81,18 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     return json_response(_to_json(_named(request, request.match_info["id"])))
 
 
+def _check_consent(
+    request: web.Request, old: IdentityProvider | None, new: IdentityProvider
+) -> None:
+    view = backend_of(request).control().view()
+    providers.refuse_open_sign_in(view, old, new, read_consent(request.query))
+
+
 async def create(request: web.Request) -> web.StreamResponse:
     """Add a provider."""
     row_id = attempt_of(request).object_id or new_id(request.app[RNG])
     row = await _changed(request, IdentityProvider(id=row_id))
+    _check_consent(request, None, row)
     await _try_out(request, row)
     await backend_of(request).control().signin.commit(providers.create_provider, row)
     return json_response(_to_json(_named(request, row.id)), 201)
@@ -94,6 +103,7 @@ async def update(request: web.Request) -> web.StreamResponse:
     old = _named(request, request.match_info["id"])
     row = await _changed(request, old)
     providers.check_update(old, row)
+    _check_consent(request, old, row)
     await _try_out(request, row)
     await backend_of(request).control().signin.commit(providers.update_provider, row)
     return web.Response(status=204)

@@ -14,7 +14,7 @@ from engine.convert import signin as wire
 from engine.convert.signin import WEB_NODE_PATH
 from engine.gate.call import CALL
 from engine.proxy.certificates import certificate_to_json
-from engine.requests import CLOCK, PEERS, backend_of, body_decoder, json_response
+from engine.requests import CLOCK, PEERS, backend_of, body_decoder, flag, json_response
 from engine.signin.port import check_port_free
 from engine.ui.files import is_installed
 from engine.webstate import WEB
@@ -44,6 +44,8 @@ async def enable(request: web.Request) -> web.StreamResponse:
     asked = await body_decoder(wire.WireWebSpec)(request)
     control = backend_of(request).control().signin
     view = control.view()
+    if flag(request, "keep") and view.web_settings is not None:
+        asked = wire.complete_web_spec(asked, view.web_settings)
     settings = stored.web_settings(
         view.require_cluster(),
         request.app[CLOCK].wall(),

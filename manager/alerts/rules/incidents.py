@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from manager.access.places import collection_of_service
-from manager.alerts.conditions import PLANNED_SECONDS, Condition, Cover
+from manager.alerts.conditions import PLANNED_OUTAGE_SECONDS, Condition, Cover
 from manager.alerts.rules.blame import Blame
 from manager.alerts.rules.hosts import is_cut_off
 from manager.alerts.rules.problems import Incident, Kind, Problem, list_effects
@@ -122,7 +122,7 @@ def _build_condition(
         advice=problem.advice,
         since=problem.happened_at,
         hold_seconds=problem.wait_seconds,
-        planned_at=problem.began_at if problem.wait_seconds == PLANNED_SECONDS else 0.0,
+        planned_at=problem.began_at if problem.wait_seconds >= PLANNED_OUTAGE_SECONDS else 0.0,
         cover=cover,
         items=(service.id, *items) if is_outage else items,
         has_quiet_items=True,

@@ -59,8 +59,10 @@ def find_absent_nodes(situation: Situation) -> Iterator[Condition]:
         if not node.is_lost:
             continue
         name, is_locked = node.name or node.id, node.id in situation.facts.locked
-        due_at = node.away_since + choose_hold(is_planned=is_in_maintenance(node))
         hit = [row for row in situation.unhealthy if any(n.id == node.id for n in row.absent_nodes)]
+        is_site_down = any(row.is_site_down for row in hit)
+        hold = choose_hold(is_planned=is_in_maintenance(node), is_site_down=is_site_down)
+        due_at = node.away_since + hold
         affects = _describe_effects(situation, node, hit)
         if dependents := _list_dependents(situation, hit):
             affects += f" Also down: {some_of(sorted(dependents.values()))}."

@@ -50,6 +50,7 @@ class Problem(NamedTuple):
     task_id: str = ""
     is_of_old_version: bool = False
     has_failed: bool = False
+    is_site_down: bool = False
 
     @property
     def cover(self) -> Cover:
@@ -60,7 +61,9 @@ class Problem(NamedTuple):
     def wait_seconds(self) -> float:
         """Its hold, which is longer if a node's maintenance has a part in it."""
         is_planned = any(map(is_in_maintenance, self.causes))
-        return choose_hold(is_planned=is_planned, seconds=self.hold_seconds)
+        return choose_hold(
+            is_planned=is_planned, seconds=self.hold_seconds, is_site_down=self.is_site_down
+        )
 
 
 class Incident(NamedTuple):

@@ -122,7 +122,8 @@ def find_missing_tasks(health: Health, pending: Problem | None) -> Problem | Non
         return None
     unexplained = [health.slots[slot] for slot in health.lacking if slot not in health.causes]
     is_planned = bool(unexplained) and all(_is_starting(health, tasks) for tasks in unexplained)
-    hold = choose_hold(is_planned=is_planned, seconds=HOLD_SECONDS if routes else UNROUTED_SECONDS)
+    seconds = HOLD_SECONDS if routes else UNROUTED_SECONDS
+    hold = choose_hold(is_planned=is_planned, seconds=seconds, is_site_down=health.is_site_down)
     failed = next(filter(None, map(_list_failures, unexplained)), [])
     reason = failed[-1].status.err if failed else ""
     return Problem(
@@ -136,6 +137,7 @@ def find_missing_tasks(health: Health, pending: Problem | None) -> Problem | Non
         kind=Kind.OUTAGE,
         task_id=failed[0].id if failed else "",
         has_failed=bool(unexplained) and not is_planned,
+        is_site_down=health.is_site_down,
     )
 
 

@@ -16,7 +16,7 @@ from manager.orchestrator.jobs.runs import windows_of
 from manager.orchestrator.plan import is_wanted
 from manager.orchestrator.replacing.reaper import list_failure_series
 from manager.store import View
-from manager.store.completion import find_final_failure
+from manager.store.completion import find_final_failure, is_awaited
 from proto.objects import (
     NANOSECONDS,
     Alert,
@@ -50,6 +50,8 @@ ROLLBACK_SECONDS = 86_400.0
 AFTERMATH_SECONDS = 120.0
 """For how long an event, such as a rollback, explains what else is wrong with its service."""
 PENDING_SECONDS = 45.0
+STUCK_SECONDS = 3600.0
+"""A run that holds up others is stuck after so long, and after twice the time of earlier runs."""
 
 
 def find_service_problems(situation: Situation) -> Iterator[Condition]:
@@ -61,7 +63,8 @@ def find_service_problems(situation: Situation) -> Iterator[Condition]:
         alerts.setdefault(key.partition("/")[2], {})[alert.rule] = alert
     incidents = {}
     for service in situation.view.services:
-        if service.id in suspects or service.job_schedule or _has_failed_update(service):
+        has_runs = service.job_schedule or service.is_one_off
+        if service.id in suspects or has_runs or _has_failed_update(service):
             health = unhealthy.get(service.id)
             is_one_off = is_job(service.spec.mode) or service.is_one_off
             found = _list_problems(situation, service, health, is_one_off=is_one_off)
@@ -105,6 +108,7 @@ def _list_problems(
             found += [_find_memory_kill(health, now), _find_crash_loop(health, now)]
         found.append(pending)
         outage = None if is_one_off else routes.find_missing_tasks(health, pending)
+    found.append(_find_stuck_run(situation.view, service, now) if is_one_off else None)
     found.append(routes.find_flapping_routes(situation, service))
     found.append(outage or routes.find_failing_requests(situation, service))
     return list(filter(None, found))
@@ -133,6 +137,31 @@ def _find_failed_migration(view: View, service: Service) -> Problem | None:
         f"Service {name} has failed to complete: {task.status.err or 'it was stopped'}",
         f"Run swarm service logs {name}, and deploy a fix.",
         affects="The services that await it are not started or updated.",
+    )
+
+
+def _find_stuck_run(view: View, service: Service, now: float) -> Problem | None:
+    name, limit = service.spec.name, STUCK_SECONDS
+    if service.job_schedule is not None:
+        runs = service.job_schedule.runs
+        is_blocking = bool(runs) and runs[-1].outcome is RunOutcome.LEFT_OUT
+        starts = [r.started_at for r in runs if r.outcome is RunOutcome.RUNNING and is_blocking]
+        done = (r for r in runs if r.outcome is RunOutcome.COMPLETE and r.started_at)
+        limit = max([limit, *(2 * (run.ended_at - run.started_at) for run in done)])
+        affects = "Its later runs are skipped."
+    else:
+        tasks = view.tasks.find("service_id", service.id) if service.is_one_off else ()
+        starts = [t.status.running_at for t in tasks if t.status.state is TaskState.RUNNING]
+        affects = "The services that await it are not started or updated."
+    if not starts or now - min(starts) < limit:
+        return None
+    if service.job_schedule is None and not is_awaited(view, service):
+        return None
+    return Problem(
+        "job-stuck",
+        f"A run of {name} has not ended in more than an hour",
+        f"Run swarm service logs {name}. If it hangs, end it with swarm container stop --node.",
+        affects=affects,
     )
 
 
@@ -303,7 +332,10 @@ def _find_pending_task(health: Health) -> Problem | None:
         "task-pending",
         f"A task of service {name} cannot be scheduled: {reason}",
         f"Run swarm service explain {name}.",
-        hold_seconds=choose_hold(is_planned=is_planned, seconds=PENDING_SECONDS),
+        hold_seconds=choose_hold(
+            is_planned=is_planned, seconds=PENDING_SECONDS, is_site_down=health.is_site_down
+        ),
+        is_site_down=health.is_site_down,
         causes=health.causes.get(slot, ()),
         began_at=task.created_at,
     )

@@ -55,7 +55,10 @@ def find_dropped_mounts(change: Change) -> Iterator[Consequence]:
             is_kept = mount.type in {"volume", "bind"} and mount.source not in {"", *mounted}
             if not is_kept or mount.read_only or not is_mount_bound(mount) or get_origin(mount):
                 continue
-            if mount.source in told or not has_data(change.before, old, mount):
+            if not has_data(change.before, old, mount):
+                continue
+            if mount.source in told:
+                yield from _find_renamed_folder(change, mount, new)
                 continue
             deployed = _read_deployed(change) if deployed is None else deployed
             noun = "volume" if mount.type == "volume" else "the node's path"
@@ -75,6 +78,20 @@ def find_dropped_mounts(change: Change) -> Iterator[Consequence]:
                 text += ", which it no longer mounts"
                 yield Consequence(Harm.LEAVE_DATA, Grade.QUESTION, text, name)
     yield from (Consequence(Harm.LEAVE_DATA, Grade.QUESTION, text) for text in told.values())
+
+
+def _find_renamed_folder(change: Change, mount: Mount, new: Service) -> Iterator[Consequence]:
+    """Yield the harm of another folder at a data folder's path, whose volume the laptop fills."""
+    project = None if change.deployment is None or change.is_rollback else change.deployment.project
+    folders = {row.place: row.source for row in (project.mounts if project else ()) if row.place}
+    for other in new.spec.task.container.mounts if mount.type == "volume" else ():
+        if other.target == mount.target and other.source in folders and not is_copy(mount):
+            text = (
+                f"service {new.spec.name} would get a new volume at {mount.target}, filled from "
+                f"{folders[other.source]}: if that folder was renamed, keep the data by mounting "
+                f"a volume with `name: {mount.source}` there"
+            )
+            yield Consequence(Harm.LEAVE_DATA, Grade.REFUSAL, text, new.spec.name)
 
 
 def _has_source(spec: ServiceSpec, mount: Mount) -> bool:

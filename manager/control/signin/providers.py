@@ -6,6 +6,7 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
+from manager.control.consequences.check import describe_refusal, is_obstacle
 from manager.control.signin.external import accounts_of, withdraw
 from manager.store import Transaction, View
 from pki.chain import load_certificates, to_pem
@@ -14,6 +15,7 @@ from proto.address import ip_of
 from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError
 from proto.names import check_name
 from proto.objects import IdentityProvider
+from proto.services.consequences import Consent, Consequence, Grade, Harm
 from proto.text import printable, quoted
 
 PROVIDERS_MAX = 16
@@ -22,6 +24,10 @@ VALIDITY_SECONDS_MIN = 10.0
 VALIDITY_SECONDS_MAX = 86_400.0
 SETTING_CHARACTERS_MAX = 2048
 ALLOWED_GROUPS_MAX = 100
+_PUBLIC_HOSTS = frozenset(
+    {"accounts.google.com", "appleid.apple.com", "codeberg.org", "gitea.com", "gitlab.com"}
+)
+"""The issuers at which anybody can register."""
 
 _DEFAULTS: dict[str, dict[str, object]] = {
     "oidc": {
@@ -137,6 +143,25 @@ def _check_ldap(row: IdentityProvider) -> None:
         raise InvalidError("the user filter must contain {username}")
     if "{username}" not in row.group_filter and "{dn}" not in row.group_filter:
         raise InvalidError("the group filter must contain {dn} or {username}")
+
+
+def refuse_open_sign_in(
+    view: View, old: IdentityProvider | None, new: IdentityProvider, consent: Consent
+) -> None:
+    """Raise `ConsequencesError` if a change lets anybody on the internet create an account."""
+    if not _is_open(new) or (old is not None and _is_open(old)):
+        return
+    text = (
+        f"everybody with an account at {urlsplit(new.url).hostname} could sign in and deploy: "
+        "admit only your own with --allow-group"
+    )
+    found = Consequence(Harm.OPEN_SIGN_IN, Grade.REFUSAL, text)
+    if is_obstacle(view, consent, found):
+        raise describe_refusal(f"identity provider {new.name}", [found])
+
+
+def _is_open(row: IdentityProvider) -> bool:
+    return not row.allowed_groups and urlsplit(row.url).hostname in _PUBLIC_HOSTS
 
 
 def create_provider(tx: Transaction, row: IdentityProvider) -> None:

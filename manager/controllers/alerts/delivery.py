@@ -14,10 +14,11 @@ from manager.controllers.alerts.sending import group_notices, send_notices
 from manager.reconciler.loop import Retry, WorkQueue
 from manager.reconciler.schedule import DONE, RETRY, Result
 from manager.store import View
-from manager.store.backups import awaits_takeover
+from manager.store.backups import awaits_takeover, is_isolated
 from proto.clock import Clock
 from proto.errors import SwarmError
 from proto.objects import Alert, AlertChannel, AlertSilence
+from proto.objects.alerts import TAKEOVER_RULE
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -60,7 +61,9 @@ class Deliverer:
 
     def start_due(self, view: View, alerts: Collection[Alert]) -> None:
         """Start the deliveries that are due."""
-        channels = () if awaits_takeover(view) else view.table(AlertChannel)
+        channels = () if is_isolated(view) else view.table(AlertChannel)
+        if awaits_takeover(view):  # The original may still run, and tell of all the rest.
+            alerts = [alert for alert in alerts if alert.rule == TAKEOVER_RULE]
         silences = list(view.table(AlertSilence))
         self._due = {
             channel.id: _Due(view, channel, notices)

@@ -41,6 +41,7 @@ from manager.store.backups import find_awaited_volume, find_restored_nodes, is_i
 from manager.store.completion import (
     find_final_failure,
     has_completed,
+    is_awaited,
     is_global_run_due,
     list_present_versions,
 )
@@ -69,6 +70,7 @@ from proto.objects import (
 from proto.services.causes import (
     read_update_cause,
 )
+from proto.services.choices import UPDATE_TIMEOUT
 from proto.services.dependencies import ORDER_SECONDS_MAX, Condition, dependencies_of, runs_once
 from proto.services.waits import Awaited, Blocks, Wait, await_volume, make_wait
 from proto.states import TaskState
@@ -266,8 +268,30 @@ def find_update_wait(view: View, service_id: ServiceID) -> Wait | None:
     waits = list_update_waits(view, service)
     if not waits:
         return None
+    since = waits[0].since
+    if UPDATE_TIMEOUT.label not in service.spec.labels:
+        since = max(since, _find_end_of_migrations(view, service))
     # Any of them may fail first.
-    return msgspec.structs.replace(waits[0], names=tuple(n for wait in waits for n in wait.names))
+    names = tuple(name for wait in waits for name in wait.names)
+    return msgspec.structs.replace(waits[0], names=names, since=since)
+
+
+def _find_end_of_migrations(view: View, start: Service) -> float:
+    """Return when the last migration before a service has completed; infinity while one runs."""
+    seen, rest, end = {start.id}, [start], 0.0
+    while rest:
+        for _, other, _ in _conditions(view, rest.pop()):
+            if other.id in seen:
+                continue
+            seen.add(other.id)
+            rest.append(other)
+            is_migration = other.is_one_off and is_awaited(view, other)
+            for task in view.tasks.find("service_id", other.id) if is_migration else ():
+                if task.status.state is TaskState.COMPLETE:
+                    end = max(end, task.status.timestamp)
+                elif task.status.state is TaskState.RUNNING and is_up(view, task.node_id):
+                    return inf
+    return end
 
 
 def list_update_waits(view: View, service: Service) -> list[Wait]:

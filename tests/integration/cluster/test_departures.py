@@ -167,18 +167,18 @@ def test_a_shutdown_without_a_manager_waits_for_the_drain_timeout_only(cluster, 
     eventually(lambda: [t["Status"]["State"] for t in _tasks(cluster, "db")].count("running") == 1)
 
 
-def test_start_first_drain_warns_and_fails_for_a_task_with_a_local_volume(cluster):
+def test_start_first_drain_is_refused_for_a_task_with_a_local_volume(cluster):
     """Its successor has to wait for the node with the data."""
     _create(cluster, "db", "--mount", "src=db,dst=/data")
     node = _tasks(cluster, "db")[0]["NodeID"]
+    drain = ("m1", "node", "drain", "--wait", "--start-first", node)
     try:
-        done = cluster.swarm("m1", "node", "drain", "--wait", "--start-first", node, check=False)
+        done = cluster.swarm(*drain, check=False)
+        assert [task["DesiredState"] for task in _tasks(cluster, "db")] == ["running"]
+        assert (done.returncode, "that would stop db" in done.stderr) == (1, True)
+        assert "service db: 1 task cannot move" in cluster.swarm(*drain, "--force").stderr
     finally:
         cluster.swarm("m1", "node", "update", "--availability", "active", node)
-    assert done.returncode == 1
-    warning, _, error = done.stderr.partition("were stopped, and their replacements cannot start")
-    assert "service db: 1 task cannot move" in warning
-    assert "db.1: no suitable node (the data of its volume db" in error
 
 
 def test_a_node_that_returns_keeps_what_was_not_replaced(cluster, eventually):

@@ -6,6 +6,7 @@ from cryptography.hazmat.primitives import serialization
 from manager.certificates import privateca, schedule
 from manager.certificates.hosts import certificate_statuses, host_certificates, sources_of
 from manager.certificates.reports import certificate_checks
+from manager.certificates.schedule import renewal_time
 from manager.certificates.settings import changed_settings, read_tsig_key
 from manager.certificates.supplied import read_supplied
 from manager.control import proxy
@@ -201,3 +202,17 @@ def test_backoff_stays_within_five_failed_validations_an_hour():
 def test_retry_after(text, seconds):
     """It is a number of seconds or a date."""
     assert retry_after(text, NOW) == seconds
+
+
+def test_staging_directory_replaces_no_trusted_certificate():
+    """The way back orders only those that it has issued."""
+    live = IssuerSettings(directory="https://acme-v02.api.letsencrypt.org/directory")
+    staging = IssuerSettings(directory="https://acme-staging-v02.api.letsencrypt.org/directory")
+    other = IssuerSettings(directory="https://acme.example.com/directory")
+
+    def list_times(issuer):
+        fields = {"chain_pem": "chain", "renew_at": 60.0, "not_after": 90.0}
+        row = ManagedCertificate(id="acme/a", directory=issuer.directory, **fields)
+        return [renewal_time(row, settings) for settings in (live, staging, other)]
+
+    assert (list_times(live), list_times(staging)) == ([60, 90, 0], [0, 60, 0])

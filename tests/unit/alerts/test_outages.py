@@ -112,7 +112,7 @@ def test_each_outage_behind_a_paused_update_is_reported(shop):
         assert visit(shop, GOOD, 60) == ["resolved route-down service/web"]
     shop.put(replace(old, desired_state=TaskState.SHUTDOWN))
     shop.follow("web", TaskState.PREPARING, "m1")
-    assert visit(shop, BAD, 300) == []
+    assert visit(shop, BAD, 170) == []
 
 
 def test_outage_that_changes_its_form_stays_one_alert(shop):

@@ -9,7 +9,9 @@ from proto.objects import (
     Absence,
     AlertChannel,
     ApiToken,
+    BackupKeys,
     BackupStatus,
+    BackupTarget,
     ClientCertificate,
     Departure,
     DiskState,
@@ -124,12 +126,13 @@ def test_application_that_crashes_without_its_database_is_part_of_the_outage(sto
 
 
 @pytest.mark.parametrize("departure", Departure)
-def test_announced_absence_is_told_only_after_ten_minutes(story, departure):
+@pytest.mark.parametrize(("route", "seconds"), [("db.test:80", 180), ("", 600)])
+def test_announced_absence_is_told_later(story, departure, route, seconds):
     """Neither is the slow start that follows it."""
-    story.deploy("db", collection=SHOP)
+    story.deploy("db", collection=SHOP, labels={"swarm.route": route})
     story.set_node("w1", NodeState.DOWN, DOWN_REASONS[departure])
     strand(story, "db")
-    assert story.wait(400) == []
+    assert story.wait(seconds - 130) == []
     story.set_node("w1", NodeState.READY)
     story.follow("db", TaskState.RUNNING, "w1", message=CLOSED)
     assert story.wait(120) == []
@@ -137,10 +140,10 @@ def test_announced_absence_is_told_only_after_ten_minutes(story, departure):
     story.wait(60)
     assert story.got == {"ops": [], "team": []}
     story.set_node("w1", NodeState.DOWN, DOWN_REASONS[departure])
-    assert (story.wait(595), story.wait(5)) == ([], ["firing node-down node/w1"])
+    assert (story.wait(seconds - 5), story.wait(5)) == ([], ["firing node-down node/w1"])
 
 
-def test_drain_and_update_are_told_only_after_ten_minutes(story):
+def test_drain_and_update_are_told_after_three_minutes(story):
     """Each leaves a route without a task."""
     story.deploy("db")
     story.deploy("web", "m1")
@@ -148,7 +151,7 @@ def test_drain_and_update_are_told_only_after_ten_minutes(story):
     strand(story, "db")
     story.change(Service, "web", update_status=UpdateStatus(state=UpdateState.UPDATING))
     story.follow("web", TaskState.PREPARING, "m1")
-    assert story.wait(595) == []
+    assert story.wait(175) == []
     assert sorted(story.wait(15)) == [
         "firing route-down service/web",
         "firing task-pending service/db",
@@ -156,7 +159,7 @@ def test_drain_and_update_are_told_only_after_ten_minutes(story):
 
 
 @pytest.mark.parametrize("is_start_first", [False, True])
-def test_ten_minutes_of_a_drain_count_from_its_start(story, is_start_first):
+def test_silent_minutes_of_a_drain_count_from_its_start(story, is_start_first):
     """A change of leader does not prolong them."""
     story.deploy("db")
     old = story.newest("db")
@@ -166,7 +169,8 @@ def test_ten_minutes_of_a_drain_count_from_its_start(story, is_start_first):
         story.put(old)
     assert story.wait(80) == []
     story.elect()
-    assert (story.wait(515), story.wait(5)) == ([], ["firing task-pending service/db"])
+    left = 515 if is_start_first else 95
+    assert (story.wait(left), story.wait(5)) == ([], ["firing task-pending service/db"])
 
 
 def test_route_whose_task_stops_listening(story):
@@ -436,3 +440,26 @@ def test_channel_that_fails_is_told_to_the_others(story):
     story.change(AlertChannel, "team", error="status 404", failing_since=story.now)
     assert (story.wait(595), story.wait(10)) == ([], ["firing channel-failing channel/team"])
     assert story.got["team"] == []
+
+
+@pytest.mark.parametrize(("usual", "quiet"), [(60, 3500), (7200, 14_000)])
+def test_hung_run_that_makes_a_cron_job_skip_others_is_told(story, usual, quiet):
+    """A job that always takes long gets more time."""
+    story.deploy("report")
+    respecify(story, "report", RestartPolicy(), mode=ReplicatedJobMode())
+    runs = (
+        JobRun(started_at=1.0, ended_at=1.0 + usual, outcome=RunOutcome.COMPLETE),
+        JobRun(spec_version=1, started_at=story.now, slots=1),
+        JobRun(outcome=RunOutcome.LEFT_OUT),
+    )
+    story.change(Service, "report", job_schedule=JobSchedule(runs=runs))
+    assert story.wait(quiet, 100) == []
+    assert story.wait(500, 100) == ["firing job-stuck service/report"]
+
+
+@pytest.mark.parametrize("is_isolated", [False, True])
+def test_restored_cluster_reminds_of_its_takeover(story, is_isolated):
+    """An isolated trial is not meant to take over."""
+    story.put(BackupTarget(), BackupKeys(is_restored=True, is_isolated=is_isolated))
+    assert story.wait(3500, 100) == []
+    assert story.wait(300, 100) == ["firing takeover-waiting backup"] * (not is_isolated)

@@ -5,8 +5,9 @@ from msgspec.structs import replace
 
 from manager.backups import jobs, moments, placement
 from manager.backups.retention import apply_retention
+from proto.errors import PreconditionError
 from proto.levels import VOLUMES_LEVEL
-from proto.objects import BackupJob, Mount, Node, Service, VolumeUser
+from proto.objects import BackupJob, Mount, Node, Service, Task, VolumeUser
 from proto.volumes.backuplabels import parse_retention
 from tests.unit.access.conftest import BANK, spec_of
 from tests.unit.backups.conftest import DAY, HOUR
@@ -180,3 +181,14 @@ def test_restore_names_the_other_volumes_of_its_collection(story):
         f"moment is {shared})"
     )
     assert "secret" not in describe(0)
+
+
+def test_one_of_several_volumes_is_restored_only_while_its_service_is_stopped(story):
+    """A service with one volume is stopped and started by the restore itself."""
+    data, _, alone = deploy(story, db=("data", "wal"), web=("pages",))
+    moments.refuse_mixed_restore(story.view, story.get(data))
+    for name in ("db", "web"):
+        story.put(Task(id=name, service_id=name, slot=1, node_id="w1"))
+    moments.refuse_mixed_restore(story.view, story.get(alone))
+    with pytest.raises(PreconditionError, match=r"the newer wal\. Run swarm service stop db,"):
+        moments.refuse_mixed_restore(story.view, story.get(data))

@@ -7,6 +7,7 @@ import itertools
 import pytest
 
 from proto.errors import InvalidError
+from proto.services.portaddresses import read_addresses
 from stack.conversion import Conversion
 from stack.loading import LoadSettings, Manifest, load
 from stack.printing import to_yaml
@@ -331,7 +332,8 @@ def test_networks_have_what_network_create_has() -> None:
         ('"127.0.0.1:8080:80", "127.0.0.1:8081:81"', "127.0.0.1", False),
         ("{published: 8080, target: 80, host_ip: 127.0.0.1}", "127.0.0.1", False),
         ('"8080:80"', None, False),
-        ('"127.0.0.1:8080:80", "8081:81"', None, True),
+        ('"127.0.0.1:8080:80", "8081:81"', None, False),
+        ('"127.0.0.1::80", "8081:81"', None, True),
         ('"[::1]:8080:80"', None, True),
     ],
 )
@@ -446,3 +448,12 @@ def test_other_reserved_devices_are_refused() -> None:
     found = read(f"services: {{a: {{image: i, {reserved}}}}}")
     with pytest.raises(InvalidError, match="services can only reserve GPUs"):
         list(warnings_of(found))
+
+
+def test_a_loopback_port_stays_private_beside_a_public_one() -> None:
+    """The public one needs no label, so older nodes serve it too."""
+    found = read('services: {a: {image: i, ports: ["80:80", "127.0.0.1:5432:5432"]}}')
+    (service,) = Conversion("app", found).services({"secrets": {}, "configs": {}}).values()
+    find_address = read_addresses(service["Labels"])
+    assert (find_address("tcp", 80), find_address("tcp", 5432)) == ("", "127.0.0.1")
+    assert "swarm.publish.address" not in service["Labels"]

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from manager.control.signin.providers import refuse_open_sign_in
 from manager.control.stacks.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
 from manager.control.stacks.variables import change_variables
@@ -21,10 +22,12 @@ from proto.objects import (
     EndpointSpec,
     FileSpec,
     FileTarget,
+    IdentityProvider,
     Mount,
     NodeState,
     PortConfig,
     PortMode,
+    ProjectMount,
     ReplicatedJobMode,
     SecretReference,
     StackProject,
@@ -495,3 +498,33 @@ async def test_updated_secret_survives_deployments_and_rollbacks(world):
     for data in (b"newer", b"leaked"):
         await deploy_key(data)
         assert read() == data
+
+
+async def test_renamed_data_folder_is_refused_and_a_dropped_one_only_asked(world):
+    """The new volume would have the laptop's data."""
+
+    def project(*names):
+        mounts = (ProjectMount(f"./{name}", "volume", name) for name in names)
+        return {"project": StackProject(mounts=tuple(mounts))}
+
+    await deploy(world, service("db", "rows", on="w1"), **project("rows"))
+    await world.fill("w1", "rows")
+    renamed = service("db", "other", on="w1")
+    harms, message = await refused(deploy(world, renamed, **project("other")))
+    assert (harms, "`name: rows`" in message) == ({Harm.LEAVE_DATA}, True)
+    await deploy(world, service("db", on="w1"), is_dry_run=True, **project())
+    await deploy(world, service("db", "rows", on="w1"), is_dry_run=True, **project())
+    await deploy(world, renamed, consent=accepting(Harm.LEAVE_DATA), **project("other"))
+
+
+async def test_public_provider_needs_a_group_or_consent(world):
+    """A company's own provider does not, and neither does one that was open before."""
+    google = IdentityProvider(id="g", name="g", url="https://accounts.google.com")
+    limited = replace(google, allowed_groups=("example.com",))
+    for old in (None, limited):
+        with pytest.raises(ConsequencesError, match="--accept open-sign-in"):
+            refuse_open_sign_in(world.view, old, google, Consent())
+    refuse_open_sign_in(world.view, None, google, accepting(Harm.OPEN_SIGN_IN))
+    refuse_open_sign_in(world.view, google, google, Consent())
+    for other in (limited, replace(google, url="https://sso.example.com")):
+        refuse_open_sign_in(world.view, None, other, Consent())
