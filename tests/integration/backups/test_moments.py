@@ -79,6 +79,8 @@ class TestOneCluster:
         wait_for(lambda: list_backups(cluster, "db-wal"), "the scheduled backup", 150)
         assert list_running(cluster, "db") == tasks
         first = list_backups(cluster, "db-data")[-1]["ID"]
+        refusal = cluster.swarm("m1", "volume", "restore", "db-data", check=False).stderr
+        assert "Run swarm service stop db," in refusal
         cluster.swarm("m1", "service", "scale", "db=0")
         size = (log := find_content(cluster, "w1", "db-wal") / "n").stat().st_size
         cluster.swarm("m1", "volume", "restore", "db-data", "--id", first)

@@ -197,6 +197,7 @@ async def test_operators_certificate_serves_contexts_and_bundles(web):
     shown = await web.run("swarm", "web", "inspect")
     assert f"Fingerprint:  {fingerprint_of(intermediate.pem)}" in shown
     assert "PRIVATE" not in (await web.admin("GET", "/web/v1")).body.decode()
+    assert fingerprint_of(intermediate.pem) in await web.run("swarm", "web", "enable")
 
     login = ("swarm", "context", "login", web.url, "--name", "shop", "-u", "alice")
     trust = ("--password-stdin", "--fingerprint", fingerprint_of(intermediate.pem))

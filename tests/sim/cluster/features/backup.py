@@ -311,7 +311,7 @@ class Backup(VolumeUser):
         restore = volume.allow_restore(
             lambda found: volume.list_periods(found) and found in map(self.read_backup, ids)
         )
-        outcome = self.attempt(f"volume restore {' '.join(flags)} {name}")
+        outcome = self.attempt(f"volume restore --force {' '.join(flags)} {name}")
         if outcome.code:
             self.cluster.reach("a restore fails")
         elif "-d" not in flags:
