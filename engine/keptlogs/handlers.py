@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
+from functools import partial
 
 import msgspec
 from aiohttp import web
 
 from engine.gate.visibility import visibility_of
 from engine.keptlogs.nodes import describe_problem, get_whole_view
-from engine.keptlogs.scope import find_scope
+from engine.keptlogs.scope import describe_service, find_scope
 from engine.requests import STREAMS, body_bytes, container_backend_of, json_response
 from gotext.timestamps import rfc3339_nano
 from proto.errors import InvalidError, UnavailableError
@@ -60,7 +61,6 @@ def _describe(task: LoggedTask, *, is_removed: bool) -> WireLoggedTask:
 
 async def list_tasks(request: web.Request) -> web.StreamResponse:
     """List the tasks of a service or stack whose logs the caller may read."""
-    visibility_of(request)  # `find_scope` applies the caller's rights.
     service, stack = request.query.get("service", ""), request.query.get("stack", "")
     if bool(service) == bool(stack):
         raise InvalidError("name either a service or a stack, in the parameter of that name")
@@ -68,10 +68,11 @@ async def list_tasks(request: web.Request) -> web.StreamResponse:
     if (limit := whole_number(text) if text else _LIMIT_DEFAULT) is None:
         raise InvalidError(f"invalid value {quoted(text)} for limit: use a number of tasks")
     inventory = (await find_scope(request, service=service, stack=stack)).inventory
-    present, counts, rows = get_whole_view(request).tasks, Counter[str](), []
-    for task in sorted(inventory.tasks, key=lambda task: -task.started_ns):
+    view, counts, rows = get_whole_view(request), Counter[str](), []
+    visible = visibility_of(request).rows(inventory.tasks, partial(describe_service, view))
+    for task in sorted(visible, key=lambda task: -task.started_ns):
         if task.is_readable and counts[task.service_name] < limit:
             counts[task.service_name] += 1
-            rows.append(_describe(task, is_removed=TaskID(task.id) not in present))
+            rows.append(_describe(task, is_removed=TaskID(task.id) not in view.tasks))
     warnings = {describe_problem(request, *pair) for pair in inventory.silent.items()}
     return json_response(WireLoggedTasks(rows, sorted(warnings)))

@@ -15,8 +15,10 @@ from engine.keptlogs import choice
 from engine.keptlogs.nodes import Inventory, describe_problem, get_whole_view, take_inventory
 from engine.requests import backend_of, once_per_request
 from manager.access.places import collection_of_service
+from manager.store import View
 from proto.errors import NotFoundError, UnavailableError
 from proto.objects import Service
+from proto.sessions.keptlogs import LoggedTask
 from proto.text import printable
 
 _REFERENCE_CHARACTERS_MAX = 256
@@ -88,5 +90,10 @@ async def describe_removed(request: web.Request) -> Resource:
         SwarmError: see `find_removed`.
     """
     task = (await find_removed(request)).inventory.tasks[0]
-    place = choice.find_place(get_whole_view(request), task)
+    return describe_service(get_whole_view(request), task)
+
+
+def describe_service(view: View, task: LoggedTask) -> Resource:
+    """Describe the service of a task for the policy."""
+    place = choice.find_place(view, task)
     return Resource("service", task.service_id, task.service_name, collection=place)

@@ -73,10 +73,9 @@ class NodeResources:
         else:
             self._has_agent.set()
 
-    async def free_logs(self) -> None:
-        """Have the logs of removed tasks give way, before anything else is deleted for space."""
-        if self.kept_logs is not None:
-            await self.kept_logs.give_way()
+    async def free_logs(self) -> int:
+        """Have the logs of removed tasks give way; see `KeptLogs.give_way`."""
+        return 0 if self.kept_logs is None else await self.kept_logs.give_way()
 
     def troubles(self) -> tuple[str, ...]:
         """Describe the node's problems, in sentences without changing numbers.

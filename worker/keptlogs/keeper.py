@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _LOOK_SECONDS = 2.0
+_SHOWN_SECONDS_MAX = 10.0
 _EXPIRY_SECONDS = 600.0
 """How often entries are listed although none was added and the disk has room."""
 
@@ -41,7 +42,8 @@ class KeptLogs:
         self._containers = containers
         self._clock = clock
         self._wake: Callable[[], object] = bool
-        self._changing = threading.Lock()
+        self._changing, self._trimming = threading.Lock(), threading.Lock()
+        self._freed = (0, 0.0)
         self._size_bytes = 0
         self._searches: Searches | None = None
 
@@ -51,7 +53,7 @@ class KeptLogs:
 
         try:
             with self._changing:
-                add_entry(self._root, directory, self._clock.wall())
+                self._size_bytes += add_entry(self._root, directory, self._clock.wall())
         except OSError as error:  # The removal may be what frees a full disk.
             log.warning("log_not_kept", container_id=directory.path.name, error=reason_of(error))
         self._wake()
@@ -74,10 +76,16 @@ class KeptLogs:
         finally:
             self._wake = bool
 
-    async def give_way(self) -> None:
-        """Free what the disk lacks. Whatever else deletes data for space calls this first."""
+    async def give_way(self) -> int:
+        """Free what the disk lacks. Whatever else deletes data for space calls this first.
+
+        Returns:
+            How much was freed just now, which some file systems do not show yet.
+        """
         if self._size_bytes and measure_log_shortage(self._root.parent) > 0:
             await jobthread.begin(self._trim)
+        freed_bytes, freed_at = self._freed
+        return freed_bytes if self._clock.monotonic() - freed_at < _SHOWN_SECONDS_MAX else 0
 
     async def make_room(self, directory: Path, missing_bytes: int, other_bytes: int) -> None:
         """Free space for a request, unless it would not fit even with `other_bytes` more."""
@@ -85,32 +93,33 @@ class KeptLogs:
             await jobthread.begin(partial(self._trim, missing_bytes, directory))
 
     def _trim(self, missing_bytes: int = 0, directory: Path | None = None) -> None:
-        if not self._root.exists():
-            self._size_bytes = 0
-            return
-        from worker.keptlogs import budget, store
-
         try:
-            if directory is not None and directory.stat().st_dev != self._root.stat().st_dev:
-                return
-            entries, disk = store.list_all(self._root), os.statvfs(self._root)
-            size_bytes = sum(entry.size_bytes for entry in entries)
-            bytes_max = min(
-                budget.compute_budget(disk.f_blocks * disk.f_frsize),
-                size_bytes - max(missing_bytes, self._measure_missing(size_bytes)),
-            )
-            deleted = budget.choose_deleted(entries, self._clock.wall(), bytes_max)
-            self._size_bytes = size_bytes
-            for entry in deleted:
-                with self._changing:
-                    store.delete_entry(self._root, entry)
-            self._size_bytes = size_bytes - sum(entry.size_bytes for entry in deleted)
-            with self._changing:
-                store.remove_leftovers(self._root)
+            with self._trimming:
+                device = self._root.stat().st_dev if self._root.exists() else None
+                if device is not None and (directory or self._root).stat().st_dev == device:
+                    self._delete_surplus(missing_bytes)
         except OSError as error:
             log.warning("kept_logs_not_trimmed", error=reason_of(error))
-            return
+
+    def _delete_surplus(self, missing_bytes: int) -> None:
+        from worker.keptlogs import budget, store
+
+        with self._changing:
+            store.remove_leftovers(self._root)
+            entries = store.list_all(self._root)
+            self._size_bytes = size_bytes = sum(entry.size_bytes for entry in entries)
+        disk = os.statvfs(self._root)
+        bytes_max = min(
+            budget.compute_budget(disk.f_blocks * disk.f_frsize),
+            size_bytes - max(missing_bytes, self._measure_missing(size_bytes)),
+        )
+        deleted = budget.choose_deleted(entries, self._clock.wall(), bytes_max)
+        for entry in deleted:
+            with self._changing:
+                store.delete_entry(self._root, entry)
+                self._size_bytes -= entry.size_bytes
         if deleted:
+            self._freed = sum(entry.size_bytes for entry in deleted), self._clock.monotonic()
             log.info("kept_logs_deleted", tasks=len(deleted), kept_bytes=self._size_bytes)
 
     def _measure_missing(self, size_bytes: int) -> int:
@@ -126,9 +135,9 @@ class KeptLogs:
         """
 
         def remove() -> None:
-            with self._changing:
+            with self._trimming, self._changing:
                 tree.remove(self._root)
-            self._size_bytes = 0
+                self._size_bytes = 0
 
         try:
             await jobthread.begin(remove)

@@ -66,17 +66,17 @@ def _describe(directory: ContainerDirectory, config: ContainerConfig) -> LoggedT
     )
 
 
-def add_entry(root: Path, directory: ContainerDirectory, now: float) -> None:
-    """Keep the log of a container whose processes have ended, if it is a task's.
+def add_entry(root: Path, directory: ContainerDirectory, now: float) -> int:
+    """Keep the log of a container whose processes have ended, if it is a task's; return its size.
 
     Raises:
         OSError: the disk is full, or has failed.
     """
     config = directory.config()
     if config is None or config.log.options.get("cache-disabled", "").lower() in _TRUE:
-        return
+        return 0
     if (task := _describe(directory, config)) is None or not task.is_readable:
-        return
+        return 0
     task = msgspec.structs.replace(task, finished_ns=task.finished_ns or int(now * NANOSECONDS))
     root.mkdir(mode=0o700, exist_ok=True)
     scratch = root / _SCRATCH / task.id
@@ -92,6 +92,7 @@ def add_entry(root: Path, directory: ContainerDirectory, now: float) -> None:
         target.parent.mkdir(exist_ok=True)
         if not target.exists():
             scratch.rename(target)
+        return size_bytes
     finally:
         tree.remove(scratch)
 

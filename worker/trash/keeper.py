@@ -45,7 +45,7 @@ class TrashKeeper:
         copies: TrashedCopies | None,
         clock: Clock,
         announce: Announce,
-        free_first: Callable[[], Awaitable[None]] | None = None,
+        free_first: Callable[[], Awaitable[int]] | None = None,
     ) -> None:
         """Do nothing until `keep` is called. `free_first` deletes what is worth less."""
         self._free_first = free_first
@@ -97,12 +97,11 @@ class TrashKeeper:
 
     async def _relieve_disks(self, kept: list[TrashEntry]) -> None:
         """Some file systems show freed space late, so the sizes count too."""
-        if self._free_first is not None:
-            await self._free_first()
+        freed_bytes = 0 if self._free_first is None else await self._free_first()
         for is_replicated in sorted({entry.is_replicated for entry in kept}):
             first = next(entry for entry in kept if entry.is_replicated is is_replicated)
             root = self.trash.locate(first).parent
-            if (missing := measure_shortage(root)) <= 0:
+            if (missing := measure_shortage(root) - freed_bytes) <= 0:
                 continue
             async with self._giving_way:
                 for entry in self._select_on_disk(await self._list(), root):

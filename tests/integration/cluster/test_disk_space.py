@@ -9,6 +9,7 @@ from urllib.parse import quote
 import pytest
 
 from tests.integration.access.teams import SHOP, user
+from tests.integration.cluster.conftest import _eventually as eventually
 from tests.support.bundles import Bundle
 from tests.support.smalldisks import (
     MIB,
@@ -200,3 +201,27 @@ def test_a_user_prunes_only_the_teams_own(cluster, rootfs):
     assert ask("POST", f"/images/prune?node=w1&filters={everything}")[0] == 200
     assert hers not in list_images(cluster, "w1")
     cluster.docker("w1", "image", "inspect", "theirs:1")
+
+
+def test_kept_logs_give_way_before_the_trash(cluster):
+    """The disk drops below both thresholds at once, and the logs alone make up for that."""
+
+    def list_kept():
+        return cluster.api("m1", "GET", "/logs/v1/tasks?service=chatty")["Tasks"]
+
+    cluster.swarm("w1", "volume", "create", "spare")
+    cluster.host("w1").exec(
+        "touch", cluster.api("w1", "GET", "/volumes/spare")["Mountpoint"] + "/a"
+    )
+    cluster.swarm("w1", "volume", "rm", "spare")
+    cluster.swarm(
+        *("m1", "service", "create", "--name=chatty", "--mode=replicated-job", "--quiet"),
+        *("--constraint=node.role==worker", "web:1", "seq", "500000"),
+    )
+    cluster.swarm("m1", "service", "rm", "chatty")
+    eventually(lambda: not cluster.docker("w1", "ps", "-aqf", "name=chatty").stdout)
+    assert [task["Size"] > 20 * MIB for task in list_kept()] == [True]
+    assert "logs of removed tasks" in json.dumps(measure_disks(cluster)["w1"]["Largest"])
+    with filled(cluster, "w1", 75 * MIB):
+        eventually(lambda: not list_kept())
+        assert "spare" in cluster.swarm("w1", "volume", "trash", "ls").stdout

@@ -179,6 +179,7 @@ def test_lists_streams_and_reports_show_only_visible_objects(world):
     listing = [route for route in AUTHORIZED if route.resource.scope is Scope.LISTED]
     query = f"all=1&since=1&until={int(time.time())}&verbose=1"
     extra = {"/doctor/v1/placement": "&node=w1", "/doctor/v1/simulation": "&kill=w1"}
+    extra["/logs/v1/tasks"] = "&service=hidden-service"
     paths = [f"{route.path}?{query}{extra.get(route.path, '')}" for route in listing]
     paths += ["/networks/bridge", "/swarm"]
     seen = dict(zip(paths, world.get("viewer", *paths), strict=True))

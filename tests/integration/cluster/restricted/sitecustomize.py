@@ -16,6 +16,7 @@ READS = (
     "diagnose",
     "ping",
     "stats",
+    "service.logs",
 )
 
 
