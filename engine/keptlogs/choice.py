@@ -13,6 +13,8 @@ from proto.objects import Service
 from proto.sessions.keptlogs import END_SLACK_NS, LoggedTask
 from proto.sessions.logs import LogOptions
 
+_DIVIDED_BYTES_MIN = 256 << 20
+
 
 def find_place(view: View, task: LoggedTask) -> str:
     """Return the collection whose rights apply to a task's log."""
@@ -71,3 +73,16 @@ def is_in_time(task: LoggedTask, options: LogOptions) -> bool:
     """Tell whether a task can have written a line at the wanted time."""
     is_too_old = 0 < task.finished_ns < options.since_ns - END_SLACK_NS
     return not is_too_old and not 0 < options.until_ns < task.started_ns
+
+
+def divide_work(tasks: Sequence[LoggedTask]) -> list[list[LoggedTask]]:
+    """Divide the logs of one node between two processes, if they are large."""
+    if sum(task.size_bytes for task in tasks) < _DIVIDED_BYTES_MIN:
+        return [list(tasks)]
+    parts: list[list[LoggedTask]] = [[], []]
+    sizes = [0, 0]
+    for task in sorted(tasks, key=lambda task: -task.size_bytes):
+        smaller = sizes.index(min(sizes))
+        parts[smaller].append(task)
+        sizes[smaller] += task.size_bytes
+    return list(filter(None, parts))

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from aiohttp import web
 from msgspec.structs import replace
 
-from engine.keptlogs.choice import is_in_time
+from engine.keptlogs.choice import divide_work, is_in_time
 from engine.keptlogs.nodes import describe_problem, get_whole_view, search_node
 from engine.keptlogs.scope import Scope
 from engine.requests import CLOCK, container_backend_of
@@ -164,7 +164,11 @@ class Search:
             if task.is_readable and task.size_bytes and is_in_time(task, self._options):
                 by_node.setdefault(task.node_id, []).append(task)
         asked = {"", *inventory.clocks, *inventory.silent}
-        sources = [self._search_node(node_id, tasks) for node_id, tasks in by_node.items()]
+        sources = [
+            self._search_node(node_id, part)
+            for node_id, tasks in by_node.items()
+            for part in divide_work(tasks)
+        ]
         sources += [self._search_here(task) for task in self.tasks if task.node_id not in asked]
         tail = Tail(self._options.tail)
         async with aclosing(_merge_by_time(sources if self._options.tail else [])) as lines:
