@@ -235,7 +235,9 @@ def _choose_services(request: web.Request, survey: _Survey) -> tuple[str | None,
             return "", ()
         if not (stack := service.spec.labels.get(NAMESPACE_LABEL, "")):
             return "", (service,)
-    return (stack, table.find("stack", stack)) if stack else (None, table)
+    if stack:
+        return stack, table.find("stack", stack)
+    return None, [service for service in table if not service.run_of]
 
 
 async def list_applications(request: web.Request) -> web.StreamResponse:

@@ -10,7 +10,7 @@ from manager.store.tables import View
 from manager.store.volumes import rows
 from proto.access.collections import is_within_any
 from proto.aliases import module_getattr
-from proto.objects import RetiringService, Service, ServiceSpec, ownership_of
+from proto.objects import RetiringService, Service, ServiceSpec, Task, ownership_of
 from proto.states import TaskState
 from proto.volumes.databases import has_single_writer
 
@@ -28,11 +28,19 @@ def list_removed_holders(view: View, service: Service) -> Iterator[str]:
             task.created_at
             for task in view.tasks.find("spec_version", version.id)
             if TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
-            if is_up(view, task.node_id)
+            if _may_meet(view, service, task)
         ]
         if started and not sources <= _list_shared(view, service, min(started)):
             yield version.service_id
     yield from _list_bind_holders(view, service)
+
+
+def _may_meet(view: View, service: Service, old: Task) -> bool:
+    """A silent node that has prepared the successor would get its start together with the stop."""
+    return is_up(view, old.node_id) or any(
+        task.node_id == old.node_id and task.desired_state is TaskState.READY
+        for task in view.tasks.find("service_id", service.id)
+    )
 
 
 def _list_written_paths(spec: ServiceSpec) -> set[str]:
@@ -47,7 +55,7 @@ def _list_bind_holders(view: View, service: Service) -> Iterator[str]:
         started = [
             task.created_at
             for task in (view.tasks.find("service_id", row.id) if sources else ())
-            if task.status.state is TaskState.RUNNING and is_up(view, task.node_id)
+            if task.status.state is TaskState.RUNNING and _may_meet(view, service, task)
         ]
         if started and not sources <= _list_shared(view, service, min(started)):
             yield row.id

@@ -114,7 +114,7 @@ def test_stack_is_converted_rolled_back_with_its_data_and_restored(cluster, tmp_
     assert set(run_in_task(cluster, "shop_db", "cat /data/log").split()) == {"one"}
     assert len(list_snapshots(cluster, "shop_data", "replaced")) == 1
 
-    run_in_task(cluster, "shop_db", "echo last > /data/note")
+    cluster.swarm("m1", "run", "-p", "shop", "db", "sh", "-c", "echo last > /data/note")
     cluster.swarm("m1", "node", "drain", "--wait", owner)
     assert find_node(cluster, "shop_db") == standby
     assert run_in_task(cluster, "shop_db", "cat /data/note") == "last"
