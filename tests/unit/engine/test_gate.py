@@ -234,7 +234,8 @@ def test_released_names_of_path_lists_follow_the_table():
     assert {"/join/v1/root", "/join/v1/certificate"} == access.JOIN_PATHS
     assert len({path for path in quorum.STALE_ROUTES if not path.startswith(NEWER)}) == 26
     assert quorum.RELAYED_STALE_ROUTE in quorum.STALE_ROUTES
-    assert len(relaylistener.RELAYED - {("GET", "/exec/v1/{id}/ws")}) == 15
+    added = {("GET", "/exec/v1/{id}/ws"), ("POST", "/containers/{name}/run")}
+    assert len(relaylistener.RELAYED - added) == 15
     assert ("PUT", "/containers/{name}/archive") in relaylistener.RELAYED
     assert "services" in middleware.CLUSTER_READS
     assert attempts.kind_of("POST", "/services/rebalance", {}) is Kind.ONCE
