@@ -65,7 +65,7 @@ def _name_cluster(console: Console) -> str:
 
 def _describe_objects(console: Console, project: Project) -> Iterator[str]:
     if project.services:
-        yield f"services, with their logs and revisions: {', '.join(project.services)}"
+        yield f"services, with their revisions: {', '.join(project.services)}"
     for kind in ("networks", "secrets", "configs"):
         if found := console.engine.get(f"/{kind}", stack_filter(project.stack)):
             yield f"{kind}: {len(found)}"
