@@ -169,7 +169,8 @@ def test_a_dockerfile_with_a_wrong_token_a_failed_build_drift_and_a_preview(site
 
     repository.commit({"page": "draft"}, "feature/draft")
     admin.section("Git")
-    admin.act("Settings", {"Previews": "feature/*"})
+    admin.act("Settings", {"Previews": "feature/*", "If a rollout fails": "rollback"})
+    assert site.get("/stacks/v1/blog/follow")["OnFailure"] == "rollback"
     expect(admin.row("feature/draft")).to_contain_text(re.compile(r"\.blog\.test.*Deployed"))
     faults += faults_of(admin, "git-settings")
     admin.button("Remove").click()

@@ -47,7 +47,7 @@ def test_filter_order_and_scroll_position_survive(site, admin):
 def test_keyboard_alone(site, admin):
     """Find a service, scale it, and get the focus back."""
     keyboard = admin.page.keyboard
-    expect(admin.main).to_contain_text(str(SERVICES))
+    expect(admin.row("app")).to_have_count(1)
     keyboard.press("Control+k")
     expect(admin.dialog.get_by_label("Name")).to_be_focused()
     keyboard.type("app_277\n")

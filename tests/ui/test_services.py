@@ -97,7 +97,7 @@ def test_pending_and_failed_tasks_say_why(site, admin):
     start_service(site, admin, "broken", command=("sh", "-c", "exit 3"))
     expect(admin.row("non-zero exit (3)").first).to_be_visible()
     admin.go("Applications")
-    expect(admin.main).to_contain_text("No suitable node")
+    expect(admin.main).to_contain_text("no suitable node")
     expect(admin.main).to_contain_text("non-zero exit (3)")
     site.swarm("service", "rm", "picky", "broken")
 
@@ -186,7 +186,7 @@ def test_stack_with_files_is_deployed_pruned_and_removed(site, admin):
     admin.button("Add the file").click()
     admin.main.get_by_label("./page.html", exact=True).fill("<h1>é</h1>")
     admin.main.get_by_label("Variables").fill("TAG=7")
-    admin.go("Nodes")
+    admin.go("Backups")
     admin.page.go_back()
     expect(admin.main).to_contain_text("No errors")
     commands = admin.act("Review plan").split(" &&\n")

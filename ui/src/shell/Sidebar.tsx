@@ -90,7 +90,9 @@ export function Sidebar() {
           Go to…
           <kbd>Ctrl K</kbd>
         </button>
-        <nav aria-label="Main">
+        {/* A link to the present page closes the menu too. Enter on a link is a click. */}
+        {/* biome-ignore lint/a11y/useKeyWithClickEvents: see above */}
+        <nav aria-label="Main" onClick={() => setOpen(false)}>
           {visibleSections().map((section) => (
             <SectionLinks key={section.label} section={section} alerts={alerts} />
           ))}

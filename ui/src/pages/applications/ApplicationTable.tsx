@@ -77,7 +77,7 @@ export function ApplicationTable({ rows }: { rows: readonly Application[] }) {
         },
         {
           title: "State",
-          width: "146px",
+          width: "160px",
           value: (row) => row.State.Label,
           cell: (row) => <StatusBadge status={toStatus(row.State)} />,
         },

@@ -129,6 +129,7 @@ function GitSource(props: PartProps) {
         <Field {...GIT_FIELDS.directory} {...bind(props, "directory")} />
       </div>
       <Field {...GIT_FIELDS.files} {...bind(props, "files")} />
+      <Field {...GIT_FIELDS["report-status"]} {...bind(props, "reportStatus")} />
     </>
   );
 }

@@ -14,6 +14,7 @@ export interface Application {
   directory: string;
   /** The compose files in that directory, one on each line. */
   files: string;
+  reportStatus: string;
   compose: string;
   image: string;
   /** The folder of an image's container that is kept in a volume. */
@@ -30,7 +31,7 @@ export interface Application {
 export const BLANK: Application = {
   ...{ name: "", collection: "", git: "", token: "", branch: "", directory: "", files: "" },
   ...{ compose: "", image: "", dataPath: "", variables: "", secrets: [] },
-  ...{ host: "", service: "", port: "" },
+  ...{ reportStatus: "", host: "", service: "", port: "" },
 };
 
 /** The last part of a repository's or an image's name, as a stack's name. */

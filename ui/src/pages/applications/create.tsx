@@ -98,6 +98,7 @@ async function prepareGit(application: Application, variables: Variable[]): Prom
     port,
     files,
     compose: checked(isCompose),
+    "report-status": application.reportStatus,
   });
   const asked = { Source: buildRequest(values), Variables: variables.filter(hasValue) };
   const review = isCompose

@@ -67,7 +67,7 @@ function Form({ present }: { present: Target }) {
 
   function submit(event: Event) {
     event.preventDefault();
-    const force = isSame ? "" : values.force;
+    const { force } = values;
     openAction({
       title: "Test and set the target",
       verb: "Test and set",
@@ -76,7 +76,7 @@ function Form({ present }: { present: Target }) {
       affects: force
         ? [`The backups in ${present.URL}, which stay there but are no longer listed`]
         : [],
-      command: () => formatSetCommand(access, { ...values, force }, Boolean(recipient)),
+      command: () => formatSetCommand(access, values, Boolean(recipient)),
       run: async () => {
         const coverage = await post<Coverage>(TARGET, {
           Access: access,
@@ -107,7 +107,7 @@ function Form({ present }: { present: Target }) {
           ))}
         </div>
         {present.URL && isSame && <small>Credentials that you leave empty stay as they are.</small>}
-        {present.URL && !isSame && (
+        {present.URL && (
           <Field
             kind="checkbox"
             label={`Start afresh, and leave the backups in ${present.URL} behind`}

@@ -38,6 +38,11 @@ export function SourceNotices({ source, denied }: { source: Source; denied: stri
           )}
         </Notice>
       )}
+      {source.ReportError && (
+        <Notice tone="warn" title="The result was not reported at its commit">
+          {capitalize(source.ReportError)}
+        </Notice>
+      )}
       {source.Warnings.length > 0 && (
         <Notice tone="warn">{source.Warnings.map(capitalize).join("\n")}</Notice>
       )}

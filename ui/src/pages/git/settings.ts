@@ -58,6 +58,11 @@ export const FIELDS = {
       ["rollback", "The whole stack is rolled back"],
     ],
   },
+  "report-status": {
+    label: "Report each deployment's result at its commit",
+    kind: "checkbox",
+    hint: "On GitHub, GitLab, Gitea or Forgejo. It needs an access token that may write commit statuses.",
+  },
   previews: {
     label: "Previews",
     placeholder: "feature/*",
@@ -82,6 +87,7 @@ export function readValues(source?: Source): Values {
     port: `${source?.Port || ""}`,
     interval: durationText(source?.IntervalSeconds ?? 60),
     "on-failure": source?.OnFailure ?? "revert",
+    "report-status": checked(Boolean(source?.ReportStatus)),
     previews: source?.Previews ?? "",
     "preview-domain": source?.PreviewDomain ?? "",
   };
@@ -103,6 +109,7 @@ export function buildRequest(values: Partial<Values>) {
     Port: ifGiven(values.port, Number),
     IntervalSeconds: ifGiven(values.interval, parseDuration),
     OnFailure: text("on-failure"),
+    ReportStatus: ifGiven(values["report-status"], Boolean),
     Previews: text("previews"),
     PreviewDomain: text("preview-domain"),
   };
@@ -113,7 +120,7 @@ export function formatFollowCommand(
   values: Partial<Values>,
   collection = "",
 ): string {
-  const { token, files, compose, ...plain } = values;
+  const { token, files, compose, "report-status": reports, ...plain } = values;
   const command = cli(
     "stack follow",
     flag("collection", collection),
@@ -122,6 +129,7 @@ export function formatFollowCommand(
     ),
     flag("compose-file", lines(files ?? "")),
     toggle("compose", compose),
+    toggle("report-status", reports),
     Boolean(token) && "--token-stdin",
     stack,
   );

@@ -58,12 +58,16 @@ export function listCrashes(services: readonly ServiceRow[]): Mark[] {
 }
 
 export function Marks({ marks, error }: { marks: readonly Mark[]; error: string | undefined }) {
-  const more = marks.length - LISTED_MARKS_MAX;
+  // A crash loop would fill the list.
+  const isRepeat = (mark: Mark) =>
+    mark.kind === "Crash" && marks.find(({ text }) => text === mark.text) !== mark;
+  const listed = marks.filter((mark) => !isRepeat(mark));
+  const more = listed.length - LISTED_MARKS_MAX;
   return (
     <Card title="Deployments, crashes and alerts">
       <ul class="history-marks">
         {error && <li class="muted">Alerts are not marked: {error}</li>}
-        {marks.slice(0, LISTED_MARKS_MAX).map(({ kind, tone, time, text }) => (
+        {listed.slice(0, LISTED_MARKS_MAX).map(({ kind, tone, time, text }) => (
           <li key={`${time} ${text}`}>
             <span class="muted">{formatMoment(time)}</span>
             <Badge tone={tone}>{kind}</Badge>

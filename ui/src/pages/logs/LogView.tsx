@@ -15,6 +15,12 @@ interface Props {
   placeholder: string;
 }
 
+function formatTime(time: string, hasDate: boolean): string {
+  const date = new Date(time);
+  const day = hasDate ? `${date.toDateString().slice(4, 10)} ` : "";
+  return day + date.toTimeString().slice(0, 8);
+}
+
 function colourOf(source: string): number {
   return [...source].reduce((total, letter) => total + letter.charCodeAt(0), 0) % SOURCE_COLOURS;
 }
@@ -40,6 +46,7 @@ export function LogView({ lines, sourceOf, search, isFollowing, onScrollUp, plac
   const topPx = isFollowing ? lines.length * LINE_PX - heightPx : scrolledPx;
   const [first, end] = visibleRange(lines.length, LINE_PX, topPx, heightPx, 100);
   const shown = lines.slice(first, end).map((line) => ({ line, source: sourceOf(line) }));
+  const hasDates = new Date(lines[0]?.time ?? 0).toDateString() !== new Date().toDateString();
   const sourceWidth = `${Math.max(0, ...shown.map(({ source }) => source.length))}ch`;
   return (
     <div
@@ -61,7 +68,7 @@ export function LogView({ lines, sourceOf, search, isFollowing, onScrollUp, plac
         {shown.map(({ line, source }, i) => (
           <div key={first + i} class={line.isError ? "log-line stderr" : "log-line"}>
             <time class="log-time" title={line.time}>
-              {new Date(line.time).toTimeString().slice(0, 8)}{" "}
+              {formatTime(line.time, hasDates)}{" "}
             </time>
             {source && (
               <span class={`log-source source-${colourOf(source)}`} style={{ width: sourceWidth }}>

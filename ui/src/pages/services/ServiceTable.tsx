@@ -54,7 +54,7 @@ export function ServiceTable({ states, ...props }: Props) {
         },
         {
           title: "Status",
-          width: "152px",
+          width: "160px",
           value: (service) => statusOf(service).label,
           cell: (service) => <StatusBadge status={statusOf(service)} />,
         },

@@ -104,6 +104,7 @@ export function StackPage({ params: { name = "", tab: asked } }: PageProps) {
         ["Git", `${base}/git`],
       ]}
     >
+      {!tab && <ServiceNotices rows={application?.Services} />}
       {source && (!tab || tab === "deployments" || tab === "git") && (
         <SourceNotices source={source} denied={cannotDeploy} />
       )}
@@ -120,7 +121,6 @@ export function StackPage({ params: { name = "", tab: asked } }: PageProps) {
           {State.Reason}
         </Notice>
       )}
-      {!tab && <ServiceNotices rows={application?.Services} />}
       {!tab && <RouteTable title="Addresses" services={services} />}
       {!tab && <ServiceTable rows={services} states={statesOf(applications)} empty={null} />}
       {!tab && services[0] && (
