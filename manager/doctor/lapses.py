@@ -14,6 +14,7 @@ from gotext.durations import human_duration
 from manager.doctor.cluster import names_of
 from manager.store import Transaction, View
 from manager.store.backups import get_target
+from pki.chain import load_certificates
 from proto.levels import ALERTS_LEVEL
 from proto.monitoring.checks import Check, some_of
 from proto.objects import NANOSECONDS, BackupStatus, Node, NodeState
@@ -22,6 +23,7 @@ from proto.storedtimes import is_future
 
 DAY_SECONDS = 86_400
 EXPIRY_WARNING_SECONDS = 7 * DAY_SECONDS
+_WEB_WARNING_SECONDS = 21 * DAY_SECONDS
 NODE_LIFE_SHARE_MIN = 0.15
 """A node renews its certificate while at least a fifth of its lifetime is left."""
 BACKUP_GRACE_SECONDS = 2 * 3600
@@ -78,6 +80,20 @@ def find_unrenewed_nodes(view: View, now: float) -> list[Node]:
     ]
 
 
+def judge_web_certificate(view: View, now: float) -> Check | None:
+    """Object to the operator's certificate of the HTTPS port near its end: nothing renews it."""
+    settings = view.web_settings
+    if settings is None or not settings.certificate_pem:
+        return None
+    leaf = load_certificates(settings.certificate_pem.encode(), "the certificate")[0]
+    begin, end = leaf.not_valid_before_utc, leaf.not_valid_after_utc
+    if end.timestamp() - now >= min(_WEB_WARNING_SECONDS, (end - begin).total_seconds() / 3):
+        return None
+    what = f"The certificate of the HTTPS port is valid only until {end:%Y-%m-%d %H:%M} UTC."
+    remedy = "Give it a new one: swarm web enable --cert FILE --key FILE."
+    return Check("certificates", "warning", what, remedy)
+
+
 def find_backup_deadline(status: BackupStatus | None) -> float | None:
     """Return when the next scheduled backup is late; None if none is expected."""
     if status is None or not status.scheduled_at:
@@ -113,6 +129,8 @@ def check_lapses(view: View, now: float) -> Iterator[Check]:
     if nodes := find_unrenewed_nodes(view, now):
         what = "The node's certificate expires soon."
         yield Check("certificates", "warning", what, NODE_REMEDY, names_of(nodes))
+    if check := judge_web_certificate(view, now):
+        yield check
     status = get_backup_status(view)
     # A backup target has checks of its own.
     is_expected = get_target(view) is None or find_backup_deadline(status) is not None

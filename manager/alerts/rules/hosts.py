@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from manager.alerts.conditions import Condition, choose_hold
+from manager.alerts.conditions import HOLD_SECONDS, Condition, choose_hold
 from manager.alerts.health import is_away, is_in_maintenance, is_stopped_on_purpose
 from manager.alerts.rules.problems import list_effects
 from manager.alerts.situation import Situation
+from manager.allocator.kept_ports import REMEDY, KeptPorts
 from manager.doctor.cluster import names_of
 from manager.proxy.reach import proxy_state
 from manager.proxy.table import proxy_settings
@@ -15,6 +16,7 @@ from proto.ids import ServiceID
 from proto.monitoring.checks import Check, some_of
 from proto.objects import Node
 from proto.objects.alerts import CRITICAL, WARNING
+from proto.states import TaskState
 
 FAULT_RULE = "network-fault"
 _TOPICS = frozenset({"firewall", "networks"})
@@ -58,6 +60,27 @@ def _describe_proxies(summary: str, nodes: list[Node], *, is_down: bool) -> Cond
         hold_seconds=choose_hold(is_planned=bool(nodes) and all(map(is_in_maintenance, nodes))),
         items=tuple(node.id for node in nodes),
     )
+
+
+def find_taken_ports(situation: Situation) -> Iterator[Condition]:
+    """Yield the running services whose published port leads to a program of a node instead."""
+    view = situation.view
+    kept = KeptPorts((node for node in view.nodes if not is_away(node)), view.services.get)
+    for service in view.services:
+        if not service.endpoint.ports:
+            continue
+        tasks = view.tasks.find("service_id", service.id)
+        hosts = {task.node_id for task in tasks if task.status.state is TaskState.RUNNING}
+        for text in kept.warnings(service, hosts) if hosts else ():
+            yield Condition(
+                rule="port-in-use",
+                identity=service.id,
+                subject=f"service/{service.spec.name}",
+                summary=f"Service {service.spec.name}: {text}",
+                affects="Clients that connect there do not reach the service.",
+                advice=f"{REMEDY.capitalize()}.",
+                hold_seconds=HOLD_SECONDS,
+            )
 
 
 def select_faults(checks: Iterable[Check], nodes: Iterable[Node]) -> tuple[Check, ...]:

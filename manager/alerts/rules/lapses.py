@@ -66,6 +66,19 @@ def find_expiring_node_certificates(situation: Situation) -> Iterator[Condition]
             )
 
 
+def find_expiring_web_certificate(situation: Situation) -> Iterator[Condition]:
+    """Yield the operator's certificate of the HTTPS port if it ends soon."""
+    if check := lapses.judge_web_certificate(situation.view, situation.now):
+        yield Condition(
+            rule="certificate",
+            identity="https-port",
+            subject="certificate/https-port",
+            summary=check.what.removesuffix("."),
+            affects="Users, CI jobs and clients of the registry then cannot connect.",
+            advice=check.remedy,
+        )
+
+
 def find_late_backup(situation: Situation) -> Iterator[Condition]:
     """Yield the scheduled backup if it is late."""
     status = lapses.get_backup_status(situation.view)

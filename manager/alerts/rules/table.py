@@ -92,7 +92,9 @@ SLOW_RULES: tuple[Rule, ...] = (
     _find_left_writes,
     lapses.find_expiring_credentials,
     lapses.find_expiring_node_certificates,
+    lapses.find_expiring_web_certificate,
     lapses.find_late_backup,
+    hosts.find_taken_ports,
 )
 """Applied twice a minute, since they are costly or concern days."""
 

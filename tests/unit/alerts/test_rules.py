@@ -2,8 +2,10 @@
 
 import pytest
 
+from manager.certificates.privateca import create_ca
 from manager.dispatcher.absences import with_absence
 from manager.doctor.lapses import DAY_SECONDS, check_lapses
+from pki.chain import load_certificates
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Absence,
@@ -13,16 +15,19 @@ from proto.objects import (
     BackupStatus,
     BackupTarget,
     ClientCertificate,
+    Cluster,
     Departure,
     DiskState,
     DiskStatus,
     JobRun,
     JobSchedule,
+    Listener,
     ManagedCertificate,
     Node,
     NodeAvailability,
     NodeSpec,
     NodeState,
+    PortConfig,
     PrivateCA,
     ReplicatedJobMode,
     RestartCondition,
@@ -31,6 +36,7 @@ from proto.objects import (
     Service,
     UpdateState,
     UpdateStatus,
+    WebSettings,
 )
 from proto.objects.absence import DOWN_REASONS
 from proto.routing.routes import with_closed_ports
@@ -393,6 +399,44 @@ def test_credentials_that_expire(story):
     )
     assert story.wait(23 * DAY_SECONDS, 3600) == []
     assert story.wait(3600, 3600) == ["firing credential-expiry client/laptop"]
+
+
+def test_own_certificate_of_the_https_port_expires(story):
+    """The doctor warns as well, and a new certificate ends the alert."""
+    pem = create_ca("old", story.now).certificate_pem
+    end = load_certificates(pem.encode(), "it")[0].not_valid_after_utc.timestamp()
+    settings = WebSettings(port=8443, certificate_pem=pem)
+    story.put(settings)
+    story.now = end - 22 * DAY_SECONDS
+    story.change(Cluster, "c1", root_ca_certificate_pem=create_ca("c1", end).certificate_pem)
+    assert story.wait(60) == []
+    assert story.wait(DAY_SECONDS, 3600) == ["firing certificate certificate/https-port"]
+    assert "swarm web enable --cert" in next(check_lapses(story.view, story.now)).remedy
+    story.put(replace(settings, certificate_pem=create_ca("new", story.now).certificate_pem))
+    assert story.wait(60) == ["resolved certificate certificate/https-port"]
+
+
+def test_program_of_a_node_takes_a_published_port(story):
+    """One that listens only for a moment, or on another port, is no alert."""
+
+    def listen(*ports):
+        description = story.view.nodes.get("m1").description
+        listeners = tuple(Listener(port=port) for port in ports)
+        story.change(Node, "m1", description=replace(description, listeners=listeners))
+
+    story.deploy("db")
+    ports = (PortConfig(target_port=80, published_port=8080),)
+    endpoint = replace(story.view.services.get("db").endpoint, ports=ports)
+    story.change(Service, "db", endpoint=endpoint)
+    listen(22, 8080)
+    assert story.wait(20) == []
+    listen(22)
+    assert story.wait(600) == []
+    listen(22, 8080)
+    assert story.wait(60) == ["firing port-in-use service/db"]
+    assert story.alerts[0].summary.endswith("*:8080/tcp on m1")
+    listen(22)
+    assert story.wait(60) == ["resolved port-in-use service/db"]
 
 
 def test_node_certificate_that_is_not_renewed(story):
