@@ -232,6 +232,8 @@ class World:
             return {"Name": f"{self.asking}-{word}", "URL": WEBHOOK}
         if route.action == "vuln.dismiss":
             return dismissal_of("CVE-1-1")
+        if (route.method, route.path) == ("POST", "/stacks/v1/{name}/deployments"):
+            return {"Error": "the build has failed"}
         if route.path.endswith(("/variables", "/follow", "/review")):
             return {"Source": {}} if route.path.endswith("/review") else {}
         if route.action == "stack.deploy":
