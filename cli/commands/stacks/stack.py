@@ -250,7 +250,7 @@ _FROM_FILES = (
     ),
     Flag("prune", "", "Prune services that are no longer referenced"),
     Flag("resolve-image", "string", 'Resolve digests: "always", "changed" or "never"'),
-    Flag("yes", "", "Ask no questions, not even before taking over another project's stack", "y"),
+    Flag("yes", "", "Ask no questions, not even before replacing another project's stack", "y"),
     WITH_REGISTRY_AUTH,
 )
 DEPLOY = with_collection(
