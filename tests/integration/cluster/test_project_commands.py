@@ -328,24 +328,6 @@ def test_a_restricted_user_has_all_verbs_and_only_her_stacks(cluster, tmp_path):
     assert team.sh("web", "ls /rows") == ""
 
 
-def test_down_with_volumes_spares_containers_and_needs_the_nodes(cluster, tmp_path):
-    """With a node away, the next deployment would find old data."""
-    place = {"constraints": ["node.hostname==w1"]}
-    deploy = {"placement": place, "update_config": {"monitor": "100ms"}}
-    services = {"web": {"volumes": ["own:/own", "lent:/lent"], "deploy": deploy}}
-    away = _Folder(cluster, tmp_path / "away", services, volumes={"own": {}, "lent": {}})
-    away.up()
-    cluster.docker("w1", "create", "-v", "away_lent:/lent", "plain:1", "true")
-    said = away("down", "-vy")
-    assert ("Removing volume away_own" in said, "away_lent is kept" in said) == (True, True)
-    away.up()
-    cluster.lab.kill("w1")
-    until(lambda: cluster.nodes("m1")["w1"]["Status"]["State"] == "down")
-    assert away.ps()["web"] in {"Waiting", "Failing"}
-    assert "is on node w1, which does not respond" in away("down", "-vy", code=1)
-    assert away("ps", "--services") == "web\n"
-
-
 @pytest.mark.capability("kept logs")
 def test_logs_outlive_their_tasks(cluster, tmp_path):
     """They are searched on both nodes, after `down` and after the next `up`."""
@@ -389,3 +371,21 @@ def test_logs_outlive_their_tasks(cluster, tmp_path):
     assert {task["ServiceName"] for task in runs} == {"blog_web", "blog_db"}
     assert {task["ID"] for task in first} < {task["ID"] for task in runs if task["Removed"]}
     blog("down", "--yes")
+
+
+def test_down_with_volumes_spares_containers_and_needs_the_nodes(cluster, tmp_path):
+    """With a node away, the next deployment would find old data."""
+    place = {"constraints": ["node.hostname==w1"]}
+    deploy = {"placement": place, "update_config": {"monitor": "100ms"}}
+    services = {"web": {"volumes": ["own:/own", "lent:/lent"], "deploy": deploy}}
+    away = _Folder(cluster, tmp_path / "away", services, volumes={"own": {}, "lent": {}})
+    away.up()
+    cluster.docker("w1", "create", "-v", "away_lent:/lent", "plain:1", "true")
+    said = away("down", "-vy")
+    assert ("Removing volume away_own" in said, "away_lent is kept" in said) == (True, True)
+    away.up()
+    cluster.lab.kill("w1")
+    until(lambda: cluster.nodes("m1")["w1"]["Status"]["State"] == "down")
+    assert away.ps()["web"] in {"Waiting", "Failing"}
+    assert "is on node w1, which does not respond" in away("down", "-vy", code=1)
+    assert away("ps", "--services") == "web\n"
