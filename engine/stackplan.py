@@ -152,6 +152,7 @@ async def plan_of(outcome: Outcome) -> WirePlan:
         convert_consequences(outcome.obstacles),
         list(outcome.uploads),
         outcome.deployment,
+        rfc3339(outcome.now) if outcome.now else "",
     )
 
 

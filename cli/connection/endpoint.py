@@ -26,6 +26,7 @@ START_POLL_SECONDS = 0.05
 START_POLLS_MAX = 200
 HTTP_PORT = 80
 HTTPS_PORT = 443
+_KEEPALIVE = {"TCP_KEEPIDLE": 15, "TCP_KEEPALIVE": 15, "TCP_KEEPINTVL": 5, "TCP_KEEPCNT": 6}
 
 
 class DaemonAddress(NamedTuple):
@@ -126,7 +127,13 @@ def _connect_tcp(address: str, port: int = HTTP_PORT) -> tuple[socket.socket, st
     from proto.address import split_port  # noqa: PLC0415 -- a unix socket needs none
 
     host, port = split_port(address, "docker host", default=port)
-    return socket.create_connection((host, port)), host
+    connection = socket.create_connection((host, port))
+    # Otherwise a stream would wait for ever for a manager that has lost its power.
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name, value in _KEEPALIVE.items():
+        if hasattr(socket, name):  # Each system has other names.
+            connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+    return connection, host
 
 
 def _tls_connection(address: str, endpoint: DaemonAddress) -> Connection:

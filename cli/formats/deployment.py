@@ -21,6 +21,8 @@ def describe_result(deployment: Mapping[str, Any]) -> str:
     state = str(deployment["State"])
     if "Outcome" not in deployment:  # The manager has an earlier release.
         return "rollout failed" if deployment["RolloutFailed"] else state
+    if state == "unchanged" and deployment["Outcome"] == DeploymentOutcome.FAILED:
+        return "unchanged, still failed"
     return _RESULTS.get(deployment["Outcome"], state) if state == "deployed" else state
 
 

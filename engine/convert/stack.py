@@ -113,6 +113,7 @@ class WirePlan(msgspec.Struct, frozen=True, rename="pascal"):
     `Question` says why it needs `Project.Confirmed`, if it does. A dry run with `ask=1` is not
     refused for harm, but lists in `Consequences` what the deployment has to accept. Its `Uploads`
     are those that have no data yet. `Deployment` is the number of its record; 0 without one.
+    `AppliedAt` is the leader's time.
     """
 
     revision: int
@@ -124,6 +125,7 @@ class WirePlan(msgspec.Struct, frozen=True, rename="pascal"):
     consequences: list[WireConsequence] = []
     uploads: list[WireUploadGroup] = []
     deployment: int = 0
+    applied_at: str = ""
 
 
 class WireDifference(msgspec.Struct, frozen=True, rename="pascal"):

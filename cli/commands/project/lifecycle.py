@@ -12,7 +12,7 @@ from cli.commands.stacks.wait import await_stack
 from cli.consent import with_consent
 from cli.output.failures import update_began
 from cli.parsing.flags import Flags
-from cli.plans.projects import is_completed, is_job, is_stopped, order_services
+from cli.plans.projects import is_completed, is_job, is_stopped, list_dependencies, order_services
 from cli.program import Console, Run, Spec
 
 _NEW_CONTAINERS = "note: services start again in new containers, and keep only their mounted data"
@@ -39,6 +39,13 @@ def _start(console: Console, flags: Flags, arguments: list[str]) -> None:
         for service in project.select(arguments).values()
         if is_stopped(service) or (arguments and is_completed(service))
     ]
+    needed = {
+        other["ID"]: other
+        for service in wanted
+        for other in list_dependencies(project.stack, service, project.services.values())
+        if is_stopped(other)
+    }
+    wanted += [other for other in needed.values() if other not in wanted]
     if not wanted:
         console.warn("No service needs to be started.")
     start_services(console, flags, project, wanted)

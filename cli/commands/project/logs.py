@@ -16,6 +16,7 @@ from cli.connection.transport import Engine, quoted
 from cli.errors import CommandError, DaemonError
 from cli.output.logstream import FRAME_BYTES_MAX, FrameReader, parse_line
 from cli.parsing.flags import Flag, Flags
+from cli.plans.projects import is_stopped
 from cli.program import Console, Spec
 from proto.errors import SwarmError
 
@@ -47,7 +48,9 @@ def _add_removed(project: Project, logged: Iterable[Any]) -> Project:
 def _logs(console: Console, flags: Flags, arguments: list[str]) -> None:
     project, query = open_project(console, flags), read_query(console, flags)
     is_search = flags.is_on("all") or query["since"] or query["until"] or query["grep"]
-    if is_search or not project.services:
+    # The tasks of a stopped service are removed, but Compose would still show their output.
+    chosen = project.select(arguments).values() if project.services and not is_search else ()
+    if is_search or not project.services or any(map(is_stopped, chosen)):
         logged = list_logged(console, flags, {"stack": project.stack})
         if logged is not None:
             project, query["removed"] = _add_removed(project, logged), "1"

@@ -77,7 +77,7 @@ def report_plan(
     from cli.commands.stacks.rollout import RolloutReport  # noqa: PLC0415 -- only for waiting
     from cli.commands.stacks.wait import await_stack  # noqa: PLC0415
 
-    report = RolloutReport(console, stack, plan.get("Deployment", 0), has_addresses=is_up)
+    report = RolloutReport(console, stack, plan, has_addresses=is_up)
     settled = [row["Name"] for row in plan["Services"] if is_up and row.get("IsSettled")]
     services, quiet = planned_services(plan), flags.is_on("quiet")
     await_stack(console, stack, services, quiet=quiet, report=report, settled=settled)

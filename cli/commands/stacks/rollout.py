@@ -21,6 +21,8 @@ from proto.deployments.outcomes import DeploymentOutcome
 from proto.routing.proxywire import ROUTES_PATH
 from proto.text import printable
 
+_SECONDS_END = len("2006-01-02T15:04:05")
+"""Up to there, times in UTC compare as texts."""
 _RECORD_SECONDS = 1.0
 _VERDICT_SECONDS_MAX = 3.0
 """How long the leader is given to see what this client has seen."""
@@ -30,11 +32,14 @@ _RETURN_SECONDS_MAX = 60.0
 class RolloutReport:
     """What a waiting command prints besides the progress of its services."""
 
-    def __init__(self, console: Console, stack: str, number: int, *, has_addresses: bool) -> None:
-        """Follow the deployment with a number, or 0 if there is no record of it."""
+    def __init__(
+        self, console: Console, stack: str, plan: Mapping[str, Any], *, has_addresses: bool
+    ) -> None:
+        """Follow the deployment of a plan. That of an older manager has no number and no time."""
         self._console = console
         self._stack = stack
-        self._number = number
+        self._number: int = plan.get("Deployment", 0)
+        self._applied_at: str = plan.get("AppliedAt", "")[:_SECONDS_END]
         self._has_addresses = has_addresses
         self._read_at = console.monotonic
         self._find_node = cache(partial(find_address, console))
@@ -46,13 +51,18 @@ class RolloutReport:
         """Print what is new about the services; tell whether there was anything."""
         has_printed = False
         for name, view in views.items():
-            failed = [t for t in view.tasks if t["Status"].get("State") in {"failed", "rejected"}]
+            failed = list(filter(self._has_failed_since, view.tasks))
             if failed and name not in self._explained and name not in settled:
                 self._explain(name, max(failed, key=lambda task: task["CreatedAt"]))
                 has_printed = True
         if self._has_addresses:
             has_printed |= self._print_addresses(views, settled)
         return has_printed
+
+    def _has_failed_since(self, task: Mapping[str, Any]) -> bool:
+        status = task["Status"]
+        is_later = bool(self._applied_at) and status.get("Timestamp", "") >= self._applied_at
+        return is_later and status.get("State") in {"failed", "rejected"}
 
     def _explain(self, name: str, task: Mapping[str, Any]) -> None:
         self._console.flush()

@@ -54,6 +54,7 @@ def _parse_on_failure(text: str) -> str:
 def _up(console: Console, flags: Flags, arguments: list[str]) -> None:
     files = [*flags.many("compose-file"), *flags.many("file")]
     chosen = {"compose": True, "compose-file": files, "detach": flags.is_on("detach")}
+    chosen["prune"] = flags.is_on("prune") or flags.is_on("remove-orphans")
     chosen["on-failure"] = flags.get("on-failure", OnFailure.REVERT)
     if "project-name" not in flags:
         chosen["arguments"] = arguments  # One may be meant as a service.
@@ -266,6 +267,7 @@ UP = with_collection(
                 Flag("detach", "", "Exit immediately instead of waiting", "d"),
                 Flag("file", "strings", "Same as --compose-file", "f", many=True),
                 ON_FAILURE,
+                Flag("remove-orphans", "", "Same as --prune"),
                 Flag("project-name", "string", "Name of the stack, in place of the argument", "p"),
             ),
             "[OPTIONS] [STACK]",

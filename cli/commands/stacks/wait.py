@@ -87,7 +87,7 @@ def await_stack(
     watches = {name: _Watch(name, earlier) for name, earlier in services.items()}
     for name in settled:
         watches[name].step = ProgressStep([], is_done=True)
-    report = report or RolloutReport(console, stack, 0, has_addresses=False)
+    report = report or RolloutReport(console, stack, {}, has_addresses=False)
 
     def look() -> bool:
         failure = report.find_failure()  # First, so that the watches see the same and say more.

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from manager.access.places import collection_of_service
 from manager.alerts.conditions import Condition, choose_hold
 from manager.alerts.situation import Situation
+from manager.control.stacks.outcomes import find_rollout
 from manager.git.tags import find_polled_tag
 from manager.store import View
 from manager.store.sources import list_deployments
@@ -55,17 +56,19 @@ def find_git_problems(situation: Situation) -> Iterator[Condition]:
                 hold_seconds=choose_hold(is_planned=is_retried, seconds=0.0),
                 has_failed=not is_retried,
             )
-        if last is not None and last.rollout is not None and last.rollout.returned_to:
+        # A later commit that changes nothing leaves the failure as it is.
+        rollout = None if last is None else find_rollout(view, last)
+        if last is not None and rollout is not None and rollout.returned_to:
             yield Condition(
                 rule="git-deployment-failed",
                 identity=stack,
                 subject=f"stack/{stack}",
                 collection=source.collection,
                 summary=f"Commit {last.commit[:12]} of stack {stack} has failed",
-                affects=f"The stack was rolled back to revision {last.rollout.returned_to}.",
+                affects=f"The stack was rolled back to revision {rollout.returned_to}.",
                 advice=f"See swarm stack deployments {stack} --logs {last.number}",
-                since=last.rollout.ended_at,
-                items=(last.commit,),
+                since=rollout.ended_at,
+                items=(str(last.revision),),
                 has_failed=True,
             )
         if source.failing_since and not source.parent:

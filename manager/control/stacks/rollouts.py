@@ -57,7 +57,10 @@ def begin_rollout(
     if row is None and not changed and revision.id in before.stack_revisions:
         return None
     versions = {str(row.id): row.spec_version for row in services if row.id in changed}
-    versions |= _list_unfinished(tx, stack, [row for row in services if row.id not in changed])
+    # A service that the files no longer have does not decide whether they work.
+    named = {wanted.spec.name for wanted in deployment.services}
+    kept = [row for row in services if row.spec.name in named and row.id not in changed]
+    versions |= _list_unfinished(tx, stack, kept)
     end_rollouts(tx, stack, DeploymentOutcome.REPLACED)
     if row is None:
         commit = find_commit(tx, stack, deployment.restores) if deployment.restores else ""

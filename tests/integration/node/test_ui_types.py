@@ -7,6 +7,7 @@ from typing import Any, Literal, Union, is_typeddict
 
 from engine.schema import responses as types
 from engine.ui.rows import ServiceRow, TaskRow
+from tests.integration.cluster.conftest import _eventually as until
 from tests.integration.node.client import Client
 from tools.uitypes import is_object, list_members, split_type
 
@@ -87,6 +88,12 @@ def test_responses_have_their_declared_types(node):
     (created,) = check(types.CreatedId, "/containers/one/exec", "POST", {"Cmd": ["true"]})
     check(types.Exec, f"/exec/{created['Id']}/json")
     node.wait_running("web", 1)
+    cron = spec | {"Name": "cron", "Labels": {"swarm.job.schedule": "@yearly"}}
+    cron["Mode"] = {"ReplicatedJob": {}}
+    client.json("POST", "/services/create", cron)
+    until(lambda: "NextExecution" in check(types.Service, "/services/cron")[0].get("JobStatus", ()))
+    node.docker("service", "update", "--detach", "--force", "--no-resolve-image", "cron")
+    until(lambda: check(types.Service, "/services/cron")[0]["JobStatus"].get("Runs"))
 
     for row in check(list[types.ListedContainer], "/containers/json?all=1&node=*")[0]:
         check(types.Container, f"/containers/{row['Id']}/json")

@@ -46,6 +46,9 @@ class _BlockingSocket(io.RawIOBase):
         self.sendall, self.shutdown = self._socket.send, self._socket.shutdown
         wait(loop.sock_connect(self._socket, address))
 
+    def setsockopt(self, *_option):
+        """Keepalive is not modelled; a command that hangs is interrupted."""
+
     def makefile(self, _mode):
         return io.BufferedReader(self)
 

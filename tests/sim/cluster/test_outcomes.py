@@ -231,3 +231,31 @@ def test_crash_loop_fails_without_a_task_history(shop):
     shop.deploy("up -d", extra="crash:1")
     shop.cluster.wait(90)
     assert shop.list_deployments()[0] == "rollout failed 2"
+
+
+def test_failing_service_that_the_file_has_lost_fails_no_deployment(shop):
+    """So it takes no good version back either."""
+    assert shop.deploy(extra="crash:1").code == 1
+    outcome = shop.deploy("up --on-failure rollback", web="web:2")
+    assert (outcome.code, "--prune removes it" in outcome.errors) == (0, True)
+    shop.cluster.wait(120)
+    assert shop.list_deployments()[0] == "deployed 3 yes"
+    assert shop.deploy("up --remove-orphans", web="web:2").code == 0
+    assert shop.list_images() == {"web": "web:2", "worker": "web:1"}
+
+
+def test_earlier_failures_are_not_reported_as_new(shop):
+    """The tasks that a power cut has ended are of the version to which the stack returns."""
+    Player(shop.cluster).perform("after 0 kill n1 for 5")
+    shop.cluster.wait(60)
+    outcome = shop.deploy("up --on-failure rollback", web="web:2", worker="crash:1")
+    assert (outcome.code, "not monitored" in outcome.errors) == (1, False)
+    assert "non-zero exit" in outcome.errors
+
+
+def test_start_brings_stopped_dependencies_along(shop):
+    """As in Compose."""
+    assert shop.deploy(web={"image": "web:1", "depends_on": ["worker"]}).code == 0
+    shop.cluster.require("n1", "stop -p shop")
+    shop.cluster.require("n1", "start -p shop web")
+    assert len(shop.cluster.list_running("shop_worker")) == 1

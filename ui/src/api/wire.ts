@@ -952,6 +952,7 @@ export interface Plan {
   Consequences: Consequence[];
   Uploads: UploadGroup[];
   Deployment: number;
+  AppliedAt: string;
 }
 
 export interface Platform {
