@@ -111,7 +111,7 @@ def test_ps_logs_exec_and_the_life_of_services(cluster, tmp_path):
     shop("start", "migrate")
     assert shop("logs", "migrate").count("migrated") == 2
     shop("stop", "db")
-    assert "hello" in shop("logs", "db")
+    assert "ready" in shop("logs", "db")
     shop.up()
     assert shop.ps() == running
 
