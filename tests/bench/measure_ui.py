@@ -5,6 +5,7 @@ on 50 simulated workers. The browser, which has no GPU, shares the machine with 
 
 - `paint`: ms from the start of a navigation, with an empty cache and a new connection, to the frame
   after the one that first shows the data. `tasks_ms` is when all 10,000 tasks have arrived.
+- `route`: the manager's CPU ms for the list of applications, and for Docker's list of services.
 - `event`: ms from just before the request that scales a service to the frame that shows it.
 - `requests`: for each page, its API requests with 5 services and with 1,000.
 - `script`: compressed KiB of the first page, and of all pages without the editor and the terminal.
@@ -37,7 +38,7 @@ REPLICAS = int(os.environ.get("REPLICAS", "10"))
 ROUNDS = int(os.environ.get("ROUNDS", "5"))
 LOG_SECONDS = int(os.environ.get("LOG_SECONDS", "40"))
 LOG_WARMUP_SECONDS, SETTLE_MS = 15, 1_000
-PARTS = os.environ.get("ONLY", "paint,event,requests,script,logs").split(",")
+PARTS = os.environ.get("ONLY", "paint,route,event,requests,script,logs").split(",")
 FIRST = "app000_web0"
 PAGES = (
     *("/", "/cluster", "/stacks/app000", "/services", f"/services/{FIRST}", "/nodes"),
@@ -159,6 +160,23 @@ def paint(browser):
     return figures
 
 
+def route(browser):
+    site, figures = browser.site, {}
+    stat = Path(f"/proc/{site.cluster.host('m1').daemon.pid}/stat")
+
+    def read_cpu_ms():
+        ticks = stat.read_text().rpartition(")")[2].split()[11:13]
+        return 1000 * sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK")
+
+    for name, path in (("applications", "/applications/v1"), ("services", "/services?status=1")):
+        site.get(path)
+        before = read_cpu_ms()
+        for _ in range(4 * ROUNDS):
+            site.get(path)
+        figures[f"{name}_cpu_ms"] = round((read_cpu_ms() - before) / (4 * ROUNDS))
+    return figures
+
+
 def scale(site, replicas):
     """Scale a service; return the time just before the request, in ms since 1970."""
     service = site.get(f"/services/{FIRST}")
@@ -251,7 +269,7 @@ def measure(site):
         deploy(site, [0])
         few = requests(browser) if "requests" in PARTS else {}
         deploy(site, range(1, STACKS))
-        for part in (paint, event, requests, script, logs):
+        for part in (paint, route, event, requests, script, logs):
             if part.__name__ in PARTS:
                 figures[part.__name__] = part(browser)
                 print(part.__name__, figures[part.__name__], file=sys.stderr, flush=True)

@@ -61,6 +61,7 @@ def test_new_team_from_the_first_administrator_to_the_audit_log(site, new_tab):
     admin.page.get_by_label("Password", exact=True).fill(PASSWORD)
     admin.page.get_by_label("Repeat the password").fill(PASSWORD)
     admin.button("Create administrator").click()
+    admin.link("Cluster: 3 nodes ready").click()
     expect(admin.main.locator(".map-node")).to_have_count(3)
     assert admin.violations() == []
     set_up_team(admin)

@@ -169,7 +169,7 @@ def test_laptop_project_runs_at_the_first_attempt(site, repository, admin):
     faults += faults_of(admin, "review-ready")
     assert "--compose-file docker-compose.yml --compose" in admin.submit()
     expect(step(admin, "Address")).to_contain_text("Live", timeout=180_000)
-    expect(step(admin, "Rollout")).to_contain_text("Running")
+    expect(step(admin, "Services")).to_contain_text("Running")
     faults += faults_of(admin, "review-deployed")
     assert [row["State"] for row in site.get("/stacks/v1/shop/deployments")] == ["deployed"]
 

@@ -39,6 +39,9 @@ function Details({ alert, summary }: { alert: Alert; summary: string }) {
   return (
     <div class="alert-text">
       <strong>{capitalize(summary)}</strong>
+      <p class="narrow-only">
+        <ObjectLink object={alert.Object} rule={alert.Rule} />
+      </p>
       {!alert.ResolvedAt && alert.Affects && <p>{capitalize(alert.Affects)}</p>}
       {!alert.ResolvedAt && <p class="muted">{capitalize(adviceOf(alert))}</p>}
       {!alert.ResolvedAt && alert.TaskID && !denied("task.logs", alert) && (
