@@ -39,12 +39,13 @@ CONTROL |= {
     f"{kind}.{verb}" for kind in ("collection", "grant") for verb in ("create", "update", "remove")
 }
 NOT_VIEWING = CONTROL | {"container.attach", "image.save", "repo.push", "repo.update"}
+RUN = "/runs/v1/services/{id}"  # It also takes container.exec.
 ROLES = {
     "view-only": lambda route: (
         route.action in {"container.wait", "vuln.inspect"}
         or (route.is_read and route.action not in NOT_VIEWING)
     ),
-    "restricted-control": lambda route: route.action not in CONTROL,
+    "restricted-control": lambda route: route.action not in CONTROL and route.path != RUN,
     "scheduler": lambda route: route.action == "node.inspect",
     "full-control": lambda _route: True,
 }
@@ -77,6 +78,8 @@ ARTIFACT = {
     "config": {"mediaType": "application/vnd.oci.empty.v1+json", "digest": BLOB, "size": 2},
     "layers": [],
 }
+STACK_BODIES = {"variables": {}, "follow": {}, "review": {"Source": {}}}
+STACK_BODIES["deployments"] = {"Error": "the build has failed"}
 WEBHOOK = "http://localhost:1/"
 DENIAL = re.compile(r"lacks the permission ([a-z.-]+)")
 
@@ -84,7 +87,8 @@ DENIAL = re.compile(r"lacks the permission ([a-z.-]+)")
 def order(route):
     """Sort what ends or removes an object after what needs it."""
     is_ending = route.action in {"container.stop", "container.kill", "container.pause"}
-    return route.method == "DELETE", is_ending, route.resource.kind in {"service", "container"}
+    is_workload = route.resource.kind in {"service", "container"}
+    return route.method == "DELETE", is_ending, is_workload, not route.path.startswith("/runs/")
 
 
 def dismissal_of(name):
@@ -232,10 +236,8 @@ class World:
             return {"Name": f"{self.asking}-{word}", "URL": WEBHOOK}
         if route.action == "vuln.dismiss":
             return dismissal_of("CVE-1-1")
-        if (route.method, route.path) == ("POST", "/stacks/v1/{name}/deployments"):
-            return {"Error": "the build has failed"}
-        if route.path.endswith(("/variables", "/follow", "/review")):
-            return {"Source": {}} if route.path.endswith("/review") else {}
+        if (last := route.path.rpartition("/")[2]) in STACK_BODIES:
+            return STACK_BODIES[last]
         if route.action == "stack.deploy":
             spec |= {"Name": f"{word}-more", "Labels": {NAMESPACE_LABEL: f"{word}-stack"}}
             return {"Services": [{"Spec": spec}]}
