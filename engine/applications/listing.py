@@ -31,7 +31,7 @@ from manager.orchestrator.waits.listing import list_waits
 from manager.proxy.table import proxy_settings
 from proto.ids import NodeID
 from proto.names import NAMESPACE_LABEL
-from proto.objects import Alert, BackupSet, Service, StackSource, WaitKind
+from proto.objects import Alert, BackupSet, ReplicatedMode, Service, StackSource, WaitKind
 from proto.routing.proxywire import WireRoute
 from proto.routing.traffic import RATE_SECONDS, Traffic
 from proto.services.applicationwire import (
@@ -208,7 +208,7 @@ class _Survey:
     def _find_lost_volume(
         self, service: Service, facts: ServiceFacts
     ) -> tuple[str, list[WireRemedy]]:
-        if facts.is_stopped:
+        if facts.is_stopped or service.spec.mode == ReplicatedMode(replicas=0):
             return remedies.find_trashed_volume(self.view, service)
         if any(kind == WaitKind.VOLUME_MISSING for kind, _ in facts.waits):
             return remedies.find_awaited_volumes(self.view, service, self._name_node)

@@ -12,13 +12,24 @@ from manager.git.results import add_changes
 from manager.store import Transaction, View
 from manager.store.backups import awaits_takeover
 from manager.store.sources import get_source
-from proto.deployments.gitwire import DEPLOYED, RUNNING, CommitResult
+from proto.deployments.gitwire import DEPLOYED, FORCE, REDEPLOY, RUNNING, CommitResult
 from proto.errors import DeniedError, PreconditionError
 from proto.levels import SERVING_LEVEL
-from proto.objects import GitDeployment, Service, StackSource
+from proto.objects import (
+    GitDeployment,
+    Service,
+    StackSource,
+    UpdateCause,
+    UpdateReport,
+    UpdateState,
+    UpdateStatus,
+)
 from proto.routing.routes import read_routes
+from proto.services.causes import read_update_cause
+from proto.services.updatereports import with_report
 
 SHORT_COMMIT = 12
+_RETRIED = {UpdateCause.TASK_FAILED, UpdateCause.TASK_STUCK, UpdateCause.REQUESTS_FAILED}
 replace = msgspec.structs.replace
 
 
@@ -60,6 +71,8 @@ class CommitSteps:
         row, source = self._find(tx)
         if tx.feature_level >= SERVING_LEVEL:
             row = add_changes(row, self._before, list(tx.services.find("stack", source.id)))
+        if row.cause in {REDEPLOY, FORCE}:
+            _retry_failed_updates(tx, source.id)
         tx.update(replace(row, state=DEPLOYED, revision=revision))
         tx.update(
             replace(
@@ -71,3 +84,12 @@ class CommitSteps:
                 images=self._result.images,
             )
         )
+
+
+def _retry_failed_updates(tx: Transaction, stack: str) -> None:
+    """Whoever redeploys the same version wants another attempt, with its monitoring."""
+    for service in sorted(tx.services.find("stack", stack), key=lambda row: row.id):
+        status = service.update_status
+        if status and status.state is UpdateState.PAUSED and read_update_cause(status) in _RETRIED:
+            status = UpdateStatus(UpdateState.UPDATING, started_at=tx.now, is_first_batch=True)
+            tx.update(replace(service, update_status=with_report(status, UpdateReport())))

@@ -1,5 +1,6 @@
 """Which commits are deployed, with whose rights, and who may choose them."""
 
+import msgspec
 import pytest
 
 from manager.control.stacks.revisions import Origin
@@ -9,7 +10,15 @@ from manager.store.backups import KEYS_ID
 from manager.store.revisions import revisions_of
 from manager.store.sources import find_git_account
 from proto.errors import DeniedError, InvalidError, NameConflictError, PreconditionError
-from proto.objects import BackupKeys, GitCredentials
+from proto.objects import (
+    BackupKeys,
+    GitCredentials,
+    UpdateCause,
+    UpdateReport,
+    UpdateState,
+    UpdateStatus,
+)
+from proto.services.updatereports import with_report
 from tests.unit.access.conftest import SHOP
 from tests.unit.access.test_stacks import HOST_ROOT, deployment
 from tests.unit.git.conftest import URL, Leader
@@ -179,3 +188,16 @@ async def test_invalid_settings_change_nothing(leader, change, message):
     with pytest.raises(InvalidError, match=message) as caught:
         await leader.follow(**change)
     assert (leader.source(), "sesame" in str(caught.value)) == (before, False)
+
+
+async def test_redeployment_tries_a_failed_update_again(leader, world):
+    """The specs are the same, so the update would otherwise stay paused."""
+    await leader.push("a")
+    await leader.push("b")
+    paused = with_report(UpdateStatus(UpdateState.PAUSED), UpdateReport(UpdateCause.TASK_FAILED))
+    failed = msgspec.structs.replace(world.service("app_web"), update_status=paused)
+    await world.store.update(lambda tx: tx.update(failed))
+    await world.as_("alice").transact(lambda tx: settings.redeploy(tx, "app"))
+    await leader.push("b")
+    assert world.service("app_web").update_status.state is UpdateState.UPDATING
+    assert list(leader.rows()[0].rollout.versions) == [failed.id]

@@ -3,11 +3,13 @@ import { consent } from "@/api/consent";
 import type { Service, ServiceRow, ServiceSpec, UpdateResult } from "@/api/wire";
 import { openAction } from "@/components/action";
 import { Diff } from "@/components/Diff";
+import { Notice } from "@/components/Notice";
 import { toast } from "@/components/Toasts";
 import { cli, flag } from "@/lib/command";
 import { specDiff } from "@/lib/diff";
 import { shortImage } from "@/lib/format";
 import { sortBy } from "@/lib/lists";
+import { statesOf, useApplications } from "@/live/applications";
 import { isActive, portsText } from "@/live/status";
 import { nodeName, taskName, tasksOf } from "@/live/store";
 import { navigate } from "@/router/location";
@@ -41,11 +43,23 @@ export function cannotScale(service: ServiceRow): string | undefined {
   return denied("service.update", service);
 }
 
+/** Says before a start that a volume is gone, since the tasks would then create an empty one. */
+function LostVolume({ service }: { service: ServiceRow }) {
+  const state = statesOf(useApplications({ service: service.ID }).data).get(service.ID)?.State;
+  if (state?.Cause !== "volume-missing") return null;
+  return (
+    <Notice tone="bad" title="Restore its volume first, to keep the data">
+      {state.Reason}
+    </Notice>
+  );
+}
+
 export function scale(service: ServiceRow): void {
   const initial = String(service.Replicas ?? 0);
   openAction({
     title: `Scale ${service.Name}`,
     verb: "Scale",
+    preview: () => <LostVolume service={service} />,
     fields: { replicas: { label: "Replicas", kind: "number", initial, required: true } },
     command: ({ replicas }) => cli("service scale", `${service.Name}=${replicas}`),
     run: async ({ replicas }) => {
@@ -88,6 +102,7 @@ export function start(service: ServiceRow): void {
   openAction({
     title: `Start ${service.Name}`,
     verb: "Start",
+    preview: () => <LostVolume service={service} />,
     description: "The service gets as many tasks as it had before it was stopped.",
     command: () => cli("service start", service.Name),
     run: async () => {
@@ -158,7 +173,7 @@ export function rollBack(service: ServiceRow, from: object, to: object, version?
 
 const ORDERS = {
   pause: ["Pause", "No further tasks are replaced until you resume it."],
-  resume: ["Resume", "The remaining tasks are replaced."],
+  resume: ["Resume", "The remaining tasks get the new version, even if it has failed so far."],
 } as const;
 
 export function steerUpdate(service: ServiceRow, order: keyof typeof ORDERS): void {
@@ -182,7 +197,7 @@ export function remove(service: ServiceRow): void {
     verb: "Remove",
     danger: true,
     description:
-      "The service is removed with its containers, logs and history. Named volumes stay, and anonymous ones go to the trash if their node has one.",
+      "The service is removed with its containers and history. Named volumes stay, and anonymous ones go to the trash if their node has one.",
     affects: [`Service ${service.Name}`, ...ports, ...activeTasks(service)],
     command: () => cli("service rm", service.Name),
     run: async () => {
