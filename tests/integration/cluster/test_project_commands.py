@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.integration.backups.conftest import set_directory_target
 from tests.integration.cluster.conftest import _eventually as until
 
 _PROGRAM = str(Path(sys.executable).with_name("swarm"))
@@ -265,6 +266,29 @@ def test_run_has_what_the_service_has_and_ends_with_its_client(cluster, tmp_path
 
 
 @pytest.mark.long
+def test_run_beside_backups_a_rollback_and_a_restore(make_cluster, rootfs, tmp_path):
+    """It outlasts a backup and a rollback, and no volume is replaced under it."""
+    cluster = make_cluster("beside", 1, 0, is_formed=True)
+    cluster.docker("m1", "import", str(rootfs), "plain:1")
+    web = {"volumes": ["rows:/rows"], "environment": {"VERSION": "${VERSION}"}}
+    shop = _Folder(cluster, tmp_path / "kiosk", {"web": web}, volumes={"rows": {}})
+    for version in "12":
+        shop.variables["VERSION"] = version
+        shop.up()
+    set_directory_target(cluster, tmp_path)
+    with _running(shop, "web", "while sleep 0.1; do echo >> /rows/ticks; done") as process:
+        shop.sh("web", "echo old > /rows/row")
+        assert "volume kiosk_rows on m1: backup" in shop("backup-target", "run")
+        shop("stack", "rollback", "--wait", "kiosk")
+        assert (shop.sh("web", "echo $VERSION"), process.poll()) == ("1\n", None)
+        shop.sh("web", "echo new > /rows/row")
+        assert "wait for its end" in shop("volume", "restore", "kiosk_rows", code=1)
+    until(lambda: _list_runs(cluster) == [])
+    shop("volume", "restore", "kiosk_rows")
+    assert shop.sh("web", "cat /rows/row") == "old\n"
+
+
+@pytest.mark.long
 def test_run_outlasts_its_leader_but_not_a_cut_link(make_cluster, rootfs, tmp_path):
     """Its node ends it without a manager."""
     cluster = make_cluster("runs", 3, 1, is_formed=True)
@@ -336,42 +360,42 @@ def test_logs_outlive_their_tasks(cluster, tmp_path):
     everywhere = {"mode": "global", "update_config": {"monitor": "100ms"}}
     web = {"command": ["sh", "-c", script], "environment": {"WORD": "one"}, "deploy": everywhere}
     mute = {"logging": {"driver": "none"}}
-    blog = _Folder(cluster, tmp_path / "blog", {"web": web, "mute": mute, "db": {"tty": True}})
-    blog.up()
-    assert "does not support reading" in blog("logs", "--grep=.", "mute", code=1)
-    first = cluster.api("m1", "GET", "/logs/v1/tasks?service=blog_web")["Tasks"]
+    wiki = _Folder(cluster, tmp_path / "wiki", {"web": web, "mute": mute, "db": {"tty": True}})
+    wiki.up()
+    assert "does not support reading" in wiki("logs", "--grep=.", "mute", code=1)
+    first = cluster.api("m1", "GET", "/logs/v1/tasks?service=wiki_web")["Tasks"]
     assert [(task["Removed"], task["FinishedAt"]) for task in first] == [(False, "")] * 2
-    blog("down", "--yes")
-    until(lambda: not cluster.docker("w1", "ps", "-aqf", "name=blog").stdout)
-    assert blog("logs", "--grep", "^beg|hello").split() == (
+    wiki("down", "--yes")
+    until(lambda: not cluster.docker("w1", "ps", "-aqf", "name=wiki").stdout)
+    assert wiki("logs", "--grep", "^beg|hello").split() == (
         ["db-1", "|", "hello"] + ["web", "|", "begin", "one"] * 2
     )
-    assert blog("logs", "web").count("failure") == 2
-    assert "no such task or service" in blog("service", "logs", "blog_web", code=1)
-    assert blog("service", "logs", "--all", "blog_web").count("blog_web.0.") == 4
+    assert wiki("logs", "web").count("failure") == 2
+    assert "no such task or service" in wiki("service", "logs", "wiki_web", code=1)
+    assert wiki("service", "logs", "--all", "wiki_web").count("wiki_web.0.") == 4
 
-    file = blog.path / "compose.yaml"
+    file = wiki.path / "compose.yaml"
     file.write_text(file.read_text().replace('"one"', '"two"'))
-    blog.up()
+    wiki.up()
     bare = ("logs", "--no-log-prefix", "--grep=begin")
-    assert blog(*bare, "web").split()[1::2] == ["one", "one", "two", "two"]
-    assert blog(*bare, "--tail=3", "web").split()[1::2] == ["one", "two", "two"]
-    begun = blog(*bare, "-t", "web").split()[::3]
-    assert blog(*bare, f"--until={begun[1]}", "web").split()[1::2] == ["one", "one"]
-    assert blog(*bare, f"--since={begun[2]}", "web").split()[1::2] == ["two", "two"]
-    assert "one" not in blog("logs", "web") + blog("service", "logs", "--grep=begin", "blog_web")
-    assert "invalid pattern" in blog("logs", "--grep=(", "web", code=1)
-    with blog.begin(*bare, "-f", "web") as follower:
+    assert wiki(*bare, "web").split()[1::2] == ["one", "one", "two", "two"]
+    assert wiki(*bare, "--tail=3", "web").split()[1::2] == ["one", "two", "two"]
+    begun = wiki(*bare, "-t", "web").split()[::3]
+    assert wiki(*bare, f"--until={begun[1]}", "web").split()[1::2] == ["one", "one"]
+    assert wiki(*bare, f"--since={begun[2]}", "web").split()[1::2] == ["two", "two"]
+    assert "one" not in wiki("logs", "web") + wiki("service", "logs", "--grep=begin", "wiki_web")
+    assert "invalid pattern" in wiki("logs", "--grep=(", "web", code=1)
+    with wiki.begin(*bare, "-f", "web") as follower:
         try:
             assert [follower.stdout.readline().split()[1] for _ in begun][1:3] == ["one", "two"]
-            blog("service", "update", "-d", "--env-add=WORD=three", "blog_web")
+            wiki("service", "update", "-d", "--env-add=WORD=three", "wiki_web")
             assert [follower.stdout.readline() for _ in first] == ["begin three\n"] * 2
         finally:
             follower.kill()
-    runs = cluster.api("m1", "GET", "/logs/v1/tasks?stack=blog")["Tasks"]
-    assert {task["ServiceName"] for task in runs} == {"blog_web", "blog_db"}
+    runs = cluster.api("m1", "GET", "/logs/v1/tasks?stack=wiki")["Tasks"]
+    assert {task["ServiceName"] for task in runs} == {"wiki_web", "wiki_db"}
     assert {task["ID"] for task in first} < {task["ID"] for task in runs if task["Removed"]}
-    blog("down", "--yes")
+    wiki("down", "--yes")
 
 
 def test_down_with_volumes_spares_containers_and_needs_the_nodes(cluster, tmp_path):
