@@ -9,6 +9,7 @@ from http import HTTPStatus
 
 from cli.commands import common
 from cli.commands.project.locating import LOCATING, Project, open_project
+from cli.commands.project.timeout import TIMEOUT, check_timeout
 from cli.commands.stacks.objects import stack_filter
 from cli.commands.stacks.stack import REMOVE, is_followed
 from cli.commands.volumetrash import print_removal
@@ -29,6 +30,7 @@ _TASK_LABEL = "com.docker.swarm.task.id"
 
 def _down(console: Console, flags: Flags, _arguments: list[str]) -> None:
     project = open_project(console, flags)
+    check_timeout(console, flags, project.services.values())
     stack, cluster = project.stack, _name_cluster(console)
     volumes = _plan_volumes(console, project) if flags.is_on("volumes") else []
     parts = list(_describe_objects(console, project))
@@ -172,6 +174,7 @@ DOWN = Spec(
     (
         *LOCATING,
         Flag("remove-orphans", "", "Also remove services that are not in the files (always done)"),
+        TIMEOUT,
         Flag("volumes", "", "Also put its volumes into the trash, except external and shared", "v"),
         Flag("yes", "", "Do not ask for a confirmation", "y"),
     ),

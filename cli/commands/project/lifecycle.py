@@ -7,11 +7,12 @@ from typing import Any
 
 from cli.commands import common
 from cli.commands.project.locating import LOCATING, Project, open_project
+from cli.commands.project.timeout import TIMEOUT, check_timeout
 from cli.commands.services import moving
 from cli.commands.stacks.wait import await_stack
 from cli.consent import with_consent
 from cli.output.failures import update_began
-from cli.parsing.flags import Flags
+from cli.parsing.flags import Flag, Flags
 from cli.plans.projects import is_completed, is_job, is_stopped, list_dependencies, order_services
 from cli.program import Console, Run, Spec
 
@@ -26,6 +27,7 @@ def _stop(console: Console, flags: Flags, arguments: list[str]) -> None:
                 console.warn(f"warning: {name} is a job, which cannot be stopped")
         elif is_job(service) or not is_completed(service):  # `start` would run it again.
             wanted.append(service)
+    check_timeout(console, flags, wanted)
     if wanted:
         console.warn(_NEW_CONTAINERS)
     for services in reversed(order_services(project.stack, wanted)):
@@ -58,6 +60,7 @@ def _restart(console: Console, flags: Flags, arguments: list[str]) -> None:
         for service in project.select(arguments).values()
         if arguments or not (is_job(service) or is_completed(service))
     ]
+    check_timeout(console, flags, wanted)
     console.warn(_NEW_CONTAINERS if wanted else "No service needs to be restarted.")
     start_services(console, flags, project, wanted)
 
@@ -77,9 +80,9 @@ def start_services(
         await_stack(console, project.stack, earlier, quiet=flags.is_on("quiet"))
 
 
-def _declare(run: Run) -> Spec:
-    flags = (*LOCATING, common.DETACH, common.QUIET_PROGRESS)
+def _declare(run: Run, *own: Flag) -> Spec:
+    flags = (*LOCATING, common.DETACH, common.QUIET_PROGRESS, *own)
     return with_consent(Spec(run, flags, "[OPTIONS] [SERVICE...]", most=None))
 
 
-RESTART, START, STOP = _declare(_restart), _declare(_start), _declare(_stop)
+RESTART, START, STOP = _declare(_restart, TIMEOUT), _declare(_start), _declare(_stop, TIMEOUT)

@@ -52,6 +52,11 @@ def _parse_on_failure(text: str) -> str:
 
 
 def _up(console: Console, flags: Flags, arguments: list[str]) -> None:
+    if flags.is_on("force-recreate"):
+        raise CommandError(
+            "--force-recreate is not supported: swarm up replaces the tasks whose image, variables "
+            "or mounted files have changed, and swarm restart replaces any"
+        )
     files = [*flags.many("compose-file"), *flags.many("file")]
     chosen = {"compose": True, "compose-file": files, "detach": flags.is_on("detach")}
     chosen["prune"] = flags.is_on("prune") or flags.is_on("remove-orphans")
@@ -266,6 +271,7 @@ UP = with_collection(
                 *DEPLOYING[1:],
                 Flag("detach", "", "Exit immediately instead of waiting", "d"),
                 Flag("file", "strings", "Same as --compose-file", "f", many=True),
+                Flag("force-recreate", "", "Not supported: use swarm restart"),
                 ON_FAILURE,
                 Flag("remove-orphans", "", "Same as --prune"),
                 Flag("project-name", "string", "Name of the stack, in place of the argument", "p"),

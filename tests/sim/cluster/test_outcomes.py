@@ -259,3 +259,24 @@ def test_start_brings_stopped_dependencies_along(shop):
     shop.cluster.require("n1", "stop -p shop")
     shop.cluster.require("n1", "start -p shop web")
     assert len(shop.cluster.list_running("shop_worker")) == 1
+
+
+@pytest.mark.parametrize("verb", ["stop", "restart", "down --yes"])
+def test_no_task_is_killed_sooner_than_its_timeout(shop, verb):
+    """A shorter one is Compose's habit, and does no harm."""
+    assert shop.deploy(web={"image": "web:1", "stop_grace_period": "1m"}).code == 0
+    tasks = shop.cluster.list_running("shop_web")
+    for seconds in (30, -1):
+        outcome = shop.cluster.run("n1", f"{verb} -p shop --timeout={seconds}")
+        assert (outcome.code, "nothing was stopped" in outcome.errors) == (1, True)
+    assert shop.cluster.list_running("shop_web") == tasks
+    shop.cluster.require("n1", f"{verb} -p shop -t 0")
+    shop.cluster.wait(30)
+    assert shop.cluster.list_running("shop_web") != tasks
+
+
+def test_force_recreate_leads_to_restart(shop):
+    """Nothing is deployed."""
+    outcome = shop.deploy("up --force-recreate", web="web:2")
+    assert (outcome.code, "swarm restart" in outcome.errors) == (1, True)
+    assert shop.list_images()["web"] == "web:1"
