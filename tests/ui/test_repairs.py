@@ -265,6 +265,10 @@ def lose_volume(shop):
     expect(tab.row(volume)).to_have_count(1)
     shop.look("trash")
     shop.follow("Volume missing", "would start with an empty one", "removed")
+    tab.open(f"/services/{shop.name}_db")
+    tab.button("Start").click()
+    expect(tab.dialog).to_contain_text("would start with an empty one")
+    tab.page.keyboard.press("Escape")
     shop.press("Restore from the trash")
     steer_database(shop, "Start", "Running")
     shop.expect_well("v3")
@@ -276,6 +280,17 @@ def lose_volume(shop):
     shop.follow("Volume missing", f"wait for the missing volume {volume}", "vanished")
     shop.press("Restore the backup")
     shop.expect_well("v3")
+
+
+def start_empty(shop):
+    """The last resort gives the database a new volume."""
+    steer_database(shop, "Stop", "Stopped")
+    expect(shop.tab.row("Stopping")).to_have_count(0)
+    shutil.rmtree(find_content(shop.site.cluster, "m1", f"{shop.name}_data").parent)
+    steer_database(shop, "Start", "Volume missing")
+    shop.press("Start empty")
+    expect(shop.tab.main.locator(".page-header .badge")).to_have_text("Running")
+    assert shop.visit() == "v3"
 
 
 def break_and_repair(shop):
@@ -303,6 +318,7 @@ def test_an_administrator(site, server, receiver, admin, tmp_path):  # noqa: F81
     admin.dialog.get_by_role("button", name="Done").click()
     break_and_repair(shop)
     assert any("route-errors" in request["body"] for request in receiver.read("/hook"))
+    start_empty(shop)
 
 
 def test_a_restricted_user(site, server, admin, new_tab, tmp_path):  # noqa: F811 -- a fixture
