@@ -38,11 +38,7 @@ function Result({ coverage: { Included, Excluded, Unknown } }: { coverage: Cover
   return (
     <>
       <Notice tone="good" title="The target has passed its test">
-        {[
-          "From now on, these are backed up:",
-
-          ...Included.map(capitalize),
-        ].join("\n")}
+        {["From now on, these are backed up:", ...Included.map(capitalize)].join("\n")}
       </Notice>
       {missing.length > 0 && (
         <Notice tone="warn" title="Not backed up">

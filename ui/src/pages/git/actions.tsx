@@ -42,7 +42,7 @@ export function redeploy(source: Source): void {
       force: {
         kind: "checkbox",
         label: "Even if the compose file or a variable is missing",
-        hint: "This also confirms a switch to Docker Compose's meaning, or to another project.",
+        hint: "This also confirms a switch to Compose mode, or to another project.",
       },
     },
     command: ({ force }) => cli("stack redeploy", Boolean(force) && "--force", stack),

@@ -37,7 +37,7 @@ export const FIELDS = {
   compose: {
     label: "Read the files as Docker Compose does",
     kind: "checkbox",
-    hint: "Mounted files travel, and data folders become volumes. A running stack switches with a forced deployment, and does not switch back.",
+    hint: "Mounted files are copied to the nodes, and data folders become volumes. A running stack switches with a forced deployment, and does not switch back.",
   },
   host: {
     label: "Host name",

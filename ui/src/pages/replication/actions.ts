@@ -22,7 +22,7 @@ const OPTIONS = {
   "max-loss": {
     label: "Accepted loss",
     placeholder: "none",
-    hint: "With a duration such as 30s, a standby takes over by itself if no more writes can be lost. Otherwise a person promotes it.",
+    hint: "With a duration such as 30s, a standby is promoted automatically if no more writes can be lost. Otherwise a person promotes it.",
   },
 } satisfies Record<string, FieldSpec>;
 

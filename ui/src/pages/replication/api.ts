@@ -57,6 +57,6 @@ export function describeFailover({ Options }: ReplicatedVolume): string {
   if (Options.copies === "1") return "There is no other copy, so the task waits for that node.";
   const loss = Options["max-loss"];
   return loss
-    ? `Its last writes are lost. A standby takes over if that is at most ${loss}.`
+    ? `Its last writes are lost. A standby is promoted if that is at most ${loss}.`
     : "Its last writes are lost. A person has to promote a standby.";
 }
