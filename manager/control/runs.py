@@ -48,6 +48,7 @@ from proto.objects import (
 )
 from proto.objects.replication import NO_NODE
 from proto.services.choices import RUN_LABEL
+from proto.services.runwire import LEVEL_PROBLEM
 from proto.states import TaskState
 from proto.text import quoted
 from scheduler import Needs, Usage, eligible, group_of, obstacle_on
@@ -122,7 +123,7 @@ def _check_service(view: View, service: Service) -> None:
     what = f"service {quoted(name)}"
     rights_in(view).require("container.exec", collection_of_service(service), what)
     if view.feature_level < RUN_LEVEL:
-        raise PreconditionError("swarm run needs all managers on this version: upgrade them first")
+        raise PreconditionError(LEVEL_PROBLEM)
     if service.run_of:
         raise PreconditionError(f"{name} is itself a command of swarm run: use swarm exec")
     if view.services.count("run_of", service.id) >= RUNS_MAX:

@@ -19,6 +19,7 @@ PART_LABEL = "swarm.project.source"
 
 _Text = Annotated[str, msgspec.Meta(max_length=4096)]
 _Name = Annotated[str, msgspec.Meta(max_length=255)]
+_FOLDER_VOLUME = re.compile(r"[a-z0-9-]+-[0-9a-f]{8}")
 _REMOTE = re.compile(
     r"(?:\w+://)?(?:[^/]*@)?(?P<host>\[.*?\]|[^/:]+)(?::\d+/|[:/])(?P<path>[^?#]*)"
 )
@@ -97,6 +98,11 @@ def is_same_project(stored: str, wanted: str, has_same_files: Callable[[], bool]
         return True
     # A folder may have been moved or copied. Two repositories may come from one template.
     return any(origin[:1] in {"", "/"} for origin in (stored, wanted)) and has_same_files()
+
+
+def is_folder_volume(stack: str, name: str) -> bool:
+    """Tell whether a volume is named as those of a stack's data folders and working copies are."""
+    return name.startswith(f"{stack}_") and bool(_FOLDER_VOLUME.fullmatch(name[len(stack) + 1 :]))
 
 
 def name_repository(url: str, directory: str = "") -> str:

@@ -6,7 +6,7 @@ import contextlib
 from typing import NamedTuple
 
 from cli.commands.stacks.files import LoadedStack, NoFilesError, load_stack, name_project
-from cli.commands.stacks.folder import find_origin
+from cli.commands.stacks.folder import find_origin, name_folder
 from cli.commands.stacks.plan import fetch_project, stack_path
 from cli.errors import CommandError
 from cli.parsing.flags import Flags
@@ -34,7 +34,7 @@ class ProjectFolder(NamedTuple):
     def check_stack(self, console: Console) -> None:
         """Refuse a stack that has this project's name, but belongs to another."""
         stored = fetch_project(console, self.stack) or {"Origin": ""}
-        if not is_same_project(
+        if stored["Origin"] != name_folder(self.directory) and not is_same_project(
             stored["Origin"], find_origin(self.directory), lambda: self._is_deployed(console)
         ):
             origin = printable(stored["Origin"], 1000)

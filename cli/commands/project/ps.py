@@ -54,7 +54,8 @@ def _fetch_details(console: Console, path: str, what: str, query: dict[str, str]
     except DaemonError as error:
         if error.status not in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:
             raise
-        console.warn(f"warning: the {what} are not known: {error.reason}")
+        reason = "upgrade swarmd on all managers" if error.is_not_found else error.reason
+        console.warn(f"warning: the {what} are not known: {reason}")
         return []
 
 

@@ -128,4 +128,9 @@ def find_origin(directory: str) -> str:
         found = _REMOTE.search((top / ".git/config").read_text("utf-8", "replace"))
         if found:
             return name_repository(found[1], here.relative_to(top).as_posix())
-    return os.fsencode(here).decode(errors="replace")
+    return name_folder(directory)
+
+
+def name_folder(directory: str) -> str:
+    """Return the origin that a project has, or had, without a git remote."""
+    return os.fsencode(Path(directory).resolve()).decode(errors="replace")

@@ -56,9 +56,18 @@ def review_project(
         console.line(line)
     if not (question := printable(plan.get("Question", ""), 1000)):
         return loaded
+    from cli.commands.stacks.folder import name_folder  # noqa: PLC0415 -- only for projects
+
+    # The same folder may have got a git remote since.
+    if not (loaded.settings and stored["Origin"] == name_folder(loaded.settings.directory)):
+        _confirm_change(console, flags, stack, question, plan)
+    return confirmed
+
+
+def _confirm_change(console: Console, flags: Flags, stack: str, question: str, plan: Any) -> None:
     if flags.is_on("dry-run"):
         console.warn(f"warning: {question}, so a deployment needs a confirmation")
-        return confirmed
+        return
     common.print_warnings(console, plan)
     for line in plan_lines(plan["Changes"]):
         console.line(line)
@@ -70,7 +79,6 @@ def review_project(
             raise CommandError(
                 f"stack {stack} was not changed: confirm with --yes, or choose another name"
             )
-    return confirmed
 
 
 def _confirm_name(console: Console, flags: Flags, stack: str, loaded: LoadedStack) -> None:

@@ -66,6 +66,7 @@ def find_consequences(change: Change) -> Findings:
         *homes.find_renamed_away(change),
         *homes.find_stopped_tasks(change),
         *mounts.find_dropped_mounts(change),
+        *mounts.find_abandoned_folders(change),
         *mounts.find_anonymous_data(change),
         *writers.find_second_writers(change),
         *passwords.find_changed_passwords(change),

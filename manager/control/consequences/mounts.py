@@ -16,6 +16,7 @@ from manager.store.volumes import rows
 from manager.store.volumes.anonymous import get_origin
 from manager.store.volumes.slots import has_run
 from proto.containers.archives import ARCHIVES_LABEL, parse_archives
+from proto.deployments.projects import is_folder_volume
 from proto.names import NAMESPACE_LABEL, clean_target
 from proto.objects import Mount, ReplicatedMode, Service, ServiceSpec, VolumeContent
 from proto.services.consequences import Consequence, Grade, Harm
@@ -132,6 +133,26 @@ def _find_lost_project(view: View, old: Service, new: Service) -> str:
         f"service {new.spec.name} would lose sight of its data at {lost[0]}, since stack {stack} "
         "was deployed with `swarm up`, which keeps a project's folders in volumes: use that again"
     )
+
+
+def find_abandoned_folders(change: Change) -> Iterator[Consequence]:
+    """Yield the data folders of a removed project, whose services come back with bind mounts."""
+    if change.deployment is not None and change.deployment.project is not None:
+        return
+    for old, new in change.list_changed():
+        mounts = new.spec.task.container.mounts
+        if old is not None or not any(m.type == "bind" and not m.read_only for m in mounts):
+            continue
+        stack, sources = new.spec.labels.get(NAMESPACE_LABEL, ""), {m.source for m in mounts}
+        for row, _ in rows.list_bindings(change.before, new):
+            is_left = row.name not in sources and row.content not in NO_DATA and not row.target
+            if is_left and is_folder_volume(stack, row.name):
+                text = (
+                    f"service {new.spec.name} would not get its data in volume {row.name}, since "
+                    f"stack {stack} was deployed with `swarm up`, which keeps a project's folders "
+                    "in volumes: use that again"
+                )
+                yield Consequence(Harm.LEAVE_DATA, Grade.REFUSAL, text, new.spec.name)
 
 
 def find_anonymous_data(change: Change) -> Iterator[Consequence]:

@@ -108,3 +108,8 @@ def test_terminal_is_asked_once_and_dockers_deployment_undoes_nothing(cluster, t
     assert "port 5432 opens PostgreSQL" in cluster.swarm("m1", "doctor", check=False).stdout
     refusal = cluster.docker("m1", "stack", "deploy", *files, check=False)
     assert "would lose sight of its data at /data" in refusal.stderr
+    cluster.swarm("m1", "exec", "-T", "ports_app", "sh", "-c", "echo row > /data/row")
+    cluster.swarm("m1", "down", "--yes", "-p", "ports")
+    for client in (cluster.docker, cluster.swarm):
+        refusal = client("m1", "stack", "deploy", *files, check=False)
+        assert "would not get its data in volume ports_data-" in refusal.stderr

@@ -128,7 +128,7 @@ def test_ps_logs_exec_and_the_life_of_services(cluster, tmp_path):
 
 
 def test_ps_says_why_and_another_project_is_refused(cluster, tmp_path):
-    """A copy of the folder is the same project."""
+    """A copy of the folder is the same project, and so is the folder once it has a remote."""
     services = {
         "crash": {"command": ["sh", "-c", "exit 7"], "restart": "always"},
         "stuck": {"deploy": {"placement": {"constraints": ["node.hostname==none"]}}},
@@ -139,6 +139,10 @@ def test_ps_says_why_and_another_project_is_refused(cluster, tmp_path):
     until(lambda: "(7)" in site.ps("Reason")["crash"])
     assert "no suitable node" in site.ps("Reason")["stuck"]
     assert _Folder(cluster, tmp_path / "b/site", services).ps().keys() == services.keys()
+    script = "git init -q; git remote add origin git.test:site; echo >> compose.yaml"
+    subprocess.run(["sh", "-ec", script], cwd=site.path, check=True)
+    assert site.ps().keys() == services.keys()
+    site.up("-d")
     other = _Folder(cluster, tmp_path / "c/site", {"crash": {}})
     for words in ("ps", "logs", "stop", "start", "restart", "down -vy", "exec crash true"):
         assert "belongs to another project" in other(*words.split(), code=1)

@@ -9,6 +9,7 @@ from typing import ClassVar
 from tests.sim.cluster.feature import Feature
 
 _DATA = ("/store", "/anonymous")
+_HALTS = {"stop": "stop -d -p up", "down": "down --yes -p up"}
 
 
 def _read_archive(file):
@@ -21,6 +22,7 @@ class Up(Feature):
     """`up HOST N` deploys edition N of the project, and `up HOST back` is a rollback.
 
     With `up HOST write`, a running task adds a file to the project's writable folder.
+    `up HOST stop` and `up HOST down` halt the project until its next edition.
     """
 
     procedures: ClassVar = {"up": ("cluster 3 0 up", "wait 6", "up n1 1")}
@@ -33,6 +35,8 @@ class Up(Feature):
             yield rng.choice(others) % rng.choice(managers)
             if rng.random() < 0.3:
                 yield f"up {rng.choice(managers)} write"
+            if rng.random() < 0.3:
+                yield f"up {rng.choice(managers)} {rng.choice(sorted(_HALTS))}"
 
     def set_up(self):
         self._folder = self.cluster.root / "project"
@@ -45,7 +49,7 @@ class Up(Feature):
         (self._folder / "site").mkdir()
         (self._folder / "data").mkdir()
         (self._folder / "data/laptop").write_text("rows")
-        self._had_rows = []
+        self._had_rows, self._may_be_halted = [], False
         self.cluster.require("n1", "stack env set up PW --secret", "private-value")
         self.cluster.require("n1", self._edit("0"))
 
@@ -60,7 +64,7 @@ class Up(Feature):
         services = {name: common | {"volumes": volumes} for name, volumes in mounts.items()}
         (self._folder / "page").write_text(f"private-{edition}")
         (self._folder / "compose.yaml").write_text(json.dumps({"services": services}))
-        command = "stack deploy" if int(edition) % 2 else "up"
+        command = "stack deploy" if int(edition) % 2 and not self._may_be_halted else "up"
         return f"{command} -d --resolve-image never -c {self._folder}/compose.yaml up"
 
     def _see_start(self, host, config):
@@ -75,6 +79,9 @@ class Up(Feature):
         if edition == "back":
             self.cluster.run(host, "stack rollback -d up")
             self._possible = set(self._editions)
+        elif edition in _HALTS:
+            self._may_be_halted = True
+            self.cluster.run(host, _HALTS[edition])
         elif edition == "write":
             for site in self._list_sites()[:1]:
                 self._uploads.append(site / f"upload-{len(self._uploads)}")
@@ -83,6 +90,7 @@ class Up(Feature):
             self._editions.add(edition)
             is_done = self.cluster.attempt(host, self._edit(edition))
             self._possible = {edition} if is_done else self._possible | {edition}
+            self._may_be_halted &= not is_done
 
     def _list_sites(self):
         return [
@@ -116,6 +124,9 @@ class Up(Feature):
 
     def check(self, manager):
         names = ("up_db", "up_web")
+        if self._may_be_halted:
+            self.perform((manager, str(max(map(int, self._editions)) + 1)))
+            self.cluster.wait(60)
         for name in names:
             if '"paused"' in self.cluster.require(manager, f"service inspect {name}"):
                 self.cluster.require(manager, f"service update -d --force {name}")
