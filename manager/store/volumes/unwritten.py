@@ -153,6 +153,7 @@ def list_left(view: View, service: Service) -> Iterator[tuple[LocalVolume, Mount
         if mount is None or row.content is not VolumeContent.DATA or row.node_id not in view.nodes:
             continue
         # The source of a move has the identity of its successor.
-        same = view.table(LocalVolume).count("identity", row.volume_created_at)
-        if same == 1 and not rows.list_volume_users(view, row):
+        twins = view.table(LocalVolume).find("identity", row.volume_created_at)
+        was_moved = any(twin.id != row.id and row.name.startswith(twin.name) for twin in twins)
+        if not was_moved and not rows.list_volume_users(view, row):
             yield row, mount
