@@ -313,7 +313,8 @@ class Engine:
     def _address(self, path: str, query: Query) -> str:
         merged = {**self.common_query, **query}
         given = {key: str(value) for key, value in merged.items() if value is not None}
-        return self._prefix + path + ("?" + encoded(given) if given else "")
+        separator = "&" if "?" in path else "?"
+        return self._prefix + path + (separator + encoded(given) if given else "")
 
     def _unreachable(self, error: Exception) -> CommandError:
         """Return the error for a daemon that cannot be reached, with the remedy."""

@@ -87,7 +87,7 @@ def test_deploy_edit_and_roll_back(cluster, folder):
     assert "shop_web" in plan
     assert "shop_api" not in plan
     assert cluster.api("m1", "GET", "/imagestore/v1/images") == stored
-    stack("deploy", "--wait")
+    stack("deploy", "--wait", "--accept=leave-data")  # A build's request has that parameter too.
     web = pages(cluster, "shop_web")
     assert list(web.values()) == ["two", "two"]
 
