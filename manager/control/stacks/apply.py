@@ -443,6 +443,9 @@ class _Application:
             self._write_service(service, oneoffs.force_run(spec), wanted)
         elif not is_same or self._runs_again(spec):
             self._write_service(service, spec, wanted)
+        elif (status := service.update_status) and status.rollback_cause and status.completed_at:
+            # The files name the version to which it has gone back, so the alert is over.
+            tx.update(replace(service, update_status=replace(status, rollback_cause="")))
 
     def _runs_again(self, spec: ServiceSpec) -> bool:
         """Tell whether a spec is that of a job, which each deployment runs again, as in Docker."""

@@ -20,7 +20,7 @@ from manager.control.consequences.check import admit_change
 from manager.control.networks import NetworkControl
 from manager.control.stacks import defaults
 from manager.control.stacks.apply import apply_deployment, service_named
-from manager.control.stacks.drift import history_of
+from manager.control.stacks.drift import history_of, was_reverted
 from manager.control.stacks.projects import (
     LEVEL_PROBLEM,
     describe_project,
@@ -321,12 +321,12 @@ def _deploy(
         only_lists=is_dry_run and deployment.consent.asks,
     )
     new = state_of(tx, stack)
-    if new != old:
+    if new != old or was_reverted(view, stack):
         record_found(tx, stack, old, view)
-        if len(view.table(ReplicatedVolume)):
-            from manager.control.replicated import snapshot_stack  # noqa: PLC0415 -- only then
+    if new != old and len(view.table(ReplicatedVolume)):
+        from manager.control.replicated import snapshot_stack  # noqa: PLC0415 -- only then
 
-            snapshot_stack(tx, view, stack)
+        snapshot_stack(tx, view, stack)
     number = record(tx, replace(deployment, project=applied.project), old, new, origin)
     trim(tx, stack)
     remove_unused_parts(tx, stack)

@@ -57,6 +57,17 @@ def was_changed(view: View, stack: str, known: StackState) -> bool:
     )
 
 
+def was_reverted(view: View, stack: str) -> bool:
+    """Tell whether a service has gone back from the version in its stack's newest revision."""
+    if not any(map(is_rolled_back, view.services.find("stack", stack))):
+        return False
+    newest = next(iter(revisions_of(view, stack)), None)
+    return newest is not None and any(
+        is_rolled_back(service) and not is_same
+        for service, is_same in _compared(view, stack, decode_state(newest.data))
+    )
+
+
 def is_failing(view: View, stack: str, known: StackState) -> bool:
     """Tell whether the update of a service to a revision was rolled back, or paused by failures."""
     return any(

@@ -13,7 +13,7 @@ import msgspec
 from manager.control.contents import content_of, prune_contents
 from manager.control.files import KINDS
 from manager.control.registry_auth import AuthSource
-from manager.control.stacks.drift import FOUND, has_failed, history_of, was_changed
+from manager.control.stacks.drift import FOUND, has_failed, history_of, was_changed, was_reverted
 from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.state import (
     ObjectChange,
@@ -96,6 +96,9 @@ def record(
     substitutions = deployment.substitutions if tx.feature_level >= CONSEQUENCES_LEVEL else {}
     is_same = newest is not None and (newest.project is None) == (project is None)
     is_same = is_same and not any(changes_between(before, after))
+    if newest and is_same and was_reverted(tx, stack):
+        # The files name the version that is back already, and the revision has the failed one.
+        is_same, before = False, decode_state(newest.data)
     if newest and is_same and decode_state(newest.data).compose_files == state.compose_files:
         if tx.change_count:  # A job runs again, and must not once more if the request is retried.
             newest = replace(newest, request_id=origin.request_id)

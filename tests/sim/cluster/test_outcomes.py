@@ -92,6 +92,30 @@ def test_crashing_service_gets_its_old_version_back(shop):
     assert shop.list_deployments()[0].endswith("yes")
 
 
+@pytest.mark.parametrize("is_file_same", [True, False])
+def test_deploying_the_version_that_is_back_ends_the_failure(shop, is_file_same):
+    """As after `git revert`. No later rollback leads to the crash."""
+
+    def deploy(image):
+        if not is_file_same:
+            return shop.deploy(worker=image).code
+        (shop.cluster.root / ".env").write_text(f"IMAGE={image}")
+        return shop.deploy(worker="${IMAGE}").code
+
+    assert deploy("web:2") == 0
+    assert deploy("crash:1") == 1
+    shop.cluster.wait(60)
+    assert shop.cluster.list("n1", "alert ls")
+    assert deploy("web:2") == 0
+    shop.cluster.wait(60)
+    assert shop.list_deployments()[:2] == ["deployed 4 yes", "rollout failed 3"]
+    assert not shop.cluster.list("n1", "alert ls")
+    assert deploy("web:2") == 0
+    assert len(shop.list_deployments()) == 4
+    shop.cluster.require("n1", "stack rollback --wait shop")
+    assert shop.list_images()["worker"] == "web:2"
+
+
 @pytest.mark.parametrize(
     ("command", "keys", "others"),
     [
