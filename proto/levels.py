@@ -343,6 +343,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("Rollout", "RolloutFailure", "RolloutCause", "DeploymentOutcome", "OnFailure"),
             *("SourceSpec.on_failure", "Service.reverting_version"),
             *("SourceSpec.report_status", "GitDeployment.reported", "GitDeployment.report_error"),
+            "Alert.has_recovered",
         ),
         worker_level_min=1,
         unneeded_by_workers=(

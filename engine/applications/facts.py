@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
+from manager.alerts.messages import summarize_alert
 from manager.control.service_changes import is_up_to_date, status_of
 from manager.store import View
 from proto.objects import Alert, ReplicatedMode, Service, Task, is_job
@@ -49,7 +50,7 @@ def collect_facts(
     if status.running_tasks >= status.desired_tasks > 0 and not (runs_once or is_changing):
         failed = None
     outage, cause = _find_outage(view, signals, has_tasks=status.running_tasks > 0)
-    warnings = (_summarize(row, signals) for row in signals.alerts if row.severity != CRITICAL)
+    warnings = (_summarize(row, signals) for row in signals.alerts if _is_warning(row))
     has_replicas = isinstance(mode, ReplicatedMode) and mode.replicas > 0
     facts = ServiceFacts(
         running=status.running_tasks,
@@ -71,8 +72,13 @@ def collect_facts(
     return facts, (task.id if task else next(named, "")) if signals.shows_tasks else ""
 
 
+def _is_warning(alert: Alert) -> bool:
+    """An outage that may return is a warning, and a warning whose problem is gone is nothing."""
+    return alert.has_recovered if alert.severity == CRITICAL else not alert.has_recovered
+
+
 def _summarize(alert: Alert, signals: Signals) -> str:
-    return alert.summary if signals.shows_alerts else f"the alert {alert.rule} is open"
+    return summarize_alert(alert) if signals.shows_alerts else f"the alert {alert.rule} is open"
 
 
 def _find_outage(view: View, signals: Signals, *, has_tasks: bool) -> tuple[str, Cause]:
@@ -81,7 +87,7 @@ def _find_outage(view: View, signals: Signals, *, has_tasks: bool) -> tuple[str,
     if signals.route_errors and has_tasks:
         return signals.route_errors[0], "route-unserved"
     for alert in signals.alerts:
-        if alert.severity == CRITICAL:
+        if alert.severity == CRITICAL and not alert.has_recovered:
             cause: Cause = "requests-failed" if alert.rule == ERRORS_RULE else "alert"
             return _summarize(alert, signals), cause
     totals: dict[str, Counts] = {}

@@ -41,6 +41,12 @@ def format_time(seconds: float) -> str:
     return rfc3339(int(seconds)) if seconds else ""
 
 
+def summarize_alert(alert: Alert) -> str:
+    """Return an alert's summary, which says if it is open although its problem is gone."""
+    is_lingering = alert.has_recovered and not alert.resolved_at
+    return f"Recovered for now: {alert.summary}" if is_lingering else alert.summary
+
+
 def convert_alert(alert: Alert, silenced_until: float = 0.0) -> WireAlert:
     """Return an alert as the API shows it."""
     return WireAlert(
@@ -49,7 +55,7 @@ def convert_alert(alert: Alert, silenced_until: float = 0.0) -> WireAlert:
         severity=alert.severity,
         object=alert.subject,
         collection=alert.collection,
-        summary=alert.summary,
+        summary=summarize_alert(alert),
         affects=alert.affects,
         advice=alert.advice,
         since=format_time(alert.since),

@@ -32,6 +32,7 @@ class Alert(Stored, frozen=True):
         closed: the IDs of the channels that were told of its end.
         task_id, deployment_id: the failed task or deployment whose log has the cause. The lines
             may hold secrets, so they are read only for a message, and never stored.
+        has_recovered: whether its problem is gone, and it is open only since that came back before.
     """
 
     id: str
@@ -56,6 +57,7 @@ class Alert(Stored, frozen=True):
     closed: tuple[str, ...] = ()
     task_id: str = ""
     deployment_id: str = ""
+    has_recovered: bool = False
 
 
 class AlertChannel(Stored, frozen=True):

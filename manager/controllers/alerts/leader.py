@@ -27,7 +27,7 @@ from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import Result
 from manager.store import Store, Transaction, View
 from proto.errors import SwarmError
-from proto.levels import ALERTS_LEVEL
+from proto.levels import ALERTS_LEVEL, OUTCOMES_LEVEL
 from proto.objects import (
     Alert,
     AlertChannel,
@@ -155,7 +155,10 @@ class _Alerter:
         view, now = self._store.view(), Moment(self._clock.wall(), self._clock.monotonic())
         alerts, conditions = view.table(Alert), (*self._conditions, *self._slow_conditions)
         silences = list(view.table(AlertSilence))
-        if changed := self._tracker.decide(list(alerts), silences, conditions, now):
+        marks = view.feature_level >= OUTCOMES_LEVEL
+        if changed := self._tracker.decide(
+            list(alerts), silences, conditions, now, marks_recoveries=marks
+        ):
             await self._store.batch(changed, _put_alert)
             for alert in changed:
                 if alert.resolved_at or alert.id not in alerts:

@@ -133,7 +133,9 @@ class Story:
             conditions = apply_rules((*RULES, *SLOW_RULES), situation)
             silences = list(self.view.table(AlertSilence))
             now = Moment(self.now, self.now - START)
-            self.put(*self.tracker.decide(self.alerts, silences, conditions, now))
+            self.put(
+                *self.tracker.decide(self.alerts, silences, conditions, now, marks_recoveries=True)
+            )
             for channel in self.view.table(AlertChannel):
                 if channel.id not in self.down:
                     self._deliver(channel, silences)

@@ -8,6 +8,7 @@ import pytest
 
 from manager.alerts import tracker
 from manager.alerts.conditions import Condition
+from manager.alerts.messages import convert_alert
 from manager.alerts.metrics import build_alert_family
 from manager.alerts.rules.local import Progress, Standing, find_local_problems
 from manager.alerts.silences import add_silence, find_orphans, remove_silence
@@ -44,6 +45,22 @@ def test_flapping_node_gives_three_pairs_of_messages(story):
     assert story.wait(600) == [RESOLVED]
     story.wait(900)
     assert outage(story, 60, 60) == [FIRING, RESOLVED]
+
+
+def test_alert_that_stays_open_says_that_its_problem_is_gone(story):
+    """It says so no more when the problem is back, nor in the history."""
+
+    def list_marked():
+        return [row for row in story.alerts if "Recovered" in convert_alert(row).summary]
+
+    for _ in range(3):
+        assert not list_marked()
+        outage(story, 60, 60)
+    assert [row.resolved_at for row in list_marked()] == [0]
+    assert outage(story, 10, 5) == []
+    assert not list_marked()
+    assert story.wait(660) == [RESOLVED]
+    assert not list_marked()
 
 
 @pytest.mark.parametrize("seed", range(10))

@@ -35,6 +35,17 @@ async def test_failing_requests_count_before_their_alert(world):
         assert _decide(world, "web", counts=counts) == RUNNING
 
 
+async def test_a_problem_that_is_gone_is_not_shown_as_present(world):
+    """Its alert stays open for minutes if it came back before."""
+    await world.deploy(app("web", "1"))
+    outage = Alert("a", severity="critical", summary="It is down", has_recovered=True)
+    assert _decide(world, "web", alerts=[outage])[:3] == (
+        *("Warning", "warn"),
+        "Recovered for now: It is down",
+    )
+    assert _decide(world, "web", alerts=[Alert("b", has_recovered=True)]) == RUNNING
+
+
 async def test_grants_hide_reasons_but_no_state(world):
     """Neither an alert's summary nor a task's error is told."""
     await world.deploy(app("web", "1"), app("worker", "crashes", restart=ONCE))
