@@ -16,6 +16,7 @@ from manager.doctor.lapses import check_lapses
 from manager.doctor.logshippers import log_shipper_checks
 from manager.doctor.networks import Examine, NetworkDoctor, seconds_ahead
 from manager.doctor.proxies import proxy_checks
+from manager.doctor.workers import check_workers
 from manager.store import View
 from nodeport.claims import checked_text
 from proto.clock import Clock
@@ -107,6 +108,7 @@ async def check_cluster(
         *cluster.root_checks(view.require_cluster(), clock.wall()),
         *cluster.security_checks(view),
         *check_exposure(view),
+        *check_workers(view),
         *cluster.growth_checks(view),
         *cluster.check_families(nodes),
         *image_checks(view),

@@ -3,10 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
+from manager.doctor.workers import check_workers
 from manager.store.interruptions.successors import find_unrestartable
 from manager.store.volume_places import move_homes
 from proto.errors import DeniedError
-from proto.objects import AccessSettings, Node, VolumeUser
+from proto.objects import AccessSettings, Node, NodeState, VolumeUser
 from tests.unit.access.conftest import SHOP, node_of, with_container
 from tests.unit.volumes.conftest import VolumeWorld, service
 
@@ -45,6 +46,25 @@ async def test_only_tasks_with_data_stay_and_doctor_names_them(alone):
     assert [task.id for task in alone.list_tasks("db")] == before
     assert not find_unrestartable(alone.view, [alone.service("db")])  # Backups may stop it.
     assert "stay on the manager with their volumes: db" in alone.check()
+
+
+async def test_doctor_names_what_depends_on_the_only_worker(alone):
+    """The services with data depend on their node anyway."""
+
+    def check():
+        return [(row.grade, row.what.rpartition(": ")[2]) for row in check_workers(alone.view)]
+
+    assert check() == []
+    await join(alone)
+    assert check() == [("warning", "web.")]
+    await alone.store.update(lambda tx: tx.create(node_of("w2")))
+    await alone.mark_nodes()
+    assert check() == []
+    for name in ("w1", "w2"):
+        node = alone.view.nodes.get(name)
+        down = replace(node, status=replace(node.status, state=NodeState.DOWN))
+        await alone.store.update(lambda tx, down=down: tx.update(down))
+    assert check() == [("failure", "web.")]
 
 
 async def test_kept_service_is_updated_stopped_and_started_there(alone):
