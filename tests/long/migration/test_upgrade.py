@@ -187,6 +187,8 @@ def test_managers_may_go_back_until_the_last_one_is_upgraded(
     cluster.swarm("m1", "update", "--snapshot-interval", "50")
     with nothing_lost(cluster):
         install("m1", PRESENT)
+        if is_behind:  # The leader is older, and ignores the setting.
+            assert cluster.swarm("m1", "update", "--refuse-harm=true", check=False).returncode
         install("m2", PRESENT)
         install("m3", former)  # From here on a newer manager leads.
         create(cluster, "mixed", "--mode", "global")
