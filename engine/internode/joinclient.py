@@ -143,6 +143,8 @@ def _not_reached(remote_addr: str, error: aiohttp.ClientConnectorError) -> str:
             f"{remote_addr} is this node itself, which is not a manager of a swarm: specify the "
             "address of a manager, or create a new swarm with: swarm init"
         )
+    if number in {errno.EHOSTUNREACH, errno.ETIMEDOUT}:
+        return f"{remote_addr} cannot be reached ({reason}): check the address and the firewalls"
     return (
         f"{remote_addr} cannot be reached ({reason}): specify the address of a manager, as workers "
         "cannot admit nodes"

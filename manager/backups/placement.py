@@ -21,6 +21,7 @@ from proto.levels import BACKUPS_LEVEL
 from proto.objects import BackupJob, BackupSet, Node, NodeState, TaskSpec, VolumeContent
 from proto.objects.backups import RESTORE
 from proto.storedtimes import has_elapsed
+from proto.text import printable
 from scheduler import eligible
 from worker.copying.messages import VolumeFacts
 
@@ -44,7 +45,9 @@ def choose_node(view: View, rows: Sequence[BackupSet]) -> Node | str:
                     f"the author of service {service.spec.name} may not use the nodes that fit: "
                     "join a worker, or run swarm access update --schedule-on-managers"
                 )
-            return f"no active node meets the constraints of service {service.spec.name}"
+            named = printable(", ".join(task.placement.constraints), 300)
+            text = f"no active node meets the constraints of service {service.spec.name}"
+            return f"{text} ({named})" if named else text
     own = {row.id for row in rows}
     held: dict[NodeID, list[str]] = {}
     for row in view.table(BackupSet):

@@ -35,7 +35,7 @@ _CLIENT_KEY = "SwarmClientID"
 
 def _address(url: str) -> tuple[str, int]:
     scheme, _, rest = url.rpartition("://")
-    rest = rest.removesuffix("/")
+    rest = rest.removesuffix("/").removesuffix("/ui")  # As a browser shows it.
     if scheme not in {"", "https", "tcp"} or set(rest) & set("/@?#"):
         raise CommandError("the address must have the form https://HOST:PORT")
     return split_port(

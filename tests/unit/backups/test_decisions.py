@@ -230,7 +230,7 @@ def test_restored_cluster_holds_services_until_their_volumes_have_a_node(story):
     assert sorted(held) == ["db", "pinned"]
     assert place_awaited(story) == [
         ("db", "new"),
-        ("pinned", "no active node meets the constraints of service pinned"),
+        ("pinned", "no active node meets the constraints of service pinned (node.hostname==w1)"),
         ("twin", "each node that fits has a volume of this name"),
         ("twin", "new"),
     ]

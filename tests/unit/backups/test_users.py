@@ -52,7 +52,8 @@ def test_record_without_a_set_in_the_state_follows_the_constraints_of_its_servic
     story.put(row)
     back_up_redeployed(story, row.id)
     recover(story, state)
-    assert place_awaited(story) == [("db", "no active node meets the constraints of service db")]
+    reason = "no active node meets the constraints of service db (node.hostname==w1)"
+    assert place_awaited(story) == [("db", reason)]
 
 
 def test_dump_is_restored_in_a_service_that_is_deployed_afterwards(story):
