@@ -3,6 +3,7 @@ import { test } from "node:test";
 import { applyAnswers } from "../src/pages/applications/answers";
 import { BLANK, composeImage, suggestName } from "../src/pages/applications/application";
 import { addRouteLabel, listServices } from "../src/pages/applications/composetext";
+import { listEntries } from "../src/pages/stacks/entries";
 
 const add = (service) =>
   addRouteLabel(`services:\n  db: {image: db}\n  web:${service}`, "web", "a.test:80").split(
@@ -91,4 +92,12 @@ test("the answers to a review become variables, secrets and files", () => {
       files: "a.yml",
     },
   );
+});
+
+test("a state that a deployment has found is listed as older than the deployment", () => {
+  const at = (second) => `2027-01-05T08:00:${second}Z`;
+  const deployments = [{ ID: 2, Revision: 3, Outcome: "failed", StartedAt: at(10) }];
+  const revisions = [4, 3, 2].map((Revision) => ({ Revision, CreatedAt: at(20) }));
+  const keys = listEntries(deployments, revisions).map(({ key }) => key);
+  assert.deepEqual(keys, ["revision=4", "id=2", "revision=2"]);
 });

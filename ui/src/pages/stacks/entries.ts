@@ -58,5 +58,10 @@ export function listEntries(
   const named = new Set(deployments.map(({ Revision }) => Revision));
   const others = revisions.filter(({ Revision }) => !named.has(Revision));
   const entries = [...deployments.map(fromDeployment), ...others.map(fromRevision)];
-  return sortBy(entries, ({ time }) => -Math.floor(Date.parse(time) / 1000));
+  // A deployment records the state that it finds only after its build, so after its own start.
+  const timesOf = ({ time, revision, deployment }: Entry) => {
+    const later = deployment ? [] : deployments.filter(({ Revision }) => Revision > revision);
+    return [time, ...later.map(({ StartedAt }) => StartedAt)].map((text) => Date.parse(text));
+  };
+  return sortBy(entries, (entry) => -Math.floor(Math.min(...timesOf(entry)) / 1000));
 }
