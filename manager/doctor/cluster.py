@@ -80,11 +80,12 @@ def quorum_checks(reachable: int, total: int, unwritable: int = 0) -> Iterator[C
 def version_checks(view: View, has_session: Callable[[NodeID], bool]) -> Iterator[Check]:
     """Say whether an upgrade is unfinished, and which nodes it waits for."""
     level = view.feature_level
-    holding = names_of(holding_back(view.nodes, level + 1, has_session))
-    if level < FEATURE_LEVEL and not holding:
+    is_behind = level < FEATURE_LEVEL
+    holding = names_of(holding_back(view.nodes, level + 1, has_session)) if is_behind else ()
+    if is_behind and not holding:
         what = f"The cluster has feature level {level}, and is about to raise it."
         yield Check("versions", "warning", what, "Run swarm doctor again in a moment.")
-    elif level < FEATURE_LEVEL:
+    elif is_behind:
         yield Check(
             "versions",
             "warning",
