@@ -9,6 +9,7 @@ from typing import ClassVar, NamedTuple
 from unittest import mock
 
 from engine.git.keys import _create_key
+from proto.objects import NodeAvailability
 from tests.sim.cluster.feature import Feature
 from tests.sim.cluster.models import deployer
 from tests.sim.cluster.models.git import MAIN, Repository
@@ -266,11 +267,18 @@ class Git(Feature):
         for version in self._versions:
             version.colors.add(color)
 
+    def _has_closed_node(self, host):
+        store = self.cluster.hosts[host].store
+        nodes = store.view().nodes if store else ()
+        return any(node.spec.availability is not NodeAvailability.ACTIVE for node in nodes)
+
     def _do_redeploy(self, host):
         head = self._get_version(self._repository.refs[MAIN])
         is_valid = head.is_valid(is_preview=False) and self._has_source()
         if head.kind == "crashing" or head.number in self._displaced:
             is_valid = None  # Its rollout fails, or it would undo a rollback.
+        if is_valid and self._has_closed_node(host):
+            is_valid = None  # It waits for the tasks, whose data may be on that node.
         has_failed = self._user.run(host, "stack redeploy git", is_valid=is_valid).code
         if self._has_source() is not False:
             update_possible(self._states, "following", has_failed=has_failed)
