@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import random
 import socket
 import time
 from typing import TYPE_CHECKING, Any
 
+import aiohttp
 import pytest
 
 from engine.app import make_app
@@ -151,6 +153,20 @@ async def test_where_nobody_listens_the_address_is_named(managers: Managers) -> 
     assert isinstance(error, UnavailableError)
     assert address in error.message
     assert "this node itself" in error.message
+
+
+@pytest.mark.parametrize(
+    ("number", "remedy"),
+    [
+        (errno.EHOSTUNREACH, "check the address and the firewalls"),
+        (errno.ETIMEDOUT, "check the address and the firewalls"),
+        (errno.ECONNREFUSED, "as workers cannot admit nodes"),
+    ],
+)
+def test_remedy_follows_from_how_the_connection_failed(number, remedy):
+    """The rule of firewalld that rejects a port causes EHOSTUNREACH. Nothing is sent."""
+    error = aiohttp.ClientConnectorError(None, OSError(number, "failed"))
+    assert joinclient._not_reached("192.0.2.1:2377", error).endswith(remedy)
 
 
 async def test_who_never_answers_is_named(

@@ -86,3 +86,35 @@ def test_preview_takes_its_replicated_volume_with_it(cluster):
     _eventually(lambda: not cluster.source("wiki")["PreviewStacks"], within=200)
     names = cluster.swarm("m1", "volume", "ls", "--all-nodes", "-qf", "name=wiki").stdout.split()
     assert set(names) == {"wiki_data"}
+
+
+def test_revert_of_a_crash_is_a_revision_of_its_own(cluster):
+    """The service has gone back by itself. The revert ends the alert, and a rollback avoids it."""
+    repository = cluster.create_repository("blog")
+    text = "services: {web: {build: ., restart: always, deploy: {labels: {swarm.route: '%s'}}}}"
+    host = "blog.example.com"
+    files = {"Dockerfile": DOCKERFILE, "page": "one", "compose.yml": text % f"{host}:8000"}
+    repository.commit(files)
+    cluster.stack("follow", "blog", "--git", repository.url, "--interval=1s", "--compose")
+
+    def await_outcome(commit):
+        def read():
+            rows = [row for row in cluster.deployments("blog") if row["Commit"] == commit]
+            return rows and rows[0]["Outcome"] in {"succeeded", "unchanged", "failed"} and rows[0]
+
+        return _eventually(read, what=f"the outcome of {commit}")
+
+    def list_alerts():
+        return [rule for rule, subject in cluster.list_alerts() if "blog" in subject]
+
+    assert await_outcome(repository.commit({"page": "two"}))["Outcome"] == "succeeded"
+    crash = await_outcome(repository.commit({"Dockerfile": f'{DOCKERFILE}CMD ["false"]'}))
+    assert crash["Outcome"] == "failed"
+    _eventually(list_alerts, what="an alert")
+    repository.git("revert", "--no-commit", "HEAD")
+    revert = await_outcome(repository.commit({}))
+    assert (revert["Outcome"], revert["Revision"] > crash["Revision"]) == ("succeeded", True)
+    _eventually(lambda: not list_alerts(), what="the end of the alert")
+    cluster.await_page(host, "two")
+    cluster.stack("rollback", "--wait", "blog")
+    cluster.await_page(host, "two")

@@ -140,7 +140,8 @@ async def test_commands_for_password_and_totp(web):
     )
 
     keyboard, terminal = pty.openpty()
-    process = await web.start(*login, stdin=terminal)
+    copied_from_browser = (*login[:3], f"{web.url}/ui/", *login[4:])
+    process = await web.start(*copied_from_browser, stdin=terminal)
     try:
         async with asyncio.timeout(60):
             for prompt, answer in (
