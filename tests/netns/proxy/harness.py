@@ -22,6 +22,7 @@ from proto.routing.proxy import (
 )
 from proto.routing.routes import parse_routes
 from tests.support.certificates import issue
+from tests.support.listeners import stop_accepting
 from worker.proxy.supervisor import Proxy
 from worker.runtime import procfs
 
@@ -114,14 +115,23 @@ class Task:
         self.connections = []
         self.release = asyncio.Event()
         self.hangs = False
+        self._listener = None
         self.runner = web.ServerRunner(
             web.Server(self.handle, access_log=None, max_field_size=1 << 17), shutdown_timeout=0.01
         )
 
-    async def start(self):
+    async def start(self, tls=None):
         """Listen."""
         await self.runner.setup()
-        await web.TCPSite(self.runner, self.server.address, self.server.port).start()
+        self._listener = await asyncio.get_running_loop().create_server(
+            self.runner.server, self.server.address, self.server.port, ssl=tls
+        )
+
+    async def stop(self):
+        """Close the port and all connections, also one that a health check is just opening."""
+        await stop_accepting(self._listener)
+        self._listener.close()
+        await self.runner.cleanup()
 
     async def handle(self, request):
         """Record and answer a request."""
@@ -229,4 +239,4 @@ class Site:
         await self.proxy.apply(None)
         for task in self.tasks.values():
             task.release.set()
-            await task.runner.cleanup()
+            await task.stop()

@@ -147,6 +147,6 @@ async def test_task_that_is_killed_during_an_update(site, protocol):
         curl = await start_curl(site, protocol, url, REQUESTS["POST"], is_first=False)
         await until(lambda old=old: "POST /hold" in old.requests)
         await site.serve([new.server], web=f"shop.test:8000{options}")
-        await old.runner.cleanup()
+        await old.stop()
         assert await status_of(curl) == 502
         assert (old.requests, new.requests) == (["GET /", "POST /hold"], [])

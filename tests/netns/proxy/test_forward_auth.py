@@ -114,7 +114,7 @@ async def test_refusal_reaches_the_client_and_failure_admits_nobody(site, sso):
         assert (response.status, response.body) == expected
     for session in ("crash", "error"):
         assert (await get("app.test", headers=[f"Cookie: session={session}"])).status == 503
-    await sso.runner.cleanup()
+    await sso.stop()
     assert (await get("app.test", headers=[SIGNED_IN])).status == 503
     await site.serve(["web.1"], web=ROUTES)
     assert (await get("app.test", headers=[SIGNED_IN])).status == 503

@@ -13,7 +13,6 @@ from pathlib import Path
 
 import aiohttp
 import pytest
-from aiohttp import web
 
 from proto.routing.proxy import ProxyConfig, Server
 from tests.netns.proxy.harness import Client, Task, certificate, get, until
@@ -171,8 +170,7 @@ async def test_task_that_speaks_only_tls(either, tmp_path):
     (tmp_path / "task.pem").write_text(issued.chain_pem + issued.key_pem)
     context.load_cert_chain(tmp_path / "task.pem")
     task = either.tasks["web.1"] = Task("web.1", "127.2.0.1")
-    await task.runner.setup()
-    await web.TCPSite(task.runner, "127.2.0.1", 8000, ssl_context=context).start()
+    await task.start(context)
     pids = either.pids
     await either.serve(["web.1"], web="shop.test:8000,protocol=https")
     assert ((await get("shop.test")).task, pids <= either.pids) == ("web.1", True)

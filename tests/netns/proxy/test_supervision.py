@@ -266,7 +266,7 @@ async def test_no_request_fails_during_updates_reloads_and_daemon_restarts(site,
                 await site.restart_daemon()
             await site.serve([f"web.{i}"], web=ROUTE)
             await until(is_idle)
-            await site.tasks.pop(f"web.{i - 1}").runner.cleanup()
+            await site.tasks.pop(f"web.{i - 1}").stop()
             await until(lambda i=i: site.tasks[f"web.{i}"].requests)
         is_done = True
     assert statuses.keys() == {200}
