@@ -3,6 +3,7 @@
 import asyncio
 import collections
 import contextlib
+import http.client
 import os
 import re
 import shutil
@@ -152,9 +153,12 @@ async def test_old_requests_to_an_awaited_task_are_closed(site, monkeypatch, met
     await until(lambda: len(old.requests) == 2)
     await site.serve([], awaited=["web.1"], web=ROUTE)
     await site.proxy.busy()
-    assert (await stream).status in {502, 503}
+    (end,) = await asyncio.gather(stream, return_exceptions=True)
+    # HAProxy 3.0 closes a request that it could repeat without a response.
+    is_hung_up = method == "GET" and isinstance(end, http.client.RemoteDisconnected)
+    assert is_hung_up or end.status in {502, 503}
     old.release.set()
-    assert (await young).task == "web.1"
+    assert ((await young).task, len(old.requests)) == ("web.1", 2)
 
 
 @pytest.mark.parametrize("method", ["GET", "POST"])
