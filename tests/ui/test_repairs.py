@@ -270,6 +270,8 @@ def lose_volume(shop):
     expect(tab.dialog).to_contain_text("would start with an empty one")
     tab.page.keyboard.press("Escape")
     shop.press("Restore from the trash")
+    # Until the node has reported the volume, the next dialog would still have its warning.
+    expect(tab.main.locator(".page-header .badge")).to_have_text("Stopped")
     steer_database(shop, "Start", "Running")
     shop.expect_well("v3")
 

@@ -51,7 +51,10 @@ FIELDS = {
     "volumes": (["one:/a"], ["two:/a:ro"]),
     "working_dir": ("/a", "/b"),
 }
-_VARYING = re.compile(r"\b([0-9a-z]{25}|[0-9a-f]{64}|[0-9a-f]{12}|(10|172)(\.\d+){3})\b")
+# IDs, addresses and times.
+_VARYING = re.compile(
+    r"\b([0-9a-z]{25}|[0-9a-f]{64}|[0-9a-f]{12}|(10|172)(\.\d+){3}|\d{10}\.\d+)\b"
+)
 
 
 def deploy(cluster, field, value):
