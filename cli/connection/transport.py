@@ -211,9 +211,7 @@ class Engine:
             sent = dict(headers)
             if upload is not None:
                 sent["Content-Type"] = "application/x-tar"
-            address = self._address(path, query)
-            if more_query:
-                address += more_query if "?" in address else "?" + more_query[1:]
+            address = _add_query(self._address(path, query), more_query.removeprefix("&"))
             self._request(connection, method, address, body, sent)
             response = connection.receive()
             if response.status >= BAD_REQUEST:
@@ -313,8 +311,7 @@ class Engine:
     def _address(self, path: str, query: Query) -> str:
         merged = {**self.common_query, **query}
         given = {key: str(value) for key, value in merged.items() if value is not None}
-        separator = "&" if "?" in path else "?"
-        return self._prefix + path + (separator + encoded(given) if given else "")
+        return _add_query(self._prefix + path, encoded(given) if given else "")
 
     def _unreachable(self, error: Exception) -> CommandError:
         """Return the error for a daemon that cannot be reached, with the remedy."""
@@ -458,3 +455,8 @@ def filters(values: Mapping[str, Iterable[str]]) -> str | None:
     """Encode filters in the form of the Engine API; None if there are none."""
     encoded = {key: dict.fromkeys(items, True) for key, items in values.items() if items}
     return json.dumps(encoded, separators=(",", ":")) if encoded else None
+
+
+def _add_query(address: str, query: str) -> str:
+    """Append encoded parameters to an address, which may have some already."""
+    return f"{address}{'&' if '?' in address else '?'}{query}" if query else address
