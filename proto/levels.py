@@ -147,6 +147,8 @@ RUN_LEVEL = 20
 """From this level on, managers store the jobs of `swarm run`, and nodes run them."""
 KEPT_VOLUMES_LEVEL = 20
 """From this level on users' services stay on a manager with their data when a worker joins."""
+REQUEST_ID_LEVEL = 20
+"""From this level on a service records the request that has last updated it."""
 MISSING_LEVEL = 20
 """From this level on tasks wait for a volume that is gone, if something has its data."""
 
@@ -343,7 +345,7 @@ LEVELS: Mapping[int, FeatureLevel] = {
             *("Rollout", "RolloutFailure", "RolloutCause", "DeploymentOutcome", "OnFailure"),
             *("SourceSpec.on_failure", "Service.reverting_version"),
             *("SourceSpec.report_status", "GitDeployment.reported", "GitDeployment.report_error"),
-            "Alert.has_recovered",
+            *("Alert.has_recovered", "Service.request_id"),
         ),
         worker_level_min=1,
         unneeded_by_workers=(

@@ -199,7 +199,8 @@ async def update(request: web.Request) -> web.StreamResponse:
         return json_response({"Warnings": None})
     else:
         spec, auth = await _spec_of(request), _new_registry_auth(request)
-        change = Update(reference, version, spec, auth, attempt_of(request).is_repeat)
+        request_id = attempt_of(request).object_id
+        change = Update(reference, version, spec, auth, attempt_of(request).is_repeat, request_id)
     result = await _submit(request, change)
     return json_response({"Warnings": result.warnings or None})
 

@@ -31,6 +31,7 @@ from manager.control.submission import (
     Submission,
     Update,
     is_already_applied,
+    record_request,
 )
 from manager.control.support import refuse_unsupported
 from manager.control.task_counts import TaskCounts
@@ -461,6 +462,7 @@ def _update_service(tx: Transaction, change: Update, review: Review | None) -> _
     )
     refuse_disallowed(tx, with_ownership(spec, owned.task.ownership), service.spec)
     updated = changes.updated(tx, service, owned, version=tx.version, registry_auth=auth)
+    updated = record_request(tx, change, updated)
     return _Written(updated, service.spec, write_update(tx, updated))
 
 

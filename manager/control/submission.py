@@ -12,6 +12,7 @@ from manager.store import View
 from proto.ids import ServiceID
 from proto.images.imagestore import stored_digest
 from proto.images.references import with_tag
+from proto.levels import REQUEST_ID_LEVEL
 from proto.objects import RegistryAuth, Service, ServiceSpec, TrustPolicy, with_ownership
 
 
@@ -37,6 +38,7 @@ class Update(msgspec.Struct, frozen=True):
     Attributes:
         registry_auth: new credentials, or which of the stored ones the service keeps.
         is_repeat: whether an earlier attempt may have made this update.
+        request_id: the same for all attempts; "" if the caller makes only one.
     """
 
     ref: str
@@ -44,6 +46,7 @@ class Update(msgspec.Struct, frozen=True):
     spec: ServiceSpec
     registry_auth: RegistryAuth | AuthSource | None = AuthSource.SPEC
     is_repeat: bool = False
+    request_id: str = ""
 
 
 class Rollback(msgspec.Struct, frozen=True):
@@ -64,10 +67,20 @@ class ServiceResult(msgspec.Struct, frozen=True):
     warnings: list[str]
 
 
+def record_request(view: View, update: Update, service: Service) -> Service:
+    """Return an updated service with the ID of the request, if the cluster can store that."""
+    if view.feature_level < REQUEST_ID_LEVEL:
+        return service
+    return replace(service, request_id=update.request_id)
+
+
 def is_already_applied(view: View, update: Update, service: Service) -> bool:
     """Tell whether an earlier attempt has given a service what a repeated update asks for."""
     if not update.is_repeat or service.asked_version <= update.version:
         return False
+    if update.request_id and update.request_id == service.request_id:
+        return True
+    # Without that record, as in a cluster of a lower level, the specs have to tell.
     # An update whose image is missing can be rolled back before the request is repeated.
     if service.update_status is not None and service.update_status.state.is_rollback:
         rows = view.spec_versions.find("service_id", service.id)

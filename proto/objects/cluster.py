@@ -499,6 +499,8 @@ class Service(Stored, frozen=True):
     reverting_version: int = 0
     # Of the job that `swarm run` has made of a service: the ID of that service.
     run_of: ServiceID = ServiceID("")
+    # Of the last request that has updated it, so that a repetition of that request is recognised.
+    request_id: str = ""
 
     @property
     def is_skipped(self) -> bool:

@@ -115,6 +115,21 @@ async def test_a_repeated_update_is_recognised_although_the_leader_completes_it(
     assert world.service() == stored
 
 
+async def test_a_repeated_update_is_recognised_by_its_request(world):
+    """No spec shows it any more. Another request for the same spec is refused."""
+    services = world.as_("").services
+    await services.submit(Creation(spec_of()))
+    labelled = replace(spec_of(), labels={"tier": "front"})
+    update = Update("web", world.service().version, labelled, is_repeat=True, request_id="first")
+    await services.submit(update)
+    await services.submit(Rollback("web", world.service().version))
+    stored = world.service()
+    await services.submit(update)
+    assert world.service() == stored
+    with pytest.raises(SequenceConflictError):
+        await services.submit(replace(update, request_id="second"))
+
+
 async def test_a_repeated_update_is_recognised_after_its_rollback(world):
     """It is not made again, and another one is still refused."""
     services = world.as_("").services
