@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from manager.control.anonymousvolumes import judge_left_data
 from manager.control.consequences.change import Change
+from manager.control.stacks.drift import is_rolled_back
 from manager.control.stacks.state import decode_state
 from manager.control.volumes import list_anonymous_losses
 from manager.store import View
@@ -72,7 +73,7 @@ def find_dropped_mounts(change: Change) -> Iterator[Consequence]:
                 )
                 grade = Grade.REFUSAL if is_covered else Grade.QUESTION
                 yield Consequence(Harm.LEAVE_DATA, grade, text, name)
-            elif name in deployed and not _has_source(deployed[name], mount):
+            elif name in deployed and _is_by_hand(change.before, old, deployed[name], mount):
                 text += ", which was mounted by hand and is not in the file: add it there"
                 yield Consequence(Harm.LEAVE_DATA, Grade.REFUSAL, text, name)
             elif mount.type == "volume" or is_database_mount(container, mount):
@@ -93,6 +94,16 @@ def _find_renamed_folder(change: Change, mount: Mount, new: Service) -> Iterator
                 f"a volume with `name: {mount.source}` there"
             )
             yield Consequence(Harm.LEAVE_DATA, Grade.REFUSAL, text, new.spec.name)
+
+
+def _is_by_hand(view: View, service: Service, deployed: ServiceSpec, mount: Mount) -> bool:
+    """Tell whether a mount is from no deployment. A rollback brings back those of an older one."""
+    if _has_source(deployed, mount):
+        return False
+    stack = service.spec.labels.get(NAMESPACE_LABEL, "")
+    older = revisions_of(view, stack)[1:] if is_rolled_back(service) else ()
+    specs = (decode_state(row.data).services.get(service.spec.name) for row in older)
+    return not any(spec is not None and _has_source(spec, mount) for spec in specs)
 
 
 def _has_source(spec: ServiceSpec, mount: Mount) -> bool:
