@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from manager.control.anonymousvolumes import judge_left_data
 from manager.control.consequences.change import Change
-from manager.control.stacks.drift import is_rolled_back
+from manager.control.stacks.drift import FOUND, is_rolled_back
 from manager.control.stacks.state import decode_state
 from manager.control.volumes import list_anonymous_losses
 from manager.store import View
@@ -102,7 +102,8 @@ def _is_by_hand(view: View, service: Service, deployed: ServiceSpec, mount: Moun
         return False
     stack = service.spec.labels.get(NAMESPACE_LABEL, "")
     older = revisions_of(view, stack)[1:] if is_rolled_back(service) else ()
-    specs = (decode_state(row.data).services.get(service.spec.name) for row in older)
+    states = (decode_state(row.data) for row in older if row.description != FOUND)
+    specs = (state.services.get(service.spec.name) for state in states)
     return not any(spec is not None and _has_source(spec, mount) for spec in specs)
 
 

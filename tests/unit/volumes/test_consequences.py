@@ -398,6 +398,18 @@ async def test_mount_that_was_added_by_hand_survives_a_deployment(world):
     assert "stays in volume rows, which it no longer mounts" in said
 
 
+async def test_mount_that_was_added_by_hand_stays_so_after_a_rollback(world):
+    """The revision that records the change by hand is no file."""
+    await deploy(world, service("db", on="w1"))
+    await update(world, service("db", "rows", on="w1"))
+    await world.fill("w1", "rows")
+    await deploy(world, service("db", on="w1", version=1), consent=accepting(Harm.LEAVE_DATA))
+    await world.control.services.submit(Rollback("db", world.service("db").version))
+    await world.settle()
+    _, message = await refused(deploy(world, service("db", on="w1", version=2)))
+    assert "was mounted by hand" in message
+
+
 async def test_dockers_deployment_cannot_turn_a_projects_volume_into_a_bind_mount(world):
     """In another stack it can, as in Docker."""
     bound = with_container(mounts=(Mount(type="bind", source="/home/me/data", target="/data0"),))
