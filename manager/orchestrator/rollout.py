@@ -10,12 +10,13 @@ from proto.routing.routes import route_labels
 from proto.services.choices import MAX_ERROR_RISE, has_canary
 from proto.services.defaultorder import has_default_order
 from proto.services.updatesteps import UpdateStep, update_steps
+from proto.sessions.spread import return_seconds
 from scheduler import must_be_replaced
 
 DOUBT_SECONDS = 0.5
 """How often a pass looks whether a new version has answered."""
 UNHEARD_SECONDS = 10.0
-"""How long a new leader gives the proxies to report the requests of an update that it inherits."""
+"""How long a new leader gives nodes and proxies to report on an update that it inherits."""
 
 
 def is_paused(service: Service) -> bool:
@@ -130,12 +131,29 @@ def is_in_doubt(draft: Draft) -> bool:
     assert service is not None
     if draft.context.clients is None or not is_active(service):
         return False
-    status = service.update_status
-    is_inherited = status is not None and (status.started_at or 0.0) < times.known_since
-    is_unheard = is_inherited and draft.now - times.known_since < UNHEARD_SECONDS
+    is_unheard = _is_inherited(draft) and draft.now - times.known_since < UNHEARD_SECONDS
     if is_unheard and route_labels(service.spec.labels) and is_judged(service):
         return True
     return is_unanswered(draft)
+
+
+def _is_inherited(draft: Draft) -> bool:
+    assert draft.service is not None
+    status = draft.service.update_status
+    return status is not None and (status.started_at or 0.0) < draft.times.known_since
+
+
+def compute_monitored_until(draft: Draft, running_since: float, seconds: float = 0.0) -> float:
+    """Return when tasks have been monitored for the update's time, or `seconds` if that is more.
+
+    Tasks that a new leader finds RUNNING may have failed long ago, so their nodes report first.
+    """
+    service, times = draft.service, draft.times
+    assert service is not None
+    until = running_since + max(seconds, get_monitor_seconds(service))
+    if times.is_set or not is_active(service) or not _is_inherited(draft):
+        return until
+    return max(until, times.known_since + UNHEARD_SECONDS + return_seconds(len(draft.nodes.by_id)))
 
 
 def is_unanswered(draft: Draft) -> bool:
@@ -149,8 +167,7 @@ def is_unanswered(draft: Draft) -> bool:
 
 def compute_proven_at(draft: Draft, task: Task) -> float:
     """Return when a running task has passed its monitoring, in seconds since the epoch."""
-    assert draft.service is not None
-    proven_at = draft.times.begin(task.status.running_at) + get_monitor_seconds(draft.service)
+    proven_at = compute_monitored_until(draft, draft.times.begin(task.status.running_at))
     return max(proven_at, draft.now + DOUBT_SECONDS) if is_in_doubt(draft) else proven_at
 
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import Slot
-from manager.orchestrator.rollout import present_step
+from manager.orchestrator.rollout import compute_monitored_until, present_step
 from manager.orchestrator.updates.status import (
     get_status,
     put_report,
@@ -64,7 +64,8 @@ def room_in_step(
     while (step := present_step(draft.service)) is not None:
         size, until = step.size(slot_count), None
         if len(running) >= size:
-            until = running[size - 1] + max(step.seconds, monitor_seconds)
+            seconds = max(step.seconds, monitor_seconds)
+            until = compute_monitored_until(draft, running[size - 1], seconds)
         if until is None or until > draft.now:
             _report_step(draft, f"{size} of {slot_count} tasks", until)
             return size - len((draft.waiting | fresh.keys()) - set(failed))

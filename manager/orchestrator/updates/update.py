@@ -46,6 +46,7 @@ from manager.orchestrator.replacing.serving import (
 from manager.orchestrator.replacing.table import Method, Phase
 from manager.orchestrator.rollout import (
     DOUBT_SECONDS,
+    compute_monitored_until,
     compute_proven_at,
     config_of,
     get_monitor_seconds,
@@ -372,7 +373,7 @@ def _complete(draft: Draft, newest: Iterable[Task], spare: list[Task]) -> None:
     service = draft.service
     assert service is not None
     began = map(draft.times.begin, [task.status.running_at for task in newest])
-    due = max(began, default=0.0) + get_monitor_seconds(service)
+    due = compute_monitored_until(draft, max(began, default=0.0))
     if due > draft.now:
         draft.wait(make_wait(WaitKind.MONITORING, Blocks.UPDATE, until=due))
         return

@@ -180,6 +180,60 @@ def test_a_new_leader_hears_the_nodes_before_a_task_has_timed_out(make_world, no
     assert world.service.update_status.state == "updating"
 
 
+def _inherit_update(make_world, *, replicas, order, labels):
+    """Return a world whose new leader finds a task running that nobody has heard of for 8 s."""
+    world = make_world(replicas=replicas, nodes=3)
+    world.settle()
+    world.now += 100
+    config = UpdateConfig(order=order, failure_action="rollback")
+    world.change(image="web:2", update=config, labels=labels)
+    for _ in range(6):
+        world.step()
+        world.obey()
+    world.now = world.leads_since = world.now + 8
+    for _ in range(3):
+        world.step()
+        world.obey()
+    return world
+
+
+_INHERITED = pytest.mark.parametrize(
+    ("replicas", "order", "labels"),
+    [
+        (1, "stop-first", {}),
+        (1, "start-first", {}),
+        (3, "stop-first", {}),
+        (3, "stop-first", {"swarm.update.steps": "1"}),
+    ],
+)
+
+
+@_INHERITED
+def test_a_new_leader_hears_of_a_crash_before_monitoring_ends(make_world, replicas, order, labels):
+    """The task has crashed after a second, and its node had no leader to tell."""
+    world = _inherit_update(make_world, replicas=replicas, order=order, labels=labels)
+    (new,) = (task for task in world.tasks.values() if world.image(task) == "web:2")
+    assert len(world.running()) == replicas + (order == "start-first")
+    crash = msgspec.structs.replace(
+        new.status, state=TaskState.FAILED, timestamp=new.status.running_at + 1
+    )
+    world.tasks[new.id] = msgspec.structs.replace(new, status=crash)
+
+    world.settle()
+
+    assert world.service.update_status.state == "rollback_completed"
+    assert "web:2" not in map(world.image, world.running())
+
+
+@_INHERITED
+def test_a_new_leader_goes_on_if_no_node_reports_a_crash(make_world, replicas, order, labels):
+    """The wait ends by itself."""
+    world = _inherit_update(make_world, replicas=replicas, order=order, labels=labels)
+    assert world.step().wake_at == world.leads_since + 10
+    world.settle()
+    assert world.service.update_status.state == "completed"
+
+
 def test_a_tolerated_one_lets_the_others_pass(make_world):
     """With the action continue, the update ends without the task that no node takes."""
     world = make_world(replicas=3, nodes=3)
