@@ -251,10 +251,12 @@ def await_end(
 def _look(console: Console, reference: str) -> Any:
     from cli.output.convergence import ServiceSnapshot  # noqa: PLC0415 -- only when attached
 
+    stale_answers = console.engine.stale_answers
     service = console.engine.get(f"/services/{quoted(reference)}")
     wanted = {"service": [service["ID"]], **UP_TO_DATE}
     tasks = console.engine.get("/tasks", {"filters": filters(wanted)})
-    return ServiceSnapshot(service, tasks, active_nodes(console))
+    active = active_nodes(console)
+    return ServiceSnapshot(service, tasks, active, console.engine.stale_answers > stale_answers)
 
 
 def active_nodes(console: Console) -> frozenset[str]:

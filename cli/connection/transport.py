@@ -103,6 +103,8 @@ class Engine:
         self.common_query: Query = {}
         # The IDs of the nodes that the last list of all nodes lacks, separated by commas.
         self.unreachable_nodes = ""
+        # How many answers have said that they may be out of date.
+        self.stale_answers = 0
         self._warn = warn
         self._connection: Connection | None = None
         self._clock, self._used_at = SystemClock(), 0.0
@@ -263,9 +265,12 @@ class Engine:
         return DuplexStream(connection, response)
 
     def _note_staleness(self, response: Response) -> None:
-        """Warn if the answer may be out of date, but only once for each command."""
-        warn = self._warn
-        if warn is not None and (header := response.header("warning")).startswith(STALE_CODE):
+        """Count an answer that may be out of date, and warn, but only once for each command."""
+        warn, header = self._warn, response.header("warning")
+        if not header.startswith(STALE_CODE):
+            return
+        self.stale_answers += 1
+        if warn is not None:
             from proto.sessions.staleness import STALE_DISK  # noqa: PLC0415 -- rare
 
             self._warn = None

@@ -2,9 +2,9 @@
 
 `Convergence.observe` takes the state that the manager reports, and returns the lines to show and
 whether to go on watching. A service has converged when all its tasks run, or have exited with 0 and
-are not restarted. The command then waits for the monitoring period of the update, and for its
-end if the service has routes. If the update pauses, the command ends with an error, unless a step
-of the update was to end with a pause.
+are not restarted. The command then waits for the monitoring period, and for the end of an update,
+which only the leader can judge. If the update pauses, the command ends with an error, unless a step
+of the update was to end with a pause. A state that may be stale decides nothing.
 """
 
 from __future__ import annotations
@@ -13,13 +13,14 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from cli.specs.routes import has_routes
 from proto.errors import SwarmError
 from proto.services.choices import STOPPED
 from proto.services.updates import UPDATE_IN_PROGRESS
 
 SECOND = 1_000_000_000
 MONITOR_SECONDS_DEFAULT = 5.0
+STALE_SECONDS_MAX = 60.0
+"""How long a command waits for a manager whose answers may be stale."""
 BARS_MAX = 20
 """The most tasks for which each has a progress bar. With more, one line shows the total."""
 
@@ -52,11 +53,13 @@ class ServiceSnapshot(NamedTuple):
         service: the answer of `GET /services/{id}`.
         tasks: the tasks that were made from the service's present spec.
         active_nodes: the IDs of nodes that are not down.
+        is_stale: whether the manager has said that these may be out of date.
     """
 
     service: Mapping[str, Any]
     tasks: Sequence[Mapping[str, Any]]
     active_nodes: frozenset[str]
+    is_stale: bool = False
 
 
 class ProgressStep(NamedTuple):
@@ -84,6 +87,7 @@ class Convergence:
         self._is_settled = False
         self._started = False
         self._is_judged = False
+        self._stale_since: float | None = None
 
     @property
     def is_converged(self) -> bool:
@@ -99,7 +103,14 @@ class Convergence:
 
         Raises:
             UpdateStoppedError: the update or rollback paused, or the job has failed for good.
+            SwarmError: the manager has not known the present state for too long.
         """
+        if view.is_stale:
+            return self._await_present_state(now)
+        self._stale_since = None
+        return self._follow(view, now)
+
+    def _follow(self, view: ServiceSnapshot, now: float) -> ProgressStep:
         lines: list[Line] = []
         update = view.service.get("UpdateStatus") or {}
         if note := _explain_early_end(view):
@@ -107,10 +118,11 @@ class Convergence:
         if self._follow_update(update, lines):
             return ProgressStep(lines, is_done=True)
         monitor = self._monitor(view.service)
-        # The manager may still find that the new version fails its requests.
-        self._is_judged = update.get("State") == "updating" and has_routes(view.service["Spec"])
+        # The leader may still hear that the new version has crashed, or fails its requests.
+        self._is_judged = update.get("State") == "updating"
+        is_open = self._is_judged or update.get("State") == "rollback_started"
         is_stable = self._converged_at is not None and now - self._converged_at >= monitor
-        if is_stable and not self._is_judged:
+        if is_stable and not is_open:
             lines.append(Line("verify", f"Service {self._reference} converged"))
             lines += [Line("rollback", self._final)] if self._final else []
             return ProgressStep(lines, is_done=True)
@@ -130,6 +142,19 @@ class Convergence:
             wait = f"Waiting {int(left) + 1} seconds to verify that tasks are stable..."
             lines.append(Line("verify", wait))
         return ProgressStep(lines)
+
+    def _await_present_state(self, now: float) -> ProgressStep:
+        if self._stale_since is None:
+            self._stale_since = now
+        if now - self._stale_since >= STALE_SECONDS_MAX:
+            raise SwarmError(
+                f"cannot tell whether service {self._reference} runs: this manager's state has "
+                f"been stale for {STALE_SECONDS_MAX:g} s. The change stays in effect: see "
+                f"`swarm service ps {self._reference}` on another manager, or `swarm doctor`"
+            )
+        if self._converged_at is not None:
+            self._converged_at = now
+        return ProgressStep([])
 
     def _follow_update(self, update: Mapping[str, Any], lines: list[Line]) -> bool:
         """Add lines about the update's state; return whether the command can end."""

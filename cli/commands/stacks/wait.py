@@ -164,9 +164,11 @@ def _read_services(
     console: Console, stack: str, names: Collection[str]
 ) -> dict[str, ServiceSnapshot]:
     """Look at all services of the stack once."""
+    stale_answers = console.engine.stale_answers
     services = console.engine.get("/services", stack_filter(stack))
     tasks = console.engine.get("/tasks", stack_filter(stack, **common.UP_TO_DATE))
     active = common.active_nodes(console)
+    is_stale = console.engine.stale_answers > stale_answers
     found = {service["Spec"]["Name"]: service for service in services}
     by_service: defaultdict[str, list[Any]] = defaultdict(list)
     for task in tasks:
@@ -175,5 +177,6 @@ def _read_services(
         if name not in found:
             raise CommandError(f"service {name} was removed during the deployment")
     return {
-        name: ServiceSnapshot(found[name], by_service[found[name]["ID"]], active) for name in names
+        name: ServiceSnapshot(found[name], by_service[found[name]["ID"]], active, is_stale)
+        for name in names
     }

@@ -8,6 +8,7 @@ import pytest
 
 from cli.output.convergence import Convergence, Line, ServiceSnapshot, UpdateStoppedError, latest_by
 from cli.output.progress import ProgressDisplay
+from proto.errors import SwarmError
 from proto.services.updates import UPDATE_PAUSED_AS_ASKED
 
 NODES = frozenset({"n1", "n2"})
@@ -59,6 +60,31 @@ def test_the_wait_for_the_first_batch_is_explained_once() -> None:
         shown.append(texts(watch.observe(ServiceSnapshot(asked, [], NODES), 0).lines)[0])
     progress = "overall progress: 0 out of 2 tasks"
     assert shown == [progress, "update: observed", progress, "update: update in progress"]
+
+
+@pytest.mark.parametrize(
+    ("active", "ended"), [("updating", "completed"), ("rollback_started", "rollback_completed")]
+)
+def test_only_the_leader_ends_an_update(active, ended):
+    """A new leader shows a task as running until its node reports the crash."""
+    watch, tasks = Convergence("web"), [task(1, "running")]
+    for now, state in ((0, active), (9, active), (10, ended)):
+        asked = service({"Replicated": {"Replicas": 1}}, {"State": state})
+        assert watch.observe(ServiceSnapshot(asked, tasks, NODES), now).is_done == (state == ended)
+
+
+def test_a_stale_state_proves_nothing():
+    """A manager that is cut from the leader goes on showing a crashed task as running."""
+    watch = Convergence("web")
+    view = ServiceSnapshot(service({"Replicated": {"Replicas": 1}}), [task(1, "running")], NODES)
+    stale = view._replace(is_stale=True)
+    looks = ((view, 0), (stale, 1), (stale, 60), (view, 61), (view, 65))
+    assert [watch.observe(*look).is_done for look in looks] == [False] * 4 + [True]
+
+    watch = Convergence("web")
+    watch.observe(stale, 0)
+    with pytest.raises(SwarmError, match="cannot tell whether service web runs"):
+        watch.observe(stale, 60)
 
 
 def test_a_failure_while_verifying_starts_the_wait_again() -> None:
