@@ -90,22 +90,22 @@ def test_preview_takes_its_replicated_volume_with_it(cluster):
 
 def test_revert_of_a_crash_is_a_revision_of_its_own(cluster):
     """The service has gone back by itself. The revert ends the alert, and a rollback avoids it."""
-    repository = cluster.create_repository("blog")
+    repository = cluster.create_repository("diary")
     text = "services: {web: {build: ., restart: always, deploy: {labels: {swarm.route: '%s'}}}}"
-    host = "blog.example.com"
+    host = "diary.example.com"
     files = {"Dockerfile": DOCKERFILE, "page": "one", "compose.yml": text % f"{host}:8000"}
     repository.commit(files)
-    cluster.stack("follow", "blog", "--git", repository.url, "--interval=1s", "--compose")
+    cluster.stack("follow", "diary", "--git", repository.url, "--interval=1s", "--compose")
 
     def await_outcome(commit):
         def read():
-            rows = [row for row in cluster.deployments("blog") if row["Commit"] == commit]
+            rows = [row for row in cluster.deployments("diary") if row["Commit"] == commit]
             return rows and rows[0]["Outcome"] in {"succeeded", "unchanged", "failed"} and rows[0]
 
         return _eventually(read, what=f"the outcome of {commit}")
 
     def list_alerts():
-        return [rule for rule, subject in cluster.list_alerts() if "blog" in subject]
+        return [rule for rule, subject in cluster.list_alerts() if "diary" in subject]
 
     assert await_outcome(repository.commit({"page": "two"}))["Outcome"] == "succeeded"
     crash = await_outcome(repository.commit({"Dockerfile": f'{DOCKERFILE}CMD ["false"]'}))
@@ -116,5 +116,5 @@ def test_revert_of_a_crash_is_a_revision_of_its_own(cluster):
     assert (revert["Outcome"], revert["Revision"] > crash["Revision"]) == ("succeeded", True)
     _eventually(lambda: not list_alerts(), what="the end of the alert")
     cluster.await_page(host, "two")
-    cluster.stack("rollback", "--wait", "blog")
+    cluster.stack("rollback", "--wait", "diary")
     cluster.await_page(host, "two")

@@ -109,6 +109,7 @@ def test_replicated_volume_comes_back_after_a_power_cut(cluster):
     """Its owner loses power at once after the removal."""
     needs.program("btrfs")
     cluster.swarm("m1", "volume", "create", "--driver", "replicated", *OPTIONS, "shop")
+    wait_for_copies(cluster, "shop")  # The service's constraint allows no new copy on m1.
     create_service(cluster, "shop", "w1")
     run_in_task(cluster, "shop", "echo orders > /data/rows")
     cluster.swarm("m1", "volume", "snapshot", "create", "shop", "before")
