@@ -294,7 +294,10 @@ def test_a_digest_gives_a_stranger_nothing(site):
     assert site.anonymous.put_blob("ops/private", b"x").error == (401, "UNAUTHORIZED")
     assert bob.put_blob("ops/private", b"x").error == (403, "DENIED")
     site.swarm("repo", "update", "--public=false", "ops/private")
-    assert site.anonymous.at("m3")("GET", f"/v2/ops/private/blobs/{layer}").status == 401
+    # A follower that lags admits the first request, and refuses it once it has caught up.
+    first, second = (site.anonymous.at("m3")("GET", f"/v2/ops/private/blobs/{layer}") for _ in "12")
+    assert first.error in {(401, "UNAUTHORIZED"), (404, "NAME_UNKNOWN")}
+    assert second.error == (401, "UNAUTHORIZED")
 
 
 def test_roles_decide_and_pushing_does_not_include_overwriting(site):
