@@ -1,9 +1,8 @@
 """Runs a test suite as parallel pytest processes, and shows their progress: `tools/test [SUITE]`.
 
-`quick` is `make test`, `slow` is the rest, and `all` is both. `long` is the files marked so, and
-`ci` is `quick`, the other files of `slow`, and what `.ci/run` adds. A suite has lanes that run at
-the same time, and a lane that is free takes the next part. One lane only computes, at a lower
-priority than the tests with real daemons.
+`quick` is `make test`, and `all` is `make test-all`. The others are the tests with one marker. A
+suite has lanes that run at the same time, and a lane that is free takes the next part. One lane
+only computes, at a lower priority than the tests with real daemons.
 """
 
 import argparse
@@ -19,6 +18,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 ROOT = Path(__file__).parents[1]
+FOLDERS = ("conformance", "docs", "integration", "netns", "property", "sim", "unit")
+"""Those in which tests have markers."""
 HEAVY_LANES = 3
 """Lanes with labs of several daemons. On two cores, more would keep daemons waiting for seconds."""
 LIGHT_LANES = 2
@@ -108,14 +109,16 @@ def list_computing_parts():
     return [*parts, make_part("check", "check", only_computes=True)]
 
 
-SELECTIONS = {"all": (), "slow": ("-m", "not capability"), "ci": ("-m", "capability or not long")}
-CI_ONLY = (
-    make_part("ui", "ui-test", "M=capability"),
-    make_part("shop", "application", "SIZE=small"),
-    make_part("restores", "restores", "SIZE=small"),
-    make_part("failovers", "failovers", "SIZE=small"),
+MARKERS = ("capability", "long", "repeated")
+IN_CI = ("-m", "capability or not long")
+SAMPLES = (
+    pytest_part("ui", "-m", "capability", "tests/ui"),
+    pytest_part("shop", "tests/long/application/test_small.py"),
+    pytest_part("restores", "tests/long/restores/test_small.py"),
+    pytest_part("failovers", "tests/long/failovers/test_small.py"),
     pytest_part("lowest", "tests/long/machines/test_pythons.py", "-k", "lowest"),
 )
+"""What CI runs of the longer suites."""
 
 
 def real_parts(groups, *selection):
@@ -147,19 +150,16 @@ def lanes_of(suite):
     if suite == "quick":
         real, computing = iter(capability_parts()), iter(list_computing_parts())
         return [*(chain(real, computing) for _ in range(HEAVY_LANES)), computing]
-    if suite == "long":
-        files = list_marked_files("long", "tests/docs", "tests/integration", "tests/sim")
-        parts = iter(real_parts(split_group("long", files, 3 * HEAVY_LANES), "-m", "long"))
-        return [parts] * HEAVY_LANES
-    selection = SELECTIONS[suite]
-    heavy, light = (real_parts(groups, *selection) for groups in list_groups())
-    heavy, light = iter([*heavy, *(CI_ONLY if suite == "ci" else ())]), iter(light)
+    if suite in MARKERS:
+        folders = [f"tests/{name}" for name in FOLDERS]
+        groups = split_group(suite, list_marked_files(suite, *folders), 3 * HEAVY_LANES)
+        return [iter(real_parts(groups, "-m", suite))] * HEAVY_LANES
+    heavy, light = (real_parts(groups, *IN_CI) for groups in list_groups())
+    heavy, light = iter([*heavy, *SAMPLES]), iter(light)
     files = (str(path.relative_to(ROOT)) for path in (ROOT / "tests/sim").rglob("test_*.py"))
     sims = {"stories": [_STORIES], "sim": [*sorted({*files} - {_STORIES}), RAFT_GROUPS]}
-    parts = [
-        pytest_part(name, *selection, *paths, only_computes=True) for name, paths in sims.items()
-    ]
-    computing = iter([*parts, *(() if suite == "slow" else list_computing_parts())])
+    parts = [pytest_part(name, *IN_CI, *paths, only_computes=True) for name, paths in sims.items()]
+    computing = iter([*parts, *list_computing_parts()])
     return [
         *(chain(heavy, light, computing) for _ in range(HEAVY_LANES)),
         # The heavy parts take longest. When all others have started, there is room for one more.
@@ -252,5 +252,5 @@ def run(lanes):
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(prog="tools/test", description=__doc__)
-    parser.add_argument("suite", nargs="?", choices=("quick", "long", *SELECTIONS), default="all")
+    parser.add_argument("suite", nargs="?", choices=("quick", "all", *MARKERS), default="all")
     sys.exit(run(lanes_of(parser.parse_args().suite)))

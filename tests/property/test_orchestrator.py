@@ -38,7 +38,7 @@ from proto.services.updatesteps import UPDATE_STEPS
 from proto.services.waits import Awaited, Blocks, make_wait
 from proto.states import TaskState
 from scheduler import eligible
-from tests.support.examples import examples
+from tests.support.repetitions import choose_count
 
 _path = Path(__file__).parents[1] / "unit" / "orchestrator" / "conftest.py"
 _spec = importlib.util.spec_from_file_location("orchestrator_world", _path)
@@ -266,7 +266,8 @@ def _check_end(world):
     assert world.step().is_empty
 
 
-@settings(max_examples=examples(50), deadline=None)
+@pytest.mark.repeated
+@settings(max_examples=choose_count(50), deadline=None)
 @given(actions=_quiet_nodes, seed=st.integers(0, 2**32), replicas=st.integers(0, 5))
 def test_any_history_converges_and_is_then_idempotent(actions, seed, replicas):
     """Whatever happened: with good agents the number asked for runs, of the present template."""
@@ -291,8 +292,9 @@ def test_any_history_converges_and_is_then_idempotent(actions, seed, replicas):
     assert world.step().is_empty
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize("is_global", [False, True])
-@settings(max_examples=examples(75), deadline=None)
+@settings(max_examples=choose_count(75), deadline=None)
 @given(actions=_everything, seed=st.integers(0, 2**32), replicas=st.integers(0, 6))
 def test_whatever_nodes_do_no_wanted_task_is_left_where_it_cannot_run(
     is_global, actions, seed, replicas
@@ -307,8 +309,9 @@ def test_whatever_nodes_do_no_wanted_task_is_left_where_it_cannot_run(
     _check_end(world)
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize("is_global", [False, True])
-@settings(max_examples=examples(50), deadline=None)
+@settings(max_examples=choose_count(50), deadline=None)
 @given(actions=_overlapping, seed=st.integers(0, 2**32), replicas=st.integers(0, 6))
 @example(
     actions=[
@@ -412,8 +415,9 @@ def test_history_never_grows_beyond_its_limit(is_global, actions, limit):
     assert max(_slots(world.tasks.values()).values(), default=0) <= max(limit, 1)
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize("is_global", [False, True])
-@settings(max_examples=examples(30), deadline=None)
+@settings(max_examples=choose_count(30), deadline=None)
 @given(
     count=st.integers(1, 8),
     config=st.builds(
@@ -438,7 +442,8 @@ def test_a_version_that_dies_soon_takes_one_batch_down_at_most(is_global, count,
     assert least >= (count if config.order == "start-first" else count - batch)
 
 
-@settings(max_examples=examples(30), deadline=None)
+@pytest.mark.repeated
+@settings(max_examples=choose_count(30), deadline=None)
 @given(
     steps=st.lists(
         st.tuples(

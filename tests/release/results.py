@@ -10,13 +10,14 @@ RESULTS_FILE = "tests/release/results.txt"
 FRESH_SEEDS_START = 1_000_000
 """Lower seeds are for runs by hand."""
 _HEADER = """\
-# `make release-check` writes this file; commit it. Empty lines let git merge changes of neighbours.
-# suite | result | digest of what it covers | date | minutes | arguments of make | tests
+# `make release-check` and `make suites` write this file; commit it.
+# Empty lines let git merge changes of neighbours.
+# suite | result | digest of what it covers | time (UTC) | minutes | tests
 """
 # Each would make a suite run fewer tests, or test something else than the commit.
 _OVERRIDES = frozenset(
-    """MAKEFLAGS MFLAGS MAKELEVEL MAKEOVERRIDES PYTEST_ADDOPTS PYTHONPATH K KIND M SIZE SUITE SEED
-    SKIP SEEDS COUNT COVERAGE CYCLES FACTOR MINUTES PLANNED PLANNED_MINUTES""".split()  # noqa: SIM905
+    """MAKEFLAGS MFLAGS MAKELEVEL MAKEOVERRIDES PYTEST_ADDOPTS PYTHONPATH K KIND COUNT COVERAGE
+    MUTANTS""".split()  # noqa: SIM905
 )
 
 
@@ -27,7 +28,6 @@ class Result(NamedTuple):
     digest: str = ""
     date: str = ""
     minutes: str = ""
-    command: str = ""
     detail: str = ""
 
 
@@ -71,30 +71,28 @@ def covers(suite, path):
     return False
 
 
-def compute_digest(suite, files, recipe):
+def compute_digest(suite, files):
     """Return a digest of what a suite runs and covers, given the mode and blob of each file."""
     covered = (f"{files[path]} {path}" for path in sorted(files) if covers(suite, path))
-    text = "\0".join((suite.command, recipe, *suite.ignored, *covered))
+    text = "\0".join((*suite.commands, *covered))
     return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
-def format_command(suite, digest):
-    """Return the arguments of make. Other code gets other seeds, and a repetition the same ones."""
-    if not suite.has_fresh_seeds:
-        return suite.command
-    return f"{suite.command} SEED={FRESH_SEEDS_START + int(digest[:7], 16) * 1000}"
+def derive_seed(digest):
+    """Return a first seed. Other code gets other seeds, and a second attempt the same ones."""
+    return FRESH_SEEDS_START + int(digest[:7], 16) * 1000
 
 
-def select_suites(suites, names, groups):
-    """Return the suites that are named, or are in a named group, in their usual order.
+def select_suites(suites, names):
+    """Return the named suites.
 
     Raises:
         ValueError: a name is unknown.
     """
-    known = groups | {suite.name: [suite] for suite in suites}
+    known = {suite.name: suite for suite in suites}
     if unknown := [name for name in names if name not in known]:
         raise ValueError(f"unknown suite {', '.join(unknown)}; choose from {' '.join(known)}")
-    return [suite for suite in suites if any(suite in known[name] for name in names)]
+    return [known[name] for name in dict.fromkeys(names)]
 
 
 def list_pending(suites, results, digests):
@@ -106,10 +104,14 @@ def list_pending(suites, results, digests):
     ]
 
 
-def list_due(suites, results, digests, changed):
-    """Return the pending suites that cover one of the changed files."""
-    pending = list_pending(suites, results, digests)
-    return [suite for suite in pending if any(covers(suite, path) for path in changed)]
+def sort_by_last_pass(suites, results):
+    """Put first what has gone longest without passing, and among equals the shorter suite."""
+
+    def rank(suite):
+        result = results.get(suite.name, Result())
+        return result.date if result.state == PASSED else "", suite.minutes
+
+    return sorted(suites, key=rank)
 
 
 def judge_run(suite, exit_code, outcomes):
@@ -134,22 +136,14 @@ def clean_environment(environment):
     }
 
 
-def format_table(suites, results, digests):
-    """Return a Markdown table with a row for each suite."""
-    rows = [("Suite", "Result", "Date", "Minutes", "Tests")]
+def format_table(suites, results, outdated=()):
+    """Return a Markdown table with a row for each suite; `outdated` ones have changed since."""
+    rows = [("Suite", "Usual minutes", "Result", "Time", "Minutes", "Tests")]
     for suite in suites:
         result = results.get(suite.name, Result())
-        is_current = result.state == NOT_RUN or result.digest == digests[suite.name]
-        state = result.state if is_current else f"{result.state} before a change"
-        rows.append((suite.name, state, result.date, result.minutes, result.detail))
+        note = " before a change" if suite in outdated and result.state == PASSED else ""
+        cells = (result.state + note, result.date, result.minutes, result.detail)
+        rows.append((suite.name, str(suite.minutes), *cells))
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     rows.insert(1, tuple("-" * width for width in widths))
     return "\n".join(f"| {' | '.join(map(str.ljust, row, widths))} |" for row in rows)
-
-
-def format_verdict(required, pending, due):
-    """Return whether the check has passed, and which other suites are due."""
-    verdict = "is incomplete" if pending else "has passed"
-    count = f"{len(required) - len(pending)} of its {len(required)} suites have passed"
-    names = " ".join(suite.name for suite in due) or "none"
-    return f"The release check {verdict}: {count}.\nDue since the last release: {names}"

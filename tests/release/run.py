@@ -1,8 +1,7 @@
-"""Runs suites on the last commit, and prints a table: `make release-check`.
+"""Runs the suites beyond CI, and records their results: `make release-check` and `make suites`.
 
-A suite whose result still holds is not run again, so the same command resumes the check. Results
-are in tests/release/results.txt, and logs in dist/release-check. The exit code is 0 if all
-selected suites have passed.
+Results are in tests/release/results.txt, and logs in dist/suites. The exit code is 0 if no suite
+that had to run has failed or was left unfinished.
 """
 
 import argparse
@@ -22,19 +21,17 @@ from tests.release.results import (
     clean_environment,
     compute_digest,
     covers,
-    format_command,
+    derive_seed,
     format_results,
     format_table,
-    format_verdict,
     judge_run,
-    list_due,
     list_pending,
     parse_results,
     select_suites,
+    sort_by_last_pass,
 )
 from tests.release.suites import OTHERS, REQUIRED
 from tests.support.packages import ROOT
-from tools.released import RELEASES
 
 _UNPACK = """
 cd "$1"
@@ -46,79 +43,68 @@ rm "$2"_*.deb
 """
 
 
-class Check:
-    """The check of a checkout, with its stored results."""
+class Checkout:
+    """A checkout, with its stored results."""
 
     def __init__(self, root, suites):
-        self._root, self._suites, self.folder = root, suites, root / "dist/release-check"
+        self._root, self._suites, self.folder = root, suites, root / "dist/suites"
         self.folder.mkdir(parents=True, exist_ok=True)
 
-    def _git(self, *arguments):
-        return subprocess.check_output(["git", *arguments], cwd=self._root, text=True)
-
     def _list(self, command, *arguments):
-        return self._git(command, "-z", *arguments).split("\0")[:-1]
+        words = ["git", command, "-z", *arguments]
+        return subprocess.check_output(words, cwd=self._root, text=True).split("\0")[:-1]
 
-    def list_changed(self, *commits):
-        """Return the files that differ between two commits, or between one and the checkout."""
-        return self._list("diff", "--name-only", "--no-renames", *commits, "--")
+    def list_changes(self, suite):
+        """Return the files that differ from the last commit and could affect a suite."""
+        changed = self._list("diff", "--name-only", "--no-renames", "HEAD", "--")
+        new = self._list("ls-files", "--others", "--exclude-standard")
+        return [
+            path
+            for path in (*changed, *new)
+            if path != RESULTS_FILE and (covers(suite, path) or not path.endswith(".md"))
+        ]
 
     def read_results(self):
         """Return the results by suite."""
         try:
             return parse_results((self._root / RESULTS_FILE).read_text())
         except ValueError as error:
-            sys.exit(f"release-check: {error}")
+            sys.exit(str(error))
 
     def compute_digests(self, suites):
-        """Return each suite's digest in the last commit. Of the Makefile, its recipe counts."""
+        """Return each suite's digest in the last commit."""
         entries = (entry.split("\t", 1) for entry in self._list("ls-tree", "-r", "HEAD"))
-        files, makefile = {path: blob for blob, path in entries}, self._git("show", "HEAD:Makefile")
+        files = {path: blob for blob, path in entries}
+        return {suite.name: compute_digest(suite, files) for suite in suites}
 
-        def expand_recipe(suite):
-            command = ["make", "--dry-run", "--file=-", *suite.command.split()]
-            environment = clean_environment(os.environ)
-            try:
-                return subprocess.check_output(
-                    command, input=makefile, cwd=self._root, env=environment, text=True
-                )
-            except subprocess.CalledProcessError:
-                sys.exit(f"release-check: the committed Makefile cannot run {suite.name}")
-
-        return {suite.name: compute_digest(suite, files, expand_recipe(suite)) for suite in suites}
-
-    def _read_clean_digest(self, suite):
-        """Exit unless the files that could affect a suite are those of the last commit."""
-        new = self._list("ls-files", "--others", "--exclude-standard")
-        changes = [
-            path
-            for path in (*self.list_changed("HEAD"), *new)
-            if path != RESULTS_FILE and (covers(suite, path) or not path.endswith(".md"))
-        ]
-        if changes:
-            sys.exit("\n".join(["release-check: commit or remove these changes first:", *changes]))
-        return self.compute_digests([suite])[suite.name]
+    def list_pending(self, suites):
+        """Return the suites without a result that holds."""
+        return list_pending(suites, self.read_results(), self.compute_digests(suites))
 
     def run(self, suite):
-        """Run a suite, and store its result."""
-        digest = self._read_clean_digest(suite)
-        command = format_command(suite, digest)
+        """Run a suite, and tell whether it has passed. Only a result for a commit is stored."""
+        digests, changes = self.compute_digests([suite]), self.list_changes(suite)
         began, log = time.monotonic(), self.folder / f"{suite.name}.log"
-        print(f"make {command} >{log.relative_to(self._root)}", flush=True)
+        print(f"{suite.name}: about {suite.minutes} minutes; see {log}", flush=True)
         with log.open("w") as output:
-            state, detail = self._execute(suite, command, output)
+            state, detail = self._execute(suite, derive_seed(digests[suite.name]), output)
         if state != PASSED:
             print(*log.read_text(errors="replace").splitlines()[-15:], sep="\n")
         print(f"{suite.name}: {state}{f' ({detail})' if detail else ''}", flush=True)
-        if self._read_clean_digest(suite) != digest:
-            sys.exit(f"release-check: files of {suite.name} changed while it ran; run it again")
-        minutes = f"{(time.monotonic() - began) / 60:.1f}"
-        result = Result(state, digest, time.strftime("%F", time.gmtime()), minutes, command, detail)
+        if changes or self.list_changes(suite) or self.compute_digests([suite]) != digests:
+            print(f"{suite.name}: not recorded, since the files were not those of one commit")
+        else:
+            minutes = f"{(time.monotonic() - began) / 60:.1f}"
+            now = time.strftime("%F %R", time.gmtime())
+            self._record(suite, Result(state, digests[suite.name], now, minutes, detail))
+        return state == PASSED
+
+    def _record(self, suite, result):
         draft = self.folder / "results.new"
         draft.write_text(format_results(self._suites, self.read_results() | {suite.name: result}))
         draft.replace(self._root / RESULTS_FILE)
 
-    def _execute(self, suite, command, output):
+    def _execute(self, suite, seed, output):
         if missing := [name for name in suite.programs if shutil.which(name) is None]:
             return NOT_RUN, f"install {' and '.join(missing)}"
         outcomes, servers = self.folder / f"{suite.name}.outcomes", self.folder / "servers"
@@ -126,8 +112,8 @@ class Check:
         outcomes.with_suffix(".failures").unlink(missing_ok=True)
         servers.mkdir(exist_ok=True)
         environment = clean_environment(os.environ) | {
+            "FRESH_SEED": str(seed),
             "PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin:{servers}/usr/sbin",
-            "PYTEST_ADDOPTS": " ".join(f"--deselect={path}" for path in suite.ignored),
             "PYTHONUNBUFFERED": "1",
             "SWARM_TEST_LOGS": str(self.folder / "daemons"),
             "SWARM_TEST_OUTCOMES": str(outcomes),
@@ -142,52 +128,62 @@ class Check:
         for name in suite.servers:
             if call("sh", "-ec", _UNPACK, "unpack", servers, name):
                 return FAILED, f"{name} could not be unpacked"
-        exit_code = call("make", "--no-print-directory", *command.split())
+        exit_codes = [call("sh", "-exc", command) for command in suite.commands]
         lines = outcomes.read_text().splitlines()
-        return judge_run(suite, exit_code, [line.split()[0] for line in lines])
+        return judge_run(suite, max(exit_codes, key=abs), [line.split()[0] for line in lines])
 
 
-def main(arguments=None, required=REQUIRED, others=OTHERS, root=ROOT, release=RELEASES[-1]):
-    """Run the selected suites that are pending; return the exit code."""
-    parser = argparse.ArgumentParser(prog="release-check", description=__doc__)
-    parser.add_argument(
-        "names", nargs="*", metavar="SUITE", help="a name, `due` or `all`; by default `required`"
-    )
-    parser.add_argument("--table", action="store_true", help="only print the table")
+def check_release(checkout, required):
+    """Run the required suites that have no result for this commit; tell whether all have one."""
+    for suite in checkout.list_pending(required):
+        if changes := checkout.list_changes(suite):
+            sys.exit("\n".join(["Commit or remove these changes first:", *changes]))
+        checkout.run(suite)
+    pending = checkout.list_pending(required)
+    print(f"\n{format_table(required, checkout.read_results(), pending)}\n")
+    verdict = "is incomplete" if pending else "has passed"
+    print(f"The release check {verdict}: {len(required) - len(pending)} of {len(required)} suites.")
+    return not pending
+
+
+def run_oldest(checkout, suites, minutes, clock=time.monotonic):
+    """Run what has gone longest without passing and fits the time; tell whether those passed."""
+    end, passes = clock() + 60 * minutes, []
+    for suite in sort_by_last_pass(suites, checkout.read_results()):
+        if clock() + 60 * suite.minutes <= end:
+            passes.append(checkout.run(suite))  # noqa: PERF401 -- each run takes from the time
+    results = checkout.read_results()
+    print(f"\n{format_table(sort_by_last_pass(suites, results), results)}\n")
+    print(f"{sum(passes)} of the {len(passes)} suites that fitted into the time have passed.")
+    return all(passes)
+
+
+def main(arguments=None, required=REQUIRED, others=OTHERS, root=ROOT):
+    """Run the release check, or the suites that the arguments select; return the exit code."""
+    parser = argparse.ArgumentParser(prog="python -m tests.release.run", description=__doc__)
+    choice = parser.add_mutually_exclusive_group()
+    choice.add_argument("--names", nargs="+", default=(), help="run these suites")
+    choice.add_argument("--minutes", type=float, help="run other suites for about this time")
     options = parser.parse_args(arguments)
-    suites = (*required, *others)
-    check = Check(root, suites)
-    changed = check.list_changed(release, "HEAD")
-    results, digests = check.read_results(), check.compute_digests(suites)
-    due = list_due(others, results, digests, changed)
     try:
-        groups = {"required": required, "due": due, "all": suites}
-        selected = select_suites(suites, options.names or ["required"], groups)
+        named = select_suites((*required, *others), options.names)
     except ValueError as error:
         parser.error(str(error))
-    if not options.table:
-        try:
-            _run_suites(check, list_pending(selected, results, digests))
-        except KeyboardInterrupt:
-            print("\nInterrupted. The same command resumes the check.")
-        results, digests = check.read_results(), check.compute_digests(suites)
-        due = list_due(others, results, digests, changed)
-    print(f"\n{format_table(selected, results, digests)}\n")
-    print(format_verdict(required, list_pending(required, results, digests), due))
-    if RESULTS_FILE in check.list_changed("HEAD"):
-        print(f"Commit {RESULTS_FILE} to keep the new results.")
-    return int(bool(list_pending(selected, results, digests)))
-
-
-def _run_suites(check, suites):
-    with (check.folder / "lock").open("w") as lock:
+    checkout = Checkout(root, (*required, *others))
+    with (checkout.folder / "lock").open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            sys.exit("release-check: another check is running in this checkout")
-        for suite in suites:
-            check.run(suite)
+            sys.exit("Other suites are running in this checkout.")
+        if named:
+            return int(sum(map(checkout.run, named)) < len(named))
+        if options.minutes is not None:
+            return int(not run_oldest(checkout, others, options.minutes))
+        return int(not check_release(checkout, required))
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    try:
+        sys.exit(main())
+    except KeyboardInterrupt:
+        sys.exit("\nInterrupted. The results of the finished suites are recorded.")

@@ -1,247 +1,235 @@
-"""The suites of `make release-check`, and the paths that they cover."""
+"""The suites beyond CI: those of `make release-check`, and the others, for `make suites`."""
 
 from typing import NamedTuple
 
 from tests.support.packages import PACKAGES
 
-CONDA = ("micromamba",)
-
 
 class Suite(NamedTuple):
-    """A make target with its variables.
+    """Tests that are run together, and whose last result is recorded.
 
     Attributes:
-        paths: what the suite covers: folders, files, or patterns whose `*` also matches `/`.
-            A leading `!` excludes, and the last match decides. Markdown files are not covered.
-        variables: for make. They shorten the soak tests.
-        target: of make, if it is not the suite's name.
-        pages: Markdown files that are covered, because the suite follows them.
-        packages: Debian packages to install, beyond those that the target installs itself.
+        minutes: how long it takes on two idle cores.
+        commands: shell commands. The suite fails if one does; the later ones still run.
+        paths: what voids its result by a change: folders, files, or patterns whose `*` also matches
+            `/`. A leading `!` excludes, and the last match decides. Markdown files do not count.
+        pages: Markdown files that do count, because the suite follows them.
+        packages: Debian packages to install.
         servers: Debian packages to unpack, because installing them would start a service.
         programs: what must be on PATH and is in no package of Debian 12.
-        ignored: test files that another suite runs.
         uses_pytest: if so, the suite has run only if a test has passed.
         may_skip: whether it counts with skipped tests, as CI does.
-        has_fresh_seeds: whether it gets a SEED that is derived from the covered files.
     """
 
     name: str
-    paths: tuple[str, ...]
-    variables: str = ""
-    target: str = ""
+    minutes: int
+    commands: tuple[str, ...]
+    paths: tuple[str, ...] = ("*",)
     pages: tuple[str, ...] = ()
     packages: tuple[str, ...] = ()
     servers: tuple[str, ...] = ()
     programs: tuple[str, ...] = ()
-    ignored: tuple[str, ...] = ()
     uses_pytest: bool = True
     may_skip: bool = False
-    has_fresh_seeds: bool = False
-
-    @property
-    def command(self):
-        """The arguments of make, as one text."""
-        return f"{self.target or self.name} {self.variables}".strip()
 
 
 def _paths(*groups):
     return tuple(" ".join(groups).split())
 
 
-_PRODUCT = " ".join((*PACKAGES, "pyproject.toml"))
+def _files(folder, names):
+    return " ".join(f"tests/{folder}/test_{name}.py" for name in names.split())
+
+
+CONDA = ("micromamba",)
+_PYTHON = ".venv/bin/python"
+_PYTEST = f"{_PYTHON} -m pytest -rsfE"
+_PRODUCT = " ".join((*PACKAGES, "pyproject.toml Makefile"))
 _LAB_TESTS = "tests/conftest.py tests/support tests/integration/*/conftest.py"
-_PACKAGE = "packaging node/install tools/deb tools/bundle.py tools/hatch_build.py pyproject.toml"
-_VM = "lab/vm tests/long/vm !tests/long/vm/test_*"
-_BACKUPS = "manager/backups manager/controllers/backups worker/backups engine/backups"
-_REPLICATION = "manager/replication manager/controllers/replication worker/replication"
-_IMAGES = "worker/images manager/control/images manager/controllers/images"
-_REGISTRY = "engine/registry manager/control/registry manager/controllers/registry"
-_ROLLOUTS = "manager/orchestrator worker/task overlay"
-_CONTROL = "manager/orchestrator manager/dispatcher manager/store scheduler raft"
-_GIT = "manager/git manager/controllers/git node/git worker/build/git"
-_ALERTS = "manager/alerts manager/controllers/alerts"
-_PROXY = "worker/proxy manager/proxy manager/certificates manager/controllers/certificates"
-_CONTAINERS = "worker/runtime worker/standalone worker/network"
-_RECIPES = ("docs/backups.md", "docs/backup-drills.md")
-_GUIDES = ("tests/docs/test_guides.py", "tests/long/migration/test_guides.py")
+_PACKAGE = "packaging tools/deb tools/bundle.py tools/hatch_build.py pyproject.toml Makefile"
+_PACKAGE_CI = """
+place=$(mktemp -d)
+trap 'rm -rf "$place"' EXIT
+chmod 755 "$place"
+tools/package-clone "$place"
+"$place/.ci/run"
+"""
+_RAFT_TORTURE = f"{_PYTHON} tests/long/torture/raft/run.py"
+_PROXY_TESTS = f"{_PYTEST} tests/netns/proxy tests/ui/test_proxy_requests.py"
+_OAUTH2_TESTS = "tests/long/proxy/test_oauth2_proxy.py"
+_WITH_COREUTILS = (
+    "tests/long/coreutils/test_path.py",
+    _files("integration/backups", "volumes recovery backends"),
+    _files("integration/replication", "nested"),
+    _files("integration/git", "repository"),
+    _files("integration/node", "userns"),
+)
+_VMS_APART = "test_arm64.py or test_replication.py or test_reserves.py or test_server.py"
 
 # Short suites come first, so that a failure shows early.
 REQUIRED = (
     Suite(
         "fresh-seeds",
+        4,
+        ("make clusters COUNT=150 SEED=$FRESH_SEED",),
         _paths(_PRODUCT, "tests/sim"),
-        "COUNT=150",
-        target="clusters",
         uses_pytest=False,
-        has_fresh_seeds=True,
-    ),
-    Suite(
-        "upgrade",
-        _paths(_PRODUCT, _LAB_TESTS, "tools/released.py tests/long/migration")
-        + _paths("tests/long/restores/damage.py"),
     ),
     Suite(
         "cluster-restore",
-        _paths(_PRODUCT, _LAB_TESTS, "tests/long/restores/damage.py")
-        + _paths("tests/long/restores/test_disaster.py"),
-        "SIZE=disaster",
-        target="restores",
+        4,
+        (f"{_PYTEST} -s tests/long/restores/test_disaster.py",),
+        _paths(_PRODUCT, _LAB_TESTS, "tests/long/restores"),
     ),
     Suite(
         "guides",
-        _paths(_PRODUCT, _LAB_TESTS, "tools/released.py tests/docs !tests/docs/test_*", *_GUIDES),
+        5,
+        ("make guides",),
+        _paths(_PRODUCT, _LAB_TESTS, "tools/released.py tests/docs tests/long/migration"),
         pages=("docs/guides",),
         programs=CONDA,
     ),
     Suite(
-        "short-soak",
+        "upgrade",
+        6,
+        (f"{_PYTEST} tests/long/migration -k latest",),
+        _paths(_PRODUCT, _LAB_TESTS, "tools/released.py tests/long/migration")
+        + _paths("tests/long/restores/damage.py"),
+    ),
+    Suite(
+        "soak",
+        12,
+        (f"{_PYTEST} -s tests/long/soak/test_everything.py",),
         _paths(_PRODUCT, _LAB_TESTS, "tools/released.py tests/long/soak tests/long/failovers"),
-        "MINUTES=10 K=acknowledged",
-        target="soak",
     ),
     # CI itself checks the Markdown files of every commit, and their tests need no other Python.
-    Suite("package-ci", _paths("* !tests/long/vm"), programs=CONDA, may_skip=True),
+    Suite(
+        "package-ci",
+        25,
+        (_PACKAGE_CI,),
+        _paths("* !tests/long/vm"),
+        programs=CONDA,
+        may_skip=True,
+    ),
     # Only what needs a real kernel, systemd or the package; the suites above cover the rest.
     Suite(
         "vm-server",
-        _paths(_PACKAGE, _VM, "tests/long/vm/test_server.py node disk overlay resolver")
-        + _paths(_CONTAINERS, "worker/backups worker/proxy worker/task"),
+        25,
+        ("make vm-server",),
+        _paths(_PACKAGE, "lab/vm tests/long/vm !tests/long/vm/test_* tests/long/vm/test_server.py")
+        + _paths("node disk overlay resolver worker/runtime worker/standalone worker/network")
+        + _paths("worker/backups worker/proxy worker/task"),
         programs=CONDA,
     ),
 )
 
 OTHERS = (
+    # More of CI's tests.
+    Suite("test-long", 25, ("tools/test long",)),
+    Suite("repetitions", 15, ("SWARM_REPETITIONS=1 tools/test repeated",)),
+    Suite("ui-test", 25, ("make ui-test",)),
     Suite(
-        "test-long",
-        _paths(_PRODUCT, _LAB_TESTS, "tests/integration tests/docs tests/sim"),
-        pages=("docs", "README.md"),
-        ignored=_GUIDES[:1],
-    ),
-    Suite(
-        "migration",
-        _paths("proto nodeport raft node/stored manager/store tests/long/migration"),
-        "SKIP=latest",
-        ignored=_GUIDES[1:],
-    ),
-    Suite("ui-test", _paths("ui engine/ui engine/reach tests/ui")),
-    Suite(
-        "pythons",
-        _paths("pyproject.toml tools/hatch_build.py tests/long/machines/test_pythons.py"),
-        programs=CONDA,
-    ),
-    Suite(
-        "machines",
-        _paths(_PACKAGE, "ansible tools/repository tools/system tests/long/machines"),
-        pages=("docs/access.md", "docs/tutorial.md", "node/install/README.md"),
-        programs=CONDA,
-        ignored=("tests/long/machines/test_pythons.py",),
-    ),
-    Suite(
-        "peers",
-        _paths("engine/routes engine/convert engine/build worker/build worker/options stack")
-        + _paths("manager/trust manager/scanning manager/controllers/storage tests/long/peers")
-        + _paths(_REGISTRY),
-        pages=("docs/differences.md", "engine/DESIGN.md"),
-        packages=("iptables", "mmdebstrap", "time"),
-        programs=CONDA,
-    ),
-    Suite(
-        "proxy-peers",
-        _paths(_PROXY, "tests/long/proxy tests/netns/proxy"),
-        servers=("bind9",),
-        programs=CONDA,
-    ),
-    Suite(
-        "backup-peers",
-        _paths(_BACKUPS, "tests/long/restores"),
-        pages=_RECIPES,
-        programs=CONDA,
-    ),
-    Suite("git-peers", _paths(_GIT, "tests/long/following"), programs=CONDA),
-    Suite(
-        "engine",
-        _paths("lab !lab/vm tests/integration/lab/test_docker_engine.py"),
-        packages=("iptables",),
-    ),
-    Suite(
-        "rust-coreutils",
-        _paths(_PACKAGE, "worker/backups worker/children.py worker/runtime/userns.py")
-        + _paths("cli/commands/setup tools/rust-coreutils tools/system tests/long/coreutils"),
-        programs=CONDA,
-    ),
-    Suite("ipv6", _paths("overlay resolver nodeport node/connection tests/long/ipv6")),
-    Suite("application", _paths(_ROLLOUTS, "resolver tests/long/application")),
-    Suite("sim", _paths(_CONTROL, "node/statemachine worker/task tests/sim")),
-    Suite("clusters", _paths("manager raft scheduler nodeport tests/sim"), uses_pytest=False),
-    Suite("searches", _paths("manager proto/objects tests/sim/cluster"), uses_pytest=False),
-    Suite("properties", _paths(_CONTROL, "worker/task stack gotext tests/property"), "FACTOR=3"),
-    Suite("repetitions", _paths(_CONTROL, _CONTAINERS, "tests/support/repetitions.py")),
-    Suite("torture", _paths("raft disk tests/long/torture/raft"), "MINUTES=2", uses_pytest=False),
-    Suite(
-        "stalls",
-        _paths("manager/dispatcher node/connection raft tests/long/torture/stalls"),
-        "MINUTES=2",
+        "searches",
+        12,
+        tuple(f"{_PYTHON} -m tests.sim.cluster.search_{what}" for what in ("crashes", "fields")),
         uses_pytest=False,
     ),
-    Suite("outages", _paths(_ALERTS, "tests/long/torture/outages"), "PLANNED=1", uses_pytest=False),
+    Suite("mutants", 20, ("make mutants",), uses_pytest=False),
+    # Availability and data under faults.
     Suite(
-        "traffic", _paths(_ROLLOUTS, "tests/long/torture/traffic"), "COUNT=20000", uses_pytest=False
-    ),
-    Suite("floods", _paths("resolver tests/netns/resolver/test_floods.py"), "COUNT=100000"),
-    Suite("cycles", _paths(_CONTAINERS, "tests/integration/node/test_cycles.py"), "CYCLES=1000"),
-    Suite(
-        "power-cuts",
-        _paths(_IMAGES, "disk tests/integration/cluster/test_image_store.py"),
-        "COUNT=10",
-    ),
-    Suite("pushes", _paths(_REGISTRY, "tests/integration/registry/test_faults.py"), "COUNT=200"),
-    Suite(
-        "restores",
-        _paths(_BACKUPS, "tests/long/restores"),
-        "COUNT=28",
-        pages=_RECIPES,
-        ignored=("tests/long/restores/test_disaster.py",),
-    ),
-    Suite("failovers", _paths(_REPLICATION, "tests/long/failovers"), "COUNT=6"),
-    Suite(
-        "soak",
-        _paths("manager/controllers manager/orchestrator manager/alerts tests/long/soak"),
-        "MINUTES=15 PLANNED_MINUTES=15",
-    ),
-    Suite(
-        "year", _paths(_IMAGES, "node/space tests/integration/cluster/test_year.py"), "COUNT=100"
-    ),
-    Suite(
-        "specs",
-        _paths("manager/control worker/options tests/integration/node/test_odd_specs.py"),
-        "COUNT=300",
-    ),
-    Suite(
-        "vm-test",
-        _paths(_PACKAGE, _CONTAINERS, "node/host node/standin overlay lab/vm tests/long/vm"),
-        programs=CONDA,
-        ignored=tuple(
-            f"tests/long/vm/test_{name}.py"
-            for name in ("arm64", "replication", "reserves", "server")
+        "application",
+        6,
+        (
+            f"{_PYTEST} tests/long/application/test_whole.py",
+            f"{_PYTHON} tests/long/torture/traffic/run.py --connections 20000",
         ),
     ),
     Suite(
-        "vm-reserves",
-        _paths(_VM, "tests/long/vm/test_reserves.py node/reserves packaging/swarmd.service"),
-        programs=CONDA,
+        "torture",
+        12,
+        (
+            f"{_RAFT_TORTURE} --system ours --minutes 2 --verbose",
+            # PySyncObj is the control that must lose writes.
+            f"{_RAFT_TORTURE} --system pysyncobj --minutes 5 --until-lost && exit 1; test $? -eq 1",
+            f"{_PYTHON} tests/long/torture/stalls/run.py --minutes 2 --recover",
+            f"{_PYTHON} tests/long/torture/stalls/cuts.py",
+        ),
+        uses_pytest=False,
     ),
-    Suite("target-cuts", _paths("manager/controllers/backups tests/long/targetcuts")),
     Suite(
-        "vm-arm64",
-        _paths(_PACKAGE, _VM, "tests/long/vm/test_arm64.py worker/runtime"),
+        "outages",
+        70,
+        (
+            f"{_PYTHON} -m tests.long.torture.outages.run --planned-minutes 1",
+            f"SWARM_PLANNED_MINUTES=15 {_PYTEST} -s tests/long/soak/test_serving.py",
+        ),
+    ),
+    Suite(
+        "restores",
+        33,
+        (f"SWARM_BACKUPS=28 {_PYTEST} -s tests/long/restores -k 'not test_disaster.py'",),
         programs=CONDA,
     ),
+    Suite("failovers", 5, (f"SWARM_FAILOVERS=6 {_PYTEST} -s tests/long/failovers/test_whole.py",)),
+    Suite(
+        "target-cuts",
+        40,
+        (f"{_PYTEST} -s tests/long/targetcuts",),
+        packages=_paths("qemu-system-x86 mmdebstrap debian-archive-keyring e2fsprogs"),
+    ),
+    # Other programs and versions.
+    Suite(
+        "migration",
+        29,
+        (f"{_PYTEST} tests/long/migration -k 'not latest and not test_guides'",),
+    ),
+    Suite(
+        "peers",
+        30,
+        (f"{_PYTEST} tests/long/peers",),
+        packages=("iptables", "mmdebstrap", "rpm", "time"),
+        programs=CONDA,
+    ),
+    Suite(
+        "engine",
+        2,
+        (f"SWARM_DOCKER_TESTS=1 {_PYTEST} tests/integration/lab/test_docker_engine.py",),
+        packages=("iptables",),
+    ),
+    Suite(
+        "proxy-peers",
+        6,
+        (
+            f"make browser; {_PROXY_TESTS} tests/long/proxy",
+            f"new=$(tools/haproxy-trixie); PATH=$new:$PATH {_PROXY_TESTS} {_OAUTH2_TESTS}",
+        ),
+        servers=("bind9",),
+        programs=CONDA,
+    ),
+    Suite("git-peers", 3, (f"{_PYTEST} tests/long/following",), programs=CONDA),
+    Suite(
+        "rust-coreutils",
+        25,
+        (
+            f"folder=$(tools/rust-coreutils); PATH=$folder:$PATH {_PYTEST} "
+            + " ".join(_WITH_COREUTILS),
+            f"{_PYTEST} tests/long/coreutils/test_machines.py",
+        ),
+        programs=CONDA,
+    ),
+    # Installation, and virtual machines.
+    Suite("ipv6", 15, (f"{_PYTEST} tests/long/ipv6",)),
+    Suite("pythons", 20, ("make pythons",), programs=CONDA),
+    Suite("machines", 110, ("make machines K='not test_pythons'",), programs=CONDA),
+    Suite("vm-test", 70, (f"make vm-test K='not ({_VMS_APART})'",), programs=CONDA),
+    Suite("vm-arm64", 40, ("make vm-arm64",), programs=CONDA),
     # Four cuts cover each pair of a host and a database.
     Suite(
         "vm-replication",
-        _paths(_REPLICATION, _VM, "tests/long/vm/test_replication.py"),
-        "COUNT=4",
+        40,
+        ("SWARM_POWER_CUTS=4 make vm-test K=test_replication.py",),
         programs=CONDA,
     ),
+    Suite("vm-reserves", 25, ("make vm-test K=test_reserves.py",), programs=CONDA),
 )
 SUITES = (*REQUIRED, *OTHERS)

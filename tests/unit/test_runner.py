@@ -3,9 +3,10 @@
 import os
 import re
 import sys
-from collections import defaultdict
 
-from tests.run import ROOT, Part, lanes_of, lines_of, run
+import pytest
+
+from tests.run import MARKERS, ROOT, Part, lanes_of, lines_of, run
 
 
 def python(name, code):
@@ -32,38 +33,28 @@ def list_files(suite):
     )
 
 
-def test_quick_and_slow_together_run_each_test_once():
-    """A file is in one of them, or is split by the marker."""
-    markers = defaultdict(list)
-    for file, marker in list_files("quick") + list_files("slow"):
-        markers[file].append(marker)
-    assert sorted(markers) == [file for file, _ in list_files("all")]
-    for file, found in markers.items():
-        is_marked = re.search(r"\.capability\(", file.read_text())
-        split = ["capability", "not capability"] if is_marked else ["not capability"]
-        assert found in ([""], split), file
+def list_test_files():
+    """List the files of all folders but those of the longer suites and the benchmarks."""
+    files = (ROOT / "tests").rglob("test_*.py")
+    return sorted(f for f in files if f.relative_to(ROOT).parts[1] not in {"long", "ui"})
 
 
-def test_every_file_is_in_one_part():
-    """Also one in a folder that the runner does not name."""
-    folders = "conformance docs golden integration netns property sim tidy unit"
-    files = [f for name in folders.split() for f in (ROOT / "tests" / name).rglob("test_*.py")]
-    assert list_files("all") == [(file, "") for file in sorted(files)]
+def test_ci_runs_every_file_once_and_all_of_make_test():
+    """Also one in a folder that the runner does not name. Only long tests are left out."""
+    found, files = list_files("all"), list_test_files()
+    assert [file for file, _ in found if file in files] == files
+    assert {marker for file, marker in found if file in files} == {"", "capability or not long"}
+    assert {file for file, _ in list_files("quick")} <= {*files}
+    for suite in ("quick", "all"):
+        commands = {part.command for lane in lanes_of(suite) for part in lane}
+        assert ("make", "--no-print-directory", "check") in commands
 
 
-def test_ci_runs_all_but_the_long_tests():
-    """`.ci/run` runs it in place of `make test` and `make test-slow`."""
-    found = list_files("ci")
-    assert {file for file, _ in found} >= {file for file, _ in list_files("all")}
-    assert {marker for _, marker in found} == {"", "capability or not long"}
-    commands = {part.command for lane in lanes_of("ci") for part in lane}
-    assert ("make", "--no-print-directory", "check") in commands
-
-
-def test_long_suite_has_every_file_with_its_marker():
-    """Otherwise neither CI nor the release check would run the file."""
-    marked = [file for file, _ in list_files("all") if re.search(r"mark\.long\b", file.read_text())]
-    assert list_files("long") == [(file, "long") for file in marked]
+@pytest.mark.parametrize("marker", MARKERS)
+def test_a_marker_selects_every_file_that_has_it(marker):
+    """Otherwise no suite would run the file's marked tests."""
+    marked = [f for f in list_test_files() if re.search(rf"mark\.{marker}\b", f.read_text())]
+    assert list_files(marker) == [(file, marker) for file in marked]
 
 
 def test_lanes_that_share_parts_run_each_once(capsys):

@@ -119,6 +119,7 @@ def site(tmp_path_factory):
         yield made
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize("seconds", choose_cases([15], [300]))
 def test_outage_delays_a_backup_and_a_restore(site, seconds):
     """Each says what it waits for."""

@@ -12,12 +12,13 @@ import pytest
 from lab.image import make_rootfs_tar
 from tests.integration.cluster.conftest import PORT
 from tests.support.livefiles import stat_files
+from tests.support.repetitions import choose_count
 
 pytestmark = pytest.mark.long
 
 MANAGERS = ("m1", "m2", "m3")
 NODES = (*MANAGERS, "w1")
-POWER_CUTS = int(os.environ.get("SWARM_POWER_CUTS", "1"))
+POWER_CUTS = choose_count(1, 10)
 FAST = ("--init", "--update-parallelism", "0", "--update-monitor", "1ms")
 ASK = """
 import http.client, ssl, sys
@@ -360,8 +361,9 @@ def test_unused_images_are_collected(cluster, unnamed_layer, eventually):
     assert ["lasting:1"] in [row["Names"] for row in stored(cluster).values()]
 
 
+@pytest.mark.repeated
 def test_no_image_is_lost_with_the_power_of_its_manager(cluster, eventually, tmp_path):
-    """`make power-cuts` repeats this; the managers take turns, so leaders are among them."""
+    """The managers take turns, so leaders are among them when this is repeated."""
     (tmp_path / "Dockerfile").write_text("FROM scratch\nCOPY data /\n")
     for count in range(POWER_CUTS):
         victim, *others = MANAGERS[count % 3 :] + MANAGERS[: count % 3]

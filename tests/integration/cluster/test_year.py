@@ -1,6 +1,6 @@
 """A year of deployments on small disks, with default settings and no clean-up by hand.
 
-`make year` sets SWARM_DEPLOYMENTS to 1,000, which writes each node's disk several times over.
+SWARM_REPETITIONS=10 makes 1,000, which writes each node's disk several times over.
 """
 
 import os
@@ -10,6 +10,7 @@ from functools import partial
 
 import pytest
 
+from tests.support.repetitions import choose_count
 from tests.support.smalldisks import (
     MIB,
     REGISTRY,
@@ -21,7 +22,7 @@ from tests.support.smalldisks import (
 
 pytestmark = pytest.mark.long
 
-DEPLOYMENTS = int(os.environ.get("SWARM_DEPLOYMENTS", "22"))
+DEPLOYMENTS = choose_count(22, 100)
 RELEASE_BYTES = 4 * MIB
 NODES = ("m1", "w1")
 COMPOSE = """
@@ -70,6 +71,7 @@ def deploy_all(cluster, releases, folder):
     return first
 
 
+@pytest.mark.repeated
 def test_deployments_need_no_clean_up(make_cluster, rootfs, tmp_path, eventually):
     """Old images go, logs stay within their limit, and the oldest kept revision still runs."""
     cluster, releases, count = (

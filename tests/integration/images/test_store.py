@@ -514,6 +514,7 @@ def is_refusal(error: SwarmError) -> bool:
     return is_registry or isinstance(error, NotFoundError | ConflictError)
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize("seed", choose_cases([1], [1, 2, 3]))
 async def test_everything_at_once(
     root: Path, tmp_path: Path, tools: Any, registry: Any, seed: int

@@ -1,17 +1,19 @@
-"""Many containers come and go, and nothing grows. `make cycles` runs 10,000 of them."""
+"""Many containers come and go, and nothing grows."""
 
 import contextlib
-import os
 import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
+
 from lab.engine import HostEngine
 from lab.footprint import read_host_footprint
 from proto.volumes.trashwire import TRASH_PATH
+from tests.support.repetitions import choose_count
 
-CYCLES = int(os.environ.get("SWARM_CYCLES", "120"))
+CYCLES = choose_count(120, 1000)
 AT_ONCE = 4
 # The daemon keeps the last events, and its allocator some room: they are full by then.
 WARMING = min(1000, CYCLES // 3)
@@ -117,6 +119,7 @@ def memory_kib(host):
     return sum(int(kib) for kib in re.findall(r"^Private_\w+: +(\d+) kB", text, re.MULTILINE))
 
 
+@pytest.mark.repeated
 def test_nothing_grows(idle_node, eventually):
     """Whatever a container needed is gone with it, and the daemon stays as small as it was."""
     host = idle_node.host

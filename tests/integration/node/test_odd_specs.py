@@ -1,6 +1,6 @@
 """A generated spec is rejected, or ends in a state with a reason; the daemon stays healthy.
 
-`make specs` runs more of them. SWARM_SPECS is their number for each kind, SWARM_SEED the seed.
+SWARM_SEED chooses other specs.
 """
 
 import json
@@ -16,8 +16,11 @@ from tests.integration.node import oddspecs
 from tests.integration.node.client import Client
 from tests.integration.node.conftest import NodeUnderTest, eventually
 from tests.support import needs
+from tests.support.repetitions import choose_count
 
-COUNT = int(os.environ.get("SWARM_SPECS", "40"))
+pytestmark = pytest.mark.repeated
+
+COUNT = choose_count(40, 300)
 SEED = int(os.environ.get("SWARM_SEED", "1"))
 BATCH = 20
 # The statuses by which a request is turned down because of its content.

@@ -90,6 +90,7 @@ def test_a_restart_of_the_machine_brings_services_back_with_their_logs(node, eve
     assert logs()[-1] == "up 4"
 
 
+@pytest.mark.repeated
 def test_kills_at_any_moment_leave_nothing(node, eventually):
     """After kills of the daemon among scale-ups, updates and removals all is as it was before."""
     rng = random.Random(7)

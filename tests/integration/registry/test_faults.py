@@ -1,4 +1,4 @@
-"""Pushes while managers lose power and garbage is collected; `make pushes` runs 1,000."""
+"""Pushes while managers lose power and garbage is collected."""
 
 import http.client
 import itertools
@@ -11,9 +11,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.integration.registry.site import digest_of, image_of, registry_site, tar_of
+from tests.support.repetitions import choose_count
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
-PUSHES = int(os.environ.get("SWARM_PUSHES", "40"))
+PUSHES = choose_count(40, 200)
 SEED = int(os.environ.get("SWARM_SEED", "1"))
 MANAGERS = ("m1", "m2", "m3")
 PUSHERS = 4
@@ -82,6 +83,7 @@ def site():
         yield found
 
 
+@pytest.mark.repeated
 def test_no_acknowledged_image_is_lost(site):
     """Two of three images are deleted again, so blobs are removed while others name them."""
     numbers, kept, done = itertools.count(1), {}, threading.Semaphore(0)

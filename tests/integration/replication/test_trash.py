@@ -126,6 +126,7 @@ def test_replicated_volume_comes_back_after_a_power_cut(cluster):
     assert "before" in cluster.swarm("m1", "volume", "snapshot", "ls", "-q", "shop").stdout.split()
 
 
+@pytest.mark.repeated
 @pytest.mark.long
 @pytest.mark.parametrize("seed", choose_cases(range(2), range(12)))
 def test_power_cut_during_removals_and_restores_loses_no_volume(cluster, seed):

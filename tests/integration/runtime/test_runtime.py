@@ -56,8 +56,8 @@ def reason_to_skip(runtime: str) -> str:
     [
         # crun refuses a hybrid layout, and only that layout can be reduced to either version.
         ("crun", "version-1" if is_hybrid() else "as-it-is"),
-        ("runc", "as-it-is"),
-        *([("runc", "version-2")] if is_hybrid() else []),
+        pytest.param("runc", "as-it-is", marks=pytest.mark.repeated),
+        *([pytest.param("runc", "version-2", marks=pytest.mark.repeated)] if is_hybrid() else []),
     ],
 )
 def test_containers(runtime: str, layout: str, tmp_path: Path):

@@ -224,6 +224,7 @@ def test_bridge_comes_back(tmp_path: Path, fault: str) -> None:
     play(scenario, tmp_path)
 
 
+@pytest.mark.repeated
 def test_many_networks(tmp_path: Path) -> None:
     """A container on each of many networks; each reaches the other node, and all go at once."""
     count = choose_cases(100, 250)

@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import ctypes
 import hashlib
-import os
 import socket
 import subprocess
 import threading
@@ -32,14 +31,15 @@ from proto.networking.networks import (
 )
 from resolver.api import Asker
 from resolver.client import ResolverProcess
+from tests.support.repetitions import choose_count
 
 SERVER = ("127.0.0.11", 53)
 APP = NetworkID("app-id")
 _NEW_NETWORK_AND_MOUNTS = 0x40000000 | 0x00020000
 _MS_BIND = 0x1000
 _MS_PRIVATE_RECURSIVE = (1 << 18) | (1 << 14)
-# What a flood sends; `make floods` wants more of it, and has more time.
-MESSAGES = int(os.environ.get("SWARM_DNS_MESSAGES", "20000"))
+# What a flood sends.
+MESSAGES = choose_count(20_000, 100_000)
 _SCENARIO_SECONDS_MAX = 240.0 + MESSAGES / 2000
 _ANSWER_SECONDS_MAX = 30.0
 

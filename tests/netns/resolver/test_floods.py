@@ -1,4 +1,4 @@
-"""Containers that send nonsense, too much, or without end; `make floods` sends a million."""
+"""Containers that send nonsense, too much, or without end."""
 
 from __future__ import annotations
 
@@ -53,6 +53,7 @@ def memory_kib(pid: int) -> int:
     return sum(int(line.split()[1]) for line in lines if line.startswith("Private_"))
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize("messages", [malformed, foreign])
 def test_a_flood_changes_nothing_for_others(
     on_host: OnHost, messages: Callable[[], Iterator[bytes]]

@@ -21,12 +21,13 @@ from manager.store.codec import (
 )
 from manager.store.tables import TABLES
 from proto.errors import CorruptError, PreconditionError
-from tests.support.examples import examples
+from tests.support.repetitions import choose_count
 
 replace = msgspec.structs.replace
 _POSITIONS = pytest.mark.parametrize("position", range(len(TABLES)))
 
 
+@pytest.mark.repeated
 @_POSITIONS
 def test_creates_updates_and_deletes_round_trip(position: int, objects_of: Any):
     """A reader of the entry gets exactly the leader's object, from nothing and from an older one.
@@ -35,7 +36,7 @@ def test_creates_updates_and_deletes_round_trip(position: int, objects_of: Any):
     """
     objects = objects_of(TABLES[position].kind)
 
-    @settings(max_examples=examples(30), deadline=None, suppress_health_check=list(HealthCheck))
+    @settings(max_examples=choose_count(30), suppress_health_check=list(HealthCheck))
     @given(objects, objects)
     def check(old: Any, new: Any) -> None:
         new = replace(new, id=old.id, version=abs(new.version) // 2 + 1)
@@ -54,11 +55,12 @@ def test_creates_updates_and_deletes_round_trip(position: int, objects_of: Any):
     check()
 
 
+@pytest.mark.repeated
 @_POSITIONS
 def test_snapshot_rows_round_trip(position: int, objects_of: Any):
     """A chunk of rows is read back as it was."""
 
-    @settings(max_examples=examples(10), deadline=None, suppress_health_check=list(HealthCheck))
+    @settings(max_examples=choose_count(10), suppress_health_check=list(HealthCheck))
     @given(st.lists(objects_of(TABLES[position].kind), max_size=3))
     def check(rows: list[Any]) -> None:
         assert decode_rows(encode_rows(position, rows), 0) == (position, rows)
@@ -66,11 +68,12 @@ def test_snapshot_rows_round_trip(position: int, objects_of: Any):
     check()
 
 
+@pytest.mark.repeated
 @_POSITIONS
 def test_fields_of_a_newer_version_are_ignored(position: int, objects_of: Any):
     """A struct with more fields than we know, and a change of one, are read without them."""
 
-    @settings(max_examples=examples(10), deadline=None, suppress_health_check=list(HealthCheck))
+    @settings(max_examples=choose_count(10), suppress_health_check=list(HealthCheck))
     @given(objects_of(TABLES[position].kind))
     def check(row: Any) -> None:
         number = TABLES[position].number

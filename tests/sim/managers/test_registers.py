@@ -3,7 +3,6 @@
 SWARM_SIM_FIRST=17 SWARM_SIM_SEEDS=1 .venv/bin/python -m pytest tests/sim/managers
 """
 
-import os
 from collections import Counter
 from functools import partial
 from types import SimpleNamespace
@@ -13,15 +12,13 @@ import structlog
 
 from manager.store import store
 from manager.store.confirming import Confirmations
+from tests.support.repetitions import choose_seeds
 
 from .register import Story
 from .world import play
 
-SEEDS_USUAL, SEEDS_SIM = 40, 2_000
-ASKED = int(os.environ.get("SWARM_SIM_SEEDS", "0"))
-FIRST = int(os.environ.get("SWARM_SIM_FIRST", "0"))
-# `make sim` has more; with a first one there are as many as are asked for.
-SEEDS = ASKED if FIRST else max(ASKED, SEEDS_SIM if ASKED else SEEDS_USUAL)
+SEEDS_USUAL = 40
+SEEDS = choose_seeds(SEEDS_USUAL, 200)
 PORTIONS = 20
 SEEDS_PER_BUG_MAX = 400
 ANSWERS = {
@@ -51,10 +48,11 @@ def told():
     return {"portions": 0, "answered": Counter()}
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize("portion", range(PORTIONS))
 def test_what_clients_were_told_is_linearizable(portion, told):
     """Results and refusals, by the control API and by transactions, whatever fails."""
-    for seed in range(FIRST + portion, FIRST + SEEDS, PORTIONS):
+    for seed in SEEDS[portion::PORTIONS]:
         outcome = run(seed)
         told["answered"].update(outcome.answered)
         assert outcome.failure == "", f"seed {seed}:\n{outcome.failure}"
@@ -64,7 +62,7 @@ def test_what_clients_were_told_is_linearizable(portion, told):
 
 def test_all_that_can_be_answered_is_answered(told):
     """The stories above hold each answer, refusals and calls in doubt too."""
-    if told["portions"] < PORTIONS or SEEDS < SEEDS_USUAL:
+    if told["portions"] < PORTIONS or len(SEEDS) < SEEDS_USUAL:
         pytest.skip("not all stories were played")
     answered = told["answered"]
     assert answered.keys() >= ANSWERS, ANSWERS - answered.keys()

@@ -10,12 +10,11 @@ from pathlib import Path
 import pytest
 
 from proto.errors import UnavailableError
+from tests.support.repetitions import choose_cases, choose_seeds
 
 from .simulation import Simulation, simulate
 from .trace import SimulationError
 
-FIRST = int(os.environ.get("SWARM_SIM_FIRST", "0"))
-SEEDS = int(os.environ.get("SWARM_SIM_SEEDS", "4"))
 # Prints a digest of a seed's whole trace.
 _DIGEST = "from tests.sim.node.test_node import digest; import sys; print(digest({seed}, {root!r}))"
 
@@ -26,13 +25,15 @@ def digest(seed, root):
     return hashlib.sha256("\n".join(lines).encode()).hexdigest()
 
 
-@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS))
+@pytest.mark.repeated
+@pytest.mark.parametrize("seed", choose_seeds(4))
 def test_a_node_survives_its_story(seed, tmp_path):
     """Whatever happens, no rule is broken, everything settles, and then nothing moves."""
     simulate(seed, tmp_path)
 
 
-@pytest.mark.parametrize("seed", [3, 8] if SEEDS > 4 else [3])
+@pytest.mark.repeated
+@pytest.mark.parametrize("seed", choose_cases([3], [8]))
 def test_a_seed_always_tells_the_same_story(seed, tmp_path):
     """The trace depends on nothing but the seed, not even on Python's random hashes."""
     digests = set()

@@ -5,7 +5,6 @@ that starts and stops what they are told, and keeps its own record of the data.
 """
 
 import copy
-import os
 import random
 import re
 from collections import Counter
@@ -58,6 +57,7 @@ from proto.volumes.backupwire import VolumeChoice
 from proto.volumes.volumereports import VolumeReport
 from scheduler import Needs, Usage, meets_constraints
 from scheduler.filters import may_use_node
+from tests.support.repetitions import choose_seeds
 from tests.unit.access.conftest import SHOP, World, node_of, spec_of
 from tests.unit.backups.conftest import KEYS, TARGET
 from worker.copying.messages import VolumeFacts
@@ -65,8 +65,7 @@ from worker.copying.messages import VolumeFacts
 pytestmark = pytest.mark.long
 
 replace = msgspec.structs.replace
-FIRST = int(os.environ.get("SWARM_SIM_FIRST", "0"))
-SEEDS = int(os.environ.get("SWARM_SIM_SEEDS", "4"))
+SEEDS = choose_seeds(4)
 STEPS = 120
 NAMES = ("db", "queue")
 CONSTRAINTS = ((), (), ("node.labels.disk==ssd",), ("node.role==worker",), ("node.id!=w1",))
@@ -594,7 +593,8 @@ class DataStory(Story):
                 self.given_up.discard((node.id, name))
 
 
-@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS))
+@pytest.mark.repeated
+@pytest.mark.parametrize("seed", SEEDS)
 async def test_tasks_see_the_last_write(seed):
     """Through renames, restores, moves and volumes that were filled by hand."""
     story = DataStory(seed)
@@ -623,7 +623,8 @@ async def test_the_story_finds_planted_mistakes(monkeypatch, module, name, mista
 
 
 @pytest.mark.parametrize("level", [VOLUMES_LEVEL - 1, VOLUMES_LEVEL], ids=["upgraded", "new"])
-@pytest.mark.parametrize("seed", range(FIRST, FIRST + SEEDS))
+@pytest.mark.repeated
+@pytest.mark.parametrize("seed", SEEDS)
 async def test_tasks_stay_with_their_data(seed, level):
     """They leave only after a command that has said so."""
     story = Story(seed, level)

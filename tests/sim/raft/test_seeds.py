@@ -1,7 +1,4 @@
-"""Seeds of the Raft simulator: the real core passes all, each planted bug is caught.
-
-`SWARM_SIM_SEEDS` asks for more seeds than a usual run's.
-"""
+"""Seeds of the Raft simulator: the real core passes all, each planted bug is caught."""
 
 import os
 import subprocess
@@ -13,10 +10,9 @@ from raft.core import Core, membership
 from raft.sim.bugs import BUGS, Bug
 from raft.sim.run import run_seed
 from raft.sim.scenarios import SCENARIOS, adaptive, scenario_of
+from tests.support.repetitions import choose_seeds
 
-SEEDS_USUAL, SEEDS_SIM = 120, 2000
-ASKED = int(os.environ.get("SWARM_SIM_SEEDS", "0"))
-SEEDS = max(ASKED, SEEDS_SIM if ASKED else SEEDS_USUAL)
+SEEDS = choose_seeds(120, 600)
 PORTIONS = 20
 SEEDS_PER_BUG_MAX = 2000
 # The seeds that are tried first for bugs that few seeds show. One that is outdated only costs time.
@@ -30,19 +26,21 @@ KNOWN_SEEDS = {
 }  # fmt: skip
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize("portion", range(PORTIONS))
 def test_the_core_passes(portion):
     """Safety in all trouble, and progress after it."""
-    for seed in range(portion, SEEDS, PORTIONS):
+    for seed in SEEDS[portion::PORTIONS]:
         outcome = run_seed(seed)
         assert outcome.failure == "", f"python -m raft.sim --start {seed} --seeds 1"
 
 
+@pytest.mark.repeated
 def test_safety_does_not_rest_on_knowing_who_left(monkeypatch):
     """A group that forgets at once which numbers were removed passes as well."""
     monkeypatch.setattr(membership, "REMOVED_MAX", 0)
     changing = {"mixed", "members", "factions", "rejoin"}
-    for seed in range(SEEDS // 2):
+    for seed in SEEDS[: len(SEEDS) // 2]:
         if scenario_of(seed).name in changing:
             assert run_seed(seed).failure == "", f"seed {seed}"
 
@@ -161,13 +159,14 @@ def test_scenarios_take_turns():
     assert len(set(names)) == len(SCENARIOS)
 
 
-ADAPTIVE_SEEDS = SEEDS // 4
+ADAPTIVE_SEEDS = SEEDS[: len(SEEDS) // 4]
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize("portion", range(4))
 def test_leases_are_safe_while_timeouts_adapt(portion):
     """Members have different timeouts, which grow with pauses and cuts; no read is stale."""
-    for seed in range(portion, ADAPTIVE_SEEDS, 4):
+    for seed in ADAPTIVE_SEEDS[portion::4]:
         assert run_seed(seed, scenario=adaptive(scenario_of(seed))).failure == "", f"seed {seed}"
 
 

@@ -4,7 +4,6 @@ The rounds, the capture and the standby's confirmation are real; disks and links
 """
 
 import asyncio
-import os
 import random
 from collections import Counter
 from types import SimpleNamespace
@@ -15,13 +14,14 @@ from disk import jobthread
 from proto.objects import ReplicatedVolume, VolumeStandby
 from proto.replication.cuts import find_whole_cut
 from proto.system.waiting import until_first
+from tests.support.repetitions import choose_seeds
 from worker.replication import btrfs, capturing, groups
 from worker.replication import copy as copies
 from worker.replication.image import CopyRecord, Moment
 from worker.replication.messages import Confirm
 from worker.replication.receiving import Standby
 
-SEEDS = int(os.environ.get("SWARM_SIM_SEEDS", "10"))
+SEEDS = choose_seeds(10)
 NAMES, STANDBYS = ("data", "wal", "index"), ("n2", "n3")
 CONFIRMATIONS = 150
 
@@ -134,10 +134,11 @@ class World:
 
 async def run_seeds(monkeypatch):
     """Run a world for each seed."""
-    for seed in range(SEEDS):
+    for seed in SEEDS:
         await World(seed, monkeypatch).run()
 
 
+@pytest.mark.repeated
 async def test_standby_always_has_a_whole_cut_from_one_moment(monkeypatch):
     """No snapshot stays pinned afterwards."""
     await run_seeds(monkeypatch)

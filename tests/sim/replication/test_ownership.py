@@ -1,7 +1,6 @@
 """The promises about a volume's owner hold under faults, and the simulation notices mistakes."""
 
 import math
-import os
 
 import pytest
 
@@ -9,23 +8,25 @@ from manager.replication import moves, observations, promotions
 from proto.objects.replication import MOVE, PROMOTE
 from proto.replication import leases
 from tests.sim.replication.world import BrokenPromiseError, World, run_faults
+from tests.support.repetitions import choose_seeds
 
 pytestmark = pytest.mark.long
 
-SEEDS = int(os.environ.get("SWARM_SIM_SEEDS", "30"))
+SEEDS = choose_seeds(30)
 SEARCHED_SEEDS_MAX = 300
 
 
+@pytest.mark.repeated
 def test_promises_hold():
     """The runs have many changes of both kinds."""
     changes = []
-    for seed in range(SEEDS):
+    for seed in SEEDS:
         try:
             changes += run_faults(seed).changes
         except BrokenPromiseError as error:
             error.add_note(f"seed {seed}")
             raise
-    assert min(changes.count(MOVE), changes.count(PROMOTE)) >= SEEDS // 2
+    assert min(changes.count(MOVE), changes.count(PROMOTE)) >= len(SEEDS) // 2
 
 
 @pytest.mark.parametrize(

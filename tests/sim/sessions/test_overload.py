@@ -6,11 +6,12 @@ import pytest
 
 from proto.objects import NodeState
 from tests.sim.managers.world import NAMES
+from tests.support.repetitions import FIRST_SEED
 
 from . import scripts
 from .pauses import pause_managers
 from .story import LARGE, SMALL
-from .test_stories import FIRST, passed
+from .test_stories import passed
 
 pytestmark = pytest.mark.long
 
@@ -42,7 +43,7 @@ def pause_all(seconds):
 @pytest.mark.parametrize(("node_count", "seconds"), [(SMALL, 10.0), (SMALL, 40.0), (LARGE, 10.0)])
 def test_a_pause_of_all_managers_marks_no_node_down(node_count, seconds):
     """The nodes lose their connections meanwhile. One pause does not lengthen the period."""
-    assert not passed(FIRST, node_count, pause_all(seconds))["nodes down"]
+    assert not passed(FIRST_SEED, node_count, pause_all(seconds))["nodes down"]
 
 
 def test_an_overloaded_host_lengthens_the_period_also_with_the_next_leader():
@@ -61,7 +62,7 @@ def test_an_overloaded_host_lengthens_the_period_also_with_the_next_leader():
         assert read_periods(story) == {1}
         assert not (story.checks.counts - counts)["sessions lost or refused"]
 
-    assert not passed(FIRST, LARGE, script)["nodes down"]
+    assert not passed(FIRST_SEED, LARGE, script)["nodes down"]
 
 
 @pytest.mark.parametrize("is_leader", [True, False])
@@ -77,4 +78,4 @@ def test_a_dead_node_is_found_during_an_overload(is_leader):
         await overload(story, manager, 24.0)  # The cuts above have made it a slow node.
         assert story.cluster.view().nodes.get("n0").status.state is NodeState.DOWN
 
-    assert passed(FIRST, SMALL, script)["nodes down"] == 1
+    assert passed(FIRST_SEED, SMALL, script)["nodes down"] == 1

@@ -1,7 +1,6 @@
 """Sessions keep their invariants under faults, and the checks notice planted mistakes."""
 
 import asyncio
-import os
 from functools import partial
 
 import msgspec
@@ -16,18 +15,15 @@ from manager.dispatcher.machine import DispatcherMachine
 from nodeport.sessions.client import DispatcherClient
 from proto.sessions import resuming
 from proto.sessions.hosting import Report, Ticket
+from tests.support.repetitions import FIRST_SEED, choose_cases, choose_seeds
 
 from . import checks, scripts
 from .story import LARGE, SMALL, random_faults, run
 
 pytestmark = pytest.mark.long
 
-ASKED = int(os.environ.get("SWARM_SIM_SEEDS", "0"))
-FIRST = int(os.environ.get("SWARM_SIM_FIRST", "0"))
-SEEDS_USUAL, SEEDS_SIM = 3, 200
-# `make sim` has more; with a first one there are as many as are asked for.
-SMALL_SEEDS = ASKED if FIRST else max(ASKED, SEEDS_SIM if ASKED else SEEDS_USUAL)
-LARGE_SEEDS = ASKED if FIRST else SMALL_SEEDS // 10
+SMALL_SEEDS = choose_seeds(3, 10)
+LARGE_SEEDS = choose_cases((), SMALL_SEEDS[::10])
 SEEDS_PER_MISTAKE_MAX = 20
 
 
@@ -51,11 +47,12 @@ def passed(seed, node_count, script):
     return story.checks.counts
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize(
     ("node_count", "seed"),
     [
-        *((SMALL, FIRST + number) for number in range(SMALL_SEEDS)),
-        *((LARGE, FIRST + number) for number in range(LARGE_SEEDS)),
+        *((SMALL, seed) for seed in SMALL_SEEDS),
+        *((LARGE, seed) for seed in LARGE_SEEDS),
     ],
 )
 def test_random_faults(node_count, seed):
@@ -68,18 +65,18 @@ def test_random_faults(node_count, seed):
 @pytest.mark.parametrize("node_count", [SMALL, LARGE])
 def test_a_node_that_loses_one_link_is_not_marked_down(node_count):
     """It has a session with another manager before its timeout is over."""
-    assert not passed(FIRST, node_count, scripts.cut_from_own_manager)["nodes down"]
+    assert not passed(FIRST_SEED, node_count, scripts.cut_from_own_manager)["nodes down"]
 
 
 def test_nodes_leave_a_manager_that_has_lost_the_leader():
     """They move, and the checks see that none is marked down."""
-    assert passed(FIRST, SMALL, scripts.cut_host_from_leader)["moves"] >= SMALL
+    assert passed(FIRST_SEED, SMALL, scripts.cut_host_from_leader)["moves"] >= SMALL
 
 
 @pytest.mark.parametrize("script", [scripts.reconnect_often, scripts.remove_behind_snapshot])
 def test_scripts_of_the_planted_mistakes_pass_without_them(script):
     """A drain holds a stop in a new session too, and a snapshot ends a removed node's session."""
-    assert passed(FIRST, SMALL, script)["reports"]
+    assert passed(FIRST_SEED, SMALL, script)["reports"]
 
 
 def test_a_large_cluster_spreads_its_sessions_and_keeps_them_with_a_new_leader():
@@ -103,7 +100,7 @@ def test_a_large_cluster_spreads_its_sessions_and_keeps_them_with_a_new_leader()
         assert not since["sessions lost or refused"]
         await random_faults(story, rounds=1)
 
-    passed(FIRST, LARGE, script)
+    passed(FIRST_SEED, LARGE, script)
 
 
 # --- planted mistakes ---

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import random
 
 import pytest
 
 from disk.simulated import SimFiles
 from proto.errors import SwarmError
+from tests.support.repetitions import choose_seeds
 
 SEGMENT_BYTES = 1500
 
@@ -37,8 +37,9 @@ async def work(member, acknowledged: list[bytes]) -> None:
     acknowledged.append(b"d")
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize("is_only_killed", [False, True])
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SWARM_SIM_SEEDS", "1"))))
+@pytest.mark.parametrize("seed", choose_seeds(1, 5))
 async def test_a_crash_at_every_operation_loses_nothing_acknowledged(node, seed, is_only_killed):
     """What resolved is there, beyond it at most what was proposed; the next crash takes none."""
     for step in range(500):

@@ -63,6 +63,7 @@ def test_a_pause_of_a_follower_protects_the_leader_and_is_forgotten(group):
     assert timeouts(cores) == [10, 10, 10]
 
 
+@pytest.mark.repeated
 @pytest.mark.parametrize("seed", range(choose_cases(2, 5)))
 def test_random_pauses_change_the_leader_once_at_most(group, seed):
     """Ten minutes with a pause of 2 to 4 s every few seconds; the first two do not count."""

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 
 import pytest
 
 from proto.errors import NotLeaderError, ResourceExhaustedError, SwarmError, UnavailableError
+from tests.support.repetitions import choose_seeds
 
 CALLERS = 6
 TROUBLES = 25
@@ -106,7 +106,8 @@ class Story:
         return entries
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SWARM_SIM_SEEDS", "2"))))
+@pytest.mark.repeated
+@pytest.mark.parametrize("seed", choose_seeds(2, 8))
 def test_nothing_acknowledged_is_lost_whatever_happens(play, seed):
     """Crashes, power loss, cuts, losses, snapshots and transfers; then all agree.
 

@@ -1,4 +1,4 @@
-"""What `make release-check` runs, and what it counts as passed."""
+"""What `make release-check` and `make suites` run, and what they count as passed."""
 
 import re
 import subprocess
@@ -15,7 +15,7 @@ from tests.release.results import (
     Result,
     clean_environment,
     covers,
-    format_command,
+    derive_seed,
     format_results,
     format_table,
     judge_run,
@@ -24,59 +24,54 @@ from tests.release.results import (
     parse_results,
     select_suites,
 )
-from tests.release.run import main
-from tests.release.suites import SUITES, Suite
+from tests.release.run import Checkout, main, run_oldest
+from tests.release.suites import REQUIRED, SUITES, Suite
+from tests.run import SAMPLES
 from tests.support.packages import ROOT
 from tests.tidy.test_house import tracked
 
-TESTS = Suite("tests", ("test_it.py",))
-SCRIPT = Suite("soak", ("app",), "MINUTES=1", uses_pytest=False)
-OTHER = Suite("other", ("lib",), uses_pytest=False)
-LEFT_OUT = {
-    "in CI": {"unit", "integration"},
-    "part of peers or machines": {"registry-peers", "same-as-compose", "same-as-docker", "traefik"},
-    "no test of the product": {
-        "gen",
-        "mutants",
-        "undone-fixes",
-        "bench",
-        "bench-peer",
-        "release-check",
-    },
-}
+TESTS = Suite("tests", 1, (f"{sys.executable} -m pytest",), ("test_it.py",))
 
 
-def test_every_make_target_with_tests_is_in_the_check():
-    """A new one must be added to it, or left out for a reason."""
-    recipes = re.findall(
-        r"^([\w-]+):.*\n((?:\t.*\n)+)", (ROOT / "Makefile").read_text(), re.MULTILINE
-    )
-    runners = "-m pytest|tools/test long|[.]ci/run"
-    uses_pytest = {name for name, text in recipes if re.search(runners, text)}
-    targets = uses_pytest | {name for name, text in recipes if re.search(r"\btests[/.]", text)}
-    assert targets - set().union(*LEFT_OUT.values()) == {s.target or s.name for s in SUITES}
-    for suite in SUITES:
-        target = suite.target or suite.name
-        recipe = dict(recipes)[target]
-        assert (target in uses_pytest) == suite.uses_pytest, suite.name
-        for variable in suite.variables.split():
-            assert f"$({variable.partition('=')[0]})" in recipe, suite.name
+def make_script(name, minutes, paths=("*",)):
+    """Return a suite that notes its run, and then calls the project's hook."""
+    commands = ("sh app/hook", f"echo {name} >>dist/runs")
+    return Suite(name, minutes, commands, paths, uses_pytest=False)
+
+
+SCRIPT, OTHER = make_script("soak", 1, ("app",)), make_script("other", 5)
+
+
+def test_each_long_test_file_is_in_a_suite_or_in_ci():
+    """Otherwise nobody would run it. A suite names the file or its folder, also through make."""
+    makefile = (ROOT / "Makefile").read_text()
+    recipes = dict(re.findall(r"^([\w-]+):.*\n((?:\t.*\n)+)", makefile, re.MULTILINE))
+    commands = " ".join(command for suite in SUITES for command in suite.commands)
+    commands += " ".join(recipes[name] for name in re.findall(r"\bmake ([\w-]+)", commands))
+    named = {*re.findall(r"tests/[\w/.]+", commands), *(w for p in SAMPLES for w in p.command)}
+    files = [path.relative_to(ROOT) for path in tracked("tests/long/*test_*.py", "tests/ui/test_*")]
+    assert [file for file in files if not named & set(map(str, (file, *file.parents)))] == []
+    assert [
+        name for name in named if name.startswith("tests/") and not (ROOT / name).exists()
+    ] == []
+
+
+def test_the_release_check_fits_into_two_hours():
+    """A longer one would not be run."""
+    assert sum(suite.minutes for suite in REQUIRED) <= 120
 
 
 def test_each_path_of_a_suite_exists():
-    """Otherwise a folder that moves would silently stop making its suite due."""
+    """Otherwise a folder that moves would silently stop voiding its suite's result."""
     files = [str(path.relative_to(ROOT)) for path in tracked("*")]
     patterns = {path.removeprefix("!") for suite in SUITES for path in suite.paths + suite.pages}
     assert [name for name in patterns if not any(matches(name, file) for file in files)] == []
 
 
-def test_each_suite_has_a_line_of_results_and_a_usual_time():
+def test_each_suite_has_a_line_of_results():
     """A missing line would conflict with its neighbour's when two clones add them."""
     text = (ROOT / RESULTS_FILE).read_text()
     assert text == format_results(SUITES, parse_results(text))
-    table = (ROOT / "tests/README.md").read_text().partition("## Usual times")[2].split("\n## ")[0]
-    cells = re.findall(r"^\| ([a-z][^|]*) \|", table, re.MULTILINE)
-    assert sorted(", ".join(cells).split(", ")) == sorted(suite.name for suite in SUITES)
 
 
 @pytest.mark.parametrize(
@@ -89,7 +84,7 @@ def test_no_suite_covers_results_or_notes_for_developers(path):
 
 def test_the_last_matching_path_decides():
     """A folder does not cover one whose name only begins with its own."""
-    suite = Suite("vm", ("vm", "!vm/test_*", "vm/test_b.py"), pages=("docs",))
+    suite = Suite("vm", 1, (), ("vm", "!vm/test_*", "vm/test_b.py"), pages=("docs",))
     covered = ["vm/a.py", "vm/test_b.py", "docs/guides/a.md"]
     others = ["vm/test_a.py", "vms/a.py", "vm/README.md", "docs/a.png"]
     assert [path for path in covered + others if covers(suite, path)] == covered
@@ -97,10 +92,8 @@ def test_the_last_matching_path_decides():
 
 def test_fresh_seeds_follow_from_the_digest():
     """The ranges of two digests do not overlap."""
-    suite = SCRIPT._replace(has_fresh_seeds=True)
-    assert format_command(SCRIPT, "0" * 16) == "soak MINUTES=1"
-    assert format_command(suite, "0" * 16) == f"soak MINUTES=1 SEED={FRESH_SEEDS_START}"
-    assert format_command(suite, "0000001ff") == f"soak MINUTES=1 SEED={FRESH_SEEDS_START + 1000}"
+    assert derive_seed("0" * 16) == FRESH_SEEDS_START
+    assert derive_seed("0000001ff") == FRESH_SEEDS_START + 1000
 
 
 @pytest.mark.parametrize("line", ["<<<<<<< HEAD", "soak | good", "tests | passed"])
@@ -139,15 +132,15 @@ def test_only_a_pass_with_the_present_digest_holds(result, shown):
     """The table still shows the others."""
     results, digests = {"tests": Result(PASSED, "a"), "soak": result}, {"tests": "a", "soak": "new"}
     assert list_pending([TESTS, SCRIPT], results, digests) == [SCRIPT]
-    assert re.search(rf"\| soak +\| {shown} +\|", format_table([SCRIPT], results, digests))
+    assert re.search(rf"\| soak +\| 1 +\| {shown} +\|", format_table([SCRIPT], results, [SCRIPT]))
 
 
-def test_suites_are_selected_by_name_or_group():
-    """A misspelt name is an error, since the check would otherwise pass with nothing run."""
-    suites, groups = [TESTS, SCRIPT, OTHER], {"due": [OTHER]}
-    assert select_suites(suites, ["due", "soak", "other"], groups) == [SCRIPT, OTHER]
-    with pytest.raises(ValueError, match="unknown suite sock; choose from due tests soak other"):
-        select_suites(suites, ["sock"], groups)
+def test_suites_are_selected_by_name():
+    """A misspelt name is an error, since the run would otherwise pass without a test."""
+    suites = [TESTS, SCRIPT, OTHER]
+    assert select_suites(suites, ["other", "soak", "other"]) == [OTHER, SCRIPT]
+    with pytest.raises(ValueError, match="unknown suite sock; choose from tests soak other"):
+        select_suites(suites, ["sock"])
 
 
 def test_variables_that_select_tests_or_packages_are_not_inherited():
@@ -160,11 +153,7 @@ class Project:
     """A small repository with the real conftest.py, a skipped test and a missing program."""
 
     REQUIRED = (TESTS, SCRIPT)
-    OTHERS = (OTHER, Suite("peer", ("peer",), programs=("no-such-program",)))
-    MAKEFILE = (
-        f".PHONY: tests\ntests:\n\t{sys.executable} -m pytest\n"
-        "soak other peer:\n\techo $@ >>dist/runs\n\tsh app/hook\n"
-    )
+    OTHERS = (OTHER, Suite("peer", 9, ("true",), programs=("no-such-program",)))
 
     def __init__(self, root):
         self.root = root
@@ -187,93 +176,118 @@ class Project:
         self.git("clone", self.root, root)
         return Project(root)
 
-    def check(self, *names):
+    def check(self, *arguments):
         """Return the exit code of a check, and the scripts that it has run."""
         (runs := self.root / "dist/runs").parent.mkdir(exist_ok=True)
         runs.write_text("")
-        code = main(names, self.REQUIRED, self.OTHERS, self.root, "release")
+        code = main(arguments, self.REQUIRED, self.OTHERS, self.root)
         return code, runs.read_text().split()
 
 
 @pytest.fixture
 def project(tmp_path):
-    """Its only commit is the last release."""
+    """No suite has run in it."""
     project = Project(tmp_path / "project")
     project.root.mkdir()
     project.git("init")
     project.commit(
         {
             ".gitignore": "dist\n.*\n!.gitignore\n__pycache__\n",
-            "Makefile": Project.MAKEFILE,
             "conftest.py": (ROOT / "tests/conftest.py").read_text(),
             "test_it.py": "import pytest\ndef test_a(): pass\ndef test_b(): pytest.skip('no')\n",
             "app/hook": "",
             RESULTS_FILE: format_results(Project.REQUIRED + Project.OTHERS, {}),
         }
     )
-    project.git("tag", "release")
     return project
 
 
 def test_check_goes_on_after_a_suite_and_resumes(project, capsys):
-    """Neither a skipped test nor a missing program counts as passed."""
+    """A skipped test does not count as passed."""
     assert project.check() == (1, ["soak"])
-    assert "is incomplete: 1 of its 2 suites have passed" in capsys.readouterr().out
-    assert project.check("all") == (1, ["other"])
     table = capsys.readouterr().out
-    assert re.search(r"\| tests +\| not run .*\| 1 passed, 1 skipped", table)
-    assert re.search(r"\| peer +\| not run .*\| install no-such-program", table)
+    assert "is incomplete: 1 of 2 suites" in table
+    assert re.search(r"\| tests .*\| not run .*\| 1 passed, 1 skipped", table)
     project.commit({"test_it.py": "def test_a(): pass\n"})
     assert project.check() == (0, [])
     assert "The release check has passed" in capsys.readouterr().out
 
 
-def test_result_holds_until_its_paths_or_its_recipe_change(project, tmp_path):
+def test_result_holds_until_its_paths_or_its_commands_change(project, tmp_path, monkeypatch):
     """It survives other commits and a new checkout."""
-    assert project.check("soak") == (0, ["soak"])
-    project.commit({"app/README.md": "", "lib/a": "", "Makefile": f"{Project.MAKEFILE}new:\n"})
+    monkeypatch.setattr(Project, "REQUIRED", (SCRIPT,))
+    assert project.check() == (0, ["soak"])
+    project.commit({"app/README.md": "", "lib/a": ""})
     clone = project.clone(tmp_path / "clone")
-    assert clone.check("soak") == (0, [])
-    for change in ({"app/new": ""}, {"Makefile": f"{Project.MAKEFILE}\ttrue\n"}):
-        clone.commit(change)
-        assert clone.check("--table", "soak") == (1, [])
-        assert clone.check("soak") == (0, ["soak"])
+    assert clone.check() == (0, [])
+    clone.commit({"app/new": ""})
+    assert clone.check() == (0, ["soak"])
+    monkeypatch.setattr(Project, "REQUIRED", (SCRIPT._replace(commands=SCRIPT.commands[1:]),))
+    assert clone.check() == (0, ["soak"])
 
 
-def test_other_suites_are_due_after_a_change_since_the_release(project, capsys):
-    """A pass ends that."""
-    assert project.check("due") == (0, [])
-    project.commit({"lib/a": ""})
-    project.check("--table")
-    assert capsys.readouterr().out.endswith("Due since the last release: other\n")
-    assert project.check("due") == (0, ["other"])
-    assert "Due since the last release: none\n" in capsys.readouterr().out
+def test_a_failed_command_fails_its_suite_and_the_next_still_runs(project):
+    """One run then shows all failures."""
+    project.commit({"app/hook": "exit 3"})
+    assert project.check("--names", "other", "soak") == (1, ["other", "soak"])
+    assert "| exit code 3" in (project.root / RESULTS_FILE).read_text()
+
+
+def test_what_has_gone_longest_without_passing_runs_first_if_it_fits(project):
+    """A suite that is too long for the rest of the time does not hold up the shorter ones."""
+    lengths = {"new": 10, "old": 10, "long": 45, "red": 20, "never": 10, "newest": 10}
+    suites = [make_script(name, minutes) for name, minutes in lengths.items()]
+    days = {"red": 9, "old": 2, "long": 1, "new": 3, "newest": 4}
+    results = {
+        name: Result(FAILED if name == "red" else PASSED, "a", f"2020-01-0{day} 10:00")
+        for name, day in days.items()
+    }
+    project.commit({RESULTS_FILE: format_results(suites, results)})
+    checkout, runs = Checkout(project.root, suites), project.root / "dist/runs"
+
+    def run_for(minutes):
+        runs.write_text("")
+
+        def clock():
+            return 60 * sum(lengths[name] for name in runs.read_text().split())
+
+        assert run_oldest(checkout, suites, minutes, clock)
+        return runs.read_text().split()
+
+    assert run_for(50) == ["never", "red", "old", "new"]
+    assert run_for(55) == ["long", "newest"]
+    assert run_for(0) == []
 
 
 def test_results_of_neighbouring_suites_merge(project, tmp_path):
-    """Two clones share the work."""
+    """Two clones share the work. A missing program does not count as passed."""
     clone = project.clone(tmp_path / "clone")
-    for checkout, names in ((project, ["other", "soak"]), (clone, ["peer"])):
-        checkout.check(*names)
+    for checkout, names, code in ((project, ["other", "soak"], 0), (clone, ["peer"], 1)):
+        assert checkout.check("--names", *names)[0] == code
         checkout.commit({})
     clone.git("pull", "--rebase")
-    assert clone.check("other", "soak") == (0, [])
-    assert "install no-such-program" in (clone.root / RESULTS_FILE).read_text()
+    results = parse_results((clone.root / RESULTS_FILE).read_text())
+    assert [results[name].state for name in ("other", "peer", "soak")] == [PASSED, NOT_RUN, PASSED]
+    assert results["peer"].detail == "install no-such-program"
 
 
 @pytest.mark.parametrize(
-    ("hook", "message"),
+    "hook",
     [
-        ("touch lib.py", "commit or remove these changes first:\nlib.py"),
-        (
-            "touch app/new; git add app; git -c user.name=a -c user.email=a@test commit -m a",
-            "files of soak changed while it ran",
-        ),
+        "touch lib.py",
+        "touch app/new; git add app; git -c user.name=a -c user.email=a@test commit -m a",
     ],
 )
-def test_no_result_is_stored_for_files_that_changed_meanwhile(project, hook, message):
+def test_no_result_is_stored_for_files_that_changed_meanwhile(project, hook, capsys):
     """It would be attributed to files that were not tested."""
     project.commit({"app/hook": hook})
-    with pytest.raises(SystemExit, match=message):
-        project.check("soak")
+    assert project.check("--names", "soak") == (0, ["soak"])
+    assert "soak: not recorded" in capsys.readouterr().out
     assert "soak | not run\n" in (project.root / RESULTS_FILE).read_text()
+
+
+def test_the_release_check_needs_a_commit(project):
+    """It would otherwise run for two hours without a result."""
+    (project.root / "lib.py").touch()
+    with pytest.raises(SystemExit, match="Commit or remove these changes first:\nlib.py"):
+        project.check()

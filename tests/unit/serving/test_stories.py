@@ -1,18 +1,19 @@
 """Random deployments and faults that overlap, judged by the processes that start."""
 
-import os
 import random
 
 import pytest
 
 from proto.objects import GlobalMode, NodeState, RestartCondition, RestartPolicy, UpdateConfig
 from proto.services.dependencies import DEPENDS_ON
+from tests.support.repetitions import choose_seeds
 from tests.unit.serving.conftest import app, reserve
 
 POLICY = RestartPolicy(condition=RestartCondition.ON_FAILURE, max_attempts=2)
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SWARM_SIM_SEEDS", "12"))))
+@pytest.mark.repeated
+@pytest.mark.parametrize("seed", choose_seeds(12, 60))
 async def test_site_survives_broken_deployments(world, seed):
     """A version starts only after its own migration, and in the end a working one runs."""
     rng = random.Random(seed)
