@@ -289,5 +289,5 @@ def test_no_result_is_stored_for_files_that_changed_meanwhile(project, hook, cap
 def test_the_release_check_needs_a_commit(project):
     """It would otherwise run for two hours without a result."""
     (project.root / "lib.py").touch()
-    with pytest.raises(SystemExit, match="Commit or remove these changes first:\nlib.py"):
+    with pytest.raises(SystemExit, match=r"Commit or remove these changes first:\nlib\.py"):
         project.check()
