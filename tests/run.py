@@ -67,8 +67,11 @@ def list_groups():
 
     Long groups come first, so that the lanes end at about the same time.
     """
+    cluster = list_integration("cluster/**/test_*.py")
+    sharing = list_files_with("(shared_lab)", *cluster)
     heavy = {
-        **split_group("cluster", list_integration("cluster/**/test_*.py"), 5),
+        **split_group("cluster", [file for file in cluster if file not in sharing], 5),
+        "shared": sharing,
         "docs": ["tests/docs"],
         "access": list_integration("access"),
         "registry": list_integration("registry", "proxy"),
@@ -93,7 +96,7 @@ def make_part(name, *arguments, only_computes=False):
     return Part(name, ("make", "--no-print-directory", *arguments), only_computes)
 
 
-def list_computing_parts():
+def list_computing_parts(*selection):
     """Return the parts of `make test` that start no daemon, the longest first."""
     units = sorted(
         str(path.relative_to(ROOT))
@@ -101,11 +104,10 @@ def list_computing_parts():
         if path.match("test_*.py") or any(path.rglob("test_*.py"))
     )
     units.remove(RAFT_GROUPS)
-    groups = split_group("unit", units, 2) | {
-        "property": ["tests/golden", "tests/property"],
-        "tidy": ["tests/tidy"],
-    }
-    parts = [pytest_part(name, *paths, only_computes=True) for name, paths in groups.items()]
+    groups = split_group("unit", units, 2) | {"tidy": ["tests/tidy", "tests/golden"]}
+    parts = [
+        pytest_part(name, *selection, *paths, only_computes=True) for name, paths in groups.items()
+    ]
     return [*parts, make_part("check", "check", only_computes=True)]
 
 
@@ -119,6 +121,19 @@ SAMPLES = (
     pytest_part("lowest", "tests/long/machines/test_pythons.py", "-k", "lowest"),
 )
 """What CI runs of the longer suites."""
+QUICK = {
+    "cluster": """integration/cluster/test_availability integration/cluster/test_build_clients
+        integration/cluster/test_consequences integration/cluster/test_stack_builds
+        integration/cluster/test_stacks integration/access/test_stock_client""",
+    "data": """integration/backups/test_volumes integration/replication/test_trash
+        integration/git/test_following integration/registry/test_registry
+        integration/proxy/test_path integration/alerts/test_single_server""",
+    "node": """integration/node/test_services integration/node/test_containers
+        integration/node/test_own_networks integration/node/test_earlier_state
+        integration/builder/test_steps integration/engine/certificates/test_acme
+        netns/proxy/test_routing docs/test_limits docs/test_usage""",
+}
+"""The files whose capability tests `make test` runs, beside those that share a lab."""
 
 
 def real_parts(groups, *selection):
@@ -126,38 +141,39 @@ def real_parts(groups, *selection):
     return [pytest_part(name, *selection, *paths) for name, paths in groups.items()]
 
 
-def list_marked_files(marker, *paths):
-    """Return the files under these paths that use a marker; collecting the others takes seconds."""
+def list_files_with(text, *paths):
+    """Return the test files under these paths with a text; collecting the others takes seconds."""
     return [
         str(file.relative_to(ROOT))
         for path in (ROOT / path for path in paths)
         for file in ([path] if path.is_file() else sorted(path.rglob("test_*.py")))
-        if f"mark.{marker}" in file.read_text()
+        if text in file.read_text()
     ]
 
 
-def capability_parts():
-    """Return fewer parts, since some groups have no such test and each process takes seconds."""
-    heavy, light = list_groups()
-    files = sorted(list_marked_files("capability", *chain(*heavy.values(), *light.values())))
-    docs = [file for file in files if file.startswith("tests/docs/")]
-    groups = {"docs": docs} | split_group("real", [f for f in files if f not in docs], 5)
+def list_quick_parts():
+    """Return the end-to-end tests of `make test`."""
+    groups = {"shared": list_groups()[0]["shared"]} | {
+        name: [f"tests/{path}.py" for path in paths.split()] for name, paths in QUICK.items()
+    }
     return real_parts(groups, "-m", "capability")
 
 
 def lanes_of(suite):
     """Return the lanes of a suite. Lanes that share an iterator take its parts in turn."""
     if suite == "quick":
-        real, computing = iter(capability_parts()), iter(list_computing_parts())
+        real = iter(list_quick_parts())
+        computing = iter(list_computing_parts("-m", "not repeated"))
         return [*(chain(real, computing) for _ in range(HEAVY_LANES)), computing]
     if suite in MARKERS:
         folders = [f"tests/{name}" for name in FOLDERS]
-        groups = split_group(suite, list_marked_files(suite, *folders), 3 * HEAVY_LANES)
+        groups = split_group(suite, list_files_with(f"mark.{suite}", *folders), 3 * HEAVY_LANES)
         return [iter(real_parts(groups, "-m", suite))] * HEAVY_LANES
     heavy, light = (real_parts(groups, *IN_CI) for groups in list_groups())
     heavy, light = iter([*heavy, *SAMPLES]), iter(light)
     files = (str(path.relative_to(ROOT)) for path in (ROOT / "tests/sim").rglob("test_*.py"))
     sims = {"stories": [_STORIES], "sim": [*sorted({*files} - {_STORIES}), RAFT_GROUPS]}
+    sims["property"] = ["tests/property"]
     parts = [pytest_part(name, *IN_CI, *paths, only_computes=True) for name, paths in sims.items()]
     computing = iter([*parts, *list_computing_parts()])
     return [

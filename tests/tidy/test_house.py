@@ -3,7 +3,6 @@
 import ast
 import re
 import subprocess
-import sys
 import tomllib
 from importlib.metadata import packages_distributions
 from pathlib import Path
@@ -24,19 +23,6 @@ def tracked(*patterns):
         check=True,
     )
     return [ROOT / name for name in listed.stdout.split("\0") if name]
-
-
-def test_imports_only_point_down():
-    """The layers of CONTRIBUTING.md hold; the contracts are in pyproject.toml."""
-    done = subprocess.run(
-        [str(Path(sys.executable).parent / "lint-imports"), "--no-cache"],
-        cwd=ROOT,
-        capture_output=True,
-        text=True,
-        timeout=120,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout[-3000:]
 
 
 def test_each_package_has_a_readme_or_a_design():

@@ -45,6 +45,8 @@ def test_ci_runs_every_file_once_and_all_of_make_test():
     assert [file for file, _ in found if file in files] == files
     assert {marker for file, marker in found if file in files} == {"", "capability or not long"}
     assert {file for file, _ in list_files("quick")} <= {*files}
+    real = [file for file, marker in list_files("quick") if marker == "capability"]
+    assert [file for file in real if "mark.capability" not in file.read_text()] == []
     for suite in ("quick", "all"):
         commands = {part.command for lane in lanes_of(suite) for part in lane}
         assert ("make", "--no-print-directory", "check") in commands

@@ -5,7 +5,7 @@ import subprocess
 import sys
 import threading
 import time
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 
 import pytest
@@ -13,6 +13,7 @@ import pytest
 from lab.engine import EngineRefusedError, HostEngine
 from lab.image import make_rootfs_tar
 from lab.lab import Lab
+from tests.integration.cluster.sharedlab import HOSTS, SharedLab
 from tests.support.labnames import own_name, remove_leftovers
 
 PORT = 2377
@@ -231,3 +232,25 @@ def make_cluster():
         # By a handle of its own, as `swarm lab down` does: one that knows the killed switch
         # as its own may look for ports in it while it ends.
         Lab(cluster.lab.name).down()
+
+
+@pytest.fixture(scope="session")
+def _shared_lab(rootfs):
+    def make():
+        cluster = Cluster(own_name("shared"), 1, 2, is_formed=True)
+        for name in HOSTS:
+            cluster.docker(name, "import", str(rootfs), "bb:1")
+        return cluster
+
+    with closing(SharedLab(make, _eventually)) as lab:
+        yield lab
+
+
+@pytest.fixture(scope="module")
+def shared_lab(_shared_lab):
+    """The manager m1 and the workers w1 and w2, with the image bb:1; other modules use them too.
+
+    Their events, logs, revisions, images and users stay. A module that restarts a daemon, or leaves
+    a node or the cluster's settings changed, costs the next one a new lab.
+    """
+    return _shared_lab.lend()

@@ -47,11 +47,9 @@ class Client:
 
 
 @pytest.fixture(scope="module")
-def cluster(make_cluster, rootfs):
+def cluster(shared_lab):
     """A manager and two workers that have the image, and an attachable network."""
-    cluster = make_cluster("t2a", 1, 2, is_formed=True)
-    for name in ("m1", "w1", "w2"):
-        cluster.docker(name, "import", str(rootfs), "bb:1")
+    cluster = shared_lab
     cluster.docker("m1", "network", "create", "-d", "overlay", "--attachable", "app")
     cluster.docker(
         *("m1", "service", "create", "--name", "web", "--network", "app", "--replicas", "2"),

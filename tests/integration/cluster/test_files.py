@@ -8,12 +8,9 @@ SECRET = "correct horse battery staple"
 
 
 @pytest.fixture(scope="module")
-def cluster(make_cluster, rootfs):
-    """A manager and a worker that have the image."""
-    cluster = make_cluster("t2f", 1, 1, is_formed=True)
-    for name in ("m1", "w1"):
-        cluster.docker(name, "import", str(rootfs), "bb:1")
-    return cluster
+def cluster(shared_lab):
+    """A manager and two workers that have the image."""
+    return shared_lab
 
 
 @pytest.fixture

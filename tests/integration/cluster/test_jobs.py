@@ -7,12 +7,9 @@ import pytest
 
 
 @pytest.fixture(scope="module")
-def cluster(make_cluster, rootfs):
-    """A manager and a worker that have the image."""
-    cluster = make_cluster("t2j", 1, 1, is_formed=True)
-    for name in ("m1", "w1"):
-        cluster.docker(name, "import", str(rootfs), "bb:1")
-    return cluster
+def cluster(shared_lab):
+    """A manager and two workers that have the image."""
+    return shared_lab
 
 
 def create(cluster, name, mode, *options, command=("sleep", "0.3")):
@@ -54,8 +51,8 @@ def test_a_job_completes_as_often_as_asked(cluster):
 def test_a_job_runs_once_on_each_node(cluster):
     """With a name for each."""
     create(cluster, "all", "global-job")
-    assert len(tasks(cluster, "all")) == 2
-    assert replicas(cluster, "all") == "0/0 (2/2 completed)"
+    assert len(tasks(cluster, "all")) == 3
+    assert replicas(cluster, "all") == "0/0 (3/3 completed)"
 
 
 def test_a_failure_is_repeated_until_it_succeeds(cluster, eventually):

@@ -14,12 +14,9 @@ from gotext.durations import parse_instant
 
 
 @pytest.fixture(scope="module")
-def cluster(make_cluster, rootfs):
+def cluster(shared_lab):
     """A manager and two workers that have the image."""
-    cluster = make_cluster("t2m", 1, 2, is_formed=True)
-    for name in ("m1", "w1", "w2"):
-        cluster.docker(name, "import", str(rootfs), "bb:1")
-    return cluster
+    return shared_lab
 
 
 def swarm(cluster, *arguments):

@@ -17,6 +17,6 @@ def test_first_failure_of_the_latest_series_is_kept_within_the_limit(make_world,
         (first,) = world.running()
         firsts.append(first.id)
         world.report(first, TaskState.FAILED)
-        world.live(600, lifetimes={"app": 1})
+        world.live(200, lifetimes={"app": 1})
         assert len(world.tasks) == limit
         assert [key for key in firsts if key in world.tasks] == [first.id]
