@@ -13,7 +13,7 @@ LAST_RELEASE_LEVEL = 19
 
 
 def list_release_parameters(*older):
-    """Return parameters for some commits and the last release, which `make upgrade` selects."""
+    """Return parameters for some commits and the last release, which `-k latest` selects."""
     return [*older, pytest.param(LAST_RELEASE, id="latest")]
 
 

@@ -4,6 +4,7 @@ import re
 import subprocess
 
 from tests.support.packages import PACKAGES, ROOT
+from tests.tidy.test_house import tracked
 
 MAKEFILE = (ROOT / "Makefile").read_text()
 TARGETS = set(re.findall(r"^([\w-]+):", MAKEFILE, re.MULTILINE))
@@ -40,9 +41,14 @@ def test_the_readme_has_a_row_for_each_folder():
     assert set(re.findall(r"^\| \[?`([^`]+)`", README, re.MULTILINE)) == present
 
 
-def test_the_readme_names_only_existing_targets():
-    """Its commands work."""
-    assert set(re.findall(r"`make ([\w-]+)", README)) <= TARGETS
+def test_documents_name_only_existing_targets():
+    """Their commands work. The changelog also describes earlier releases."""
+    named = {
+        (str(path), name)
+        for path in tracked("*.md", "*.toml", "tests/*.py", ":!CHANGELOG.md")
+        for name in re.findall(r"`make ([a-z][\w-]*)", path.read_text())
+    }
+    assert sorted(entry for entry in named if entry[1] not in TARGETS) == []
 
 
 def test_the_architecture_names_only_existing_code():

@@ -1,4 +1,4 @@
-"""Alerts while managers fail. `make outages` has more faults, and planned work."""
+"""Alerts while managers fail. The suite `outages` has more faults, and planned work."""
 
 import json
 

@@ -1,4 +1,4 @@
-"""Replicated volumes and migrations on real nodes. `make failovers` has the long runs."""
+"""Replicated volumes and migrations on real nodes. The suite `failovers` runs longer."""
 
 import os
 import signal

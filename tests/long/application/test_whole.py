@@ -1,4 +1,4 @@
-"""The shop with PostgreSQL: `make application`."""
+"""The shop with PostgreSQL."""
 
 import secrets
 import shutil

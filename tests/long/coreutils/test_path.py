@@ -1,4 +1,4 @@
-"""`make rust-coreutils` puts the Rust coreutils first on PATH, for the daemon and its children."""
+"""The suite puts the Rust coreutils first on PATH, for the daemon and its children."""
 
 import re
 import shutil

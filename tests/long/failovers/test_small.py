@@ -1,4 +1,4 @@
-"""A move, a failure and a restart under PostgreSQL: `make failovers SIZE=small`."""
+"""A move, a failure and a restart under PostgreSQL."""
 
 import random
 

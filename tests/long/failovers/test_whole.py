@@ -1,4 +1,4 @@
-"""Many moves and failures under PostgreSQL: `make failovers`."""
+"""Many moves and failures under PostgreSQL."""
 
 import os
 import random

@@ -1,4 +1,4 @@
-"""A followed stack on three managers, whose leader dies. `make git-peers` runs this."""
+"""A followed stack on three managers, whose leader dies."""
 
 import pytest
 

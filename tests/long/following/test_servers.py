@@ -1,4 +1,4 @@
-"""Stacks from Gitea and from OpenSSH, on a manager and a worker. `make git-peers` runs this."""
+"""Stacks from Gitea and from OpenSSH, on a manager and a worker."""
 
 import base64
 import json

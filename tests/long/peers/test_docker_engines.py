@@ -1,4 +1,4 @@
-"""The helper that starts Docker. The first run downloads a Debian tree: `make peers`."""
+"""The helper that starts Docker. The first run downloads a Debian tree."""
 
 import subprocess
 

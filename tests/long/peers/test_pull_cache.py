@@ -1,6 +1,6 @@
 """The pull-through cache before Debian's docker-registry, with three managers and two workers.
 
-`make registry-peers` runs this. The tests run in order.
+The tests run in order.
 """
 
 import json

@@ -1,4 +1,4 @@
-"""The image store in a bucket of SeaweedFS, with three managers: `make registry-peers`.
+"""The image store in a bucket of SeaweedFS, with three managers.
 
 The tests run in order, and the last one takes the lab apart.
 """

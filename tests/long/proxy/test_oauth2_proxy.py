@@ -1,4 +1,4 @@
-"""Chromium signs in at conda-forge's oauth2-proxy through `forward-auth`: `make proxy-peers`."""
+"""Chromium signs in at conda-forge's oauth2-proxy through `forward-auth`."""
 
 import asyncio
 import base64

@@ -1,4 +1,4 @@
-"""Files of each kind get lost or corrupt, and clocks move: `make restores SIZE=damage`."""
+"""Files of each kind get lost or corrupt, and clocks move."""
 
 import shutil
 

@@ -1,4 +1,4 @@
-"""A whole cluster comes back from a damaged target: `make restores SIZE=disaster`."""
+"""A whole cluster comes back from a damaged target."""
 
 import shutil
 

@@ -1,4 +1,4 @@
-"""A few backups of real databases, with one fault: `make restores SIZE=small`."""
+"""A few backups of real databases, with one fault."""
 
 import random
 

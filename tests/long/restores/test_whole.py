@@ -1,4 +1,4 @@
-"""Many backups under faults, of which every good one is restored: `make restores`."""
+"""Many backups under faults, of which every good one is restored."""
 
 import os
 import random

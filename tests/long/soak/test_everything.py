@@ -1,4 +1,4 @@
-"""All features while nodes die, are cut off, promoted, drained and upgraded: `make soak`."""
+"""All features while nodes die, are cut off, promoted, drained and upgraded."""
 
 import contextlib
 import itertools

@@ -1,4 +1,4 @@
-"""What served keeps serving, each outage gives one alert, and planned work none: `make soak`."""
+"""What served keeps serving, each outage gives one alert, and planned work none."""
 
 import itertools
 import os

@@ -1,4 +1,4 @@
-"""Cuts the power of a backup target during and after backups and prunes: `make target-cuts`.
+"""Cuts the power of a backup target during and after backups and prunes.
 
 After each cut the last recorded backup must restore without any repair, and all data must verify.
 SWARM_CHECKOUT names another version of the code, to show that this can fail.

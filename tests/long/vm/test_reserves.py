@@ -1,4 +1,4 @@
-"""Tasks without limits exhaust a manager and a worker with one core and 1 GiB: `make vm-reserves`.
+"""Tasks without limits exhaust a manager and a worker with one core and 1 GiB.
 
 All load is inside the VMs. With SWARM_VM_LAB=NAME the lab is NAME-small, and stays up.
 """
