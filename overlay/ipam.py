@@ -23,7 +23,9 @@ CANDIDATES: tuple[ipaddress.IPv4Network, ...] = (
     ipaddress.IPv4Network("172.17.0.0/16"),
     *(ipaddress.IPv4Network(f"192.168.{third}.0/20") for third in range(0, 256, 16)),
 )
-SPARE_CANDIDATES = tuple(reversed(CANDIDATES))
+# Docker's default bridge has the first, and AWS's default network the second.
+_COMMON = (ipaddress.IPv4Network("172.17.0.0/16"), ipaddress.IPv4Network("172.31.0.0/16"))
+SPARE_CANDIDATES = (*(pool for pool in reversed(CANDIDATES) if pool not in _COMMON), *_COMMON)
 """For bridges that Docker does not have: users' own subnets are rarely at this end."""
 DEFAULT_BRIDGE_CANDIDATES = (ipaddress.IPv4Network("172.17.0.0/16"), *SPARE_CANDIDATES)
 """For the network `bridge`. Programs expect the node at 172.17.0.1, the address of docker0."""

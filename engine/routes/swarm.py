@@ -39,6 +39,7 @@ from engine.requests import (
     volume_backend_of,
 )
 from proto.errors import InvalidError, SequenceConflictError
+from proto.networking.subnets import DEFAULT_ADDRESS_POOLS
 from proto.objects import SUBNET_SIZE, ClusterSpec
 
 
@@ -59,10 +60,11 @@ async def init(request: web.Request) -> web.StreamResponse:
     wire = decoded(await json_body(request), WireInit)
     refuse_new_root(wire.spec)
     spec = cluster_spec_from(wire.spec, ClusterSpec(refuses_harm=not wire.force_new_cluster))
-    # Clients ask for the lock in the spec. Older ones do so in a member of its own.
-    check_address_pool(wire.default_addr_pool, wire.subnet_size or SUBNET_SIZE)
+    pools = wire.default_addr_pool or DEFAULT_ADDRESS_POOLS
+    check_address_pool(pools, wire.subnet_size or SUBNET_SIZE)
     if wire.data_path_port:
         check_data_path_port(wire.data_path_port)
+    # Clients ask for the lock in the spec. Older ones do so in a member of its own.
     auto_lock = spec.auto_lock_managers or wire.auto_lock_managers
     node_id = await to_the_end(
         request,

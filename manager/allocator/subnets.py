@@ -7,7 +7,8 @@ one that needs its subnet can wait for that (`is_waiting_for_removal`).
 
 Managers choose no subnet to which any node has a route, as its containers could not reach what is
 there. Only if the whole pool is like that, such as behind a route to 10.0.0.0/8, they choose one
-all the same; `collisions` tells users then.
+all the same; `collisions` tells users then. Of several pools, those in a node's private range are
+used last.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from manager.allocator.collisions import IPNetwork, occupied_network, overlap
 from manager.store import View
 from proto.errors import ConflictError, InvalidError, ResourceExhaustedError
 from proto.networking.networks import mesh_network
-from proto.networking.subnets import completed_subnet
+from proto.networking.subnets import completed_subnet, list_clear_pools
 from proto.objects import Cluster, Network, NetworkSpec, Node, NodeState, SubnetConfig
 from proto.text import printable
 
@@ -175,7 +176,7 @@ def allocate_subnets(
         chosen.append(completed_subnet(config, network))
     template = next((config for config in spec.subnets if not config.subnet), SubnetConfig())
     if spec.has_ipv4 and 4 not in families:  # noqa: PLR2004 -- the version of the protocol
-        part = _free_part(cluster, [*occupied, *_routed(view)]) or _free_part(cluster, occupied)
+        part = next(_generate_parts(view, cluster, list(occupied)), None)
         if part is None:
             pools = ", ".join(cluster.default_address_pool)
             raise ResourceExhaustedError(
@@ -195,8 +196,20 @@ def free_subnets(view: View) -> Iterator[ipaddress.IPv4Network]:
     cluster = view.require_cluster()
     occupied: list[IPNetwork] = [mesh_network(cluster.data_path_port)]
     occupied += [network for network, _ in _occupied(view, counts_removed=True)]
-    routed = _routed(view)
-    while part := _free_part(cluster, [*occupied, *routed]) or _free_part(cluster, occupied):
+    yield from _generate_parts(view, cluster, occupied)
+
+
+def _generate_parts(
+    view: View, cluster: Cluster, occupied: list[IPNetwork]
+) -> Iterator[ipaddress.IPv4Network]:
+    addresses = {node.status.addr for node in view.nodes if node.status.addr}
+    addresses.update(address for node in view.nodes for address in node.description.addresses)
+    clear = list_clear_pools(cluster.default_address_pool, addresses)
+    pools = sorted(cluster.default_address_pool, key=lambda pool: pool not in clear)
+    routed, length = _routed(view), cluster.subnet_size
+    while part := (
+        _free_part(pools, length, [*occupied, *routed]) or _free_part(pools, length, occupied)
+    ):
         occupied.append(part)
         yield part
 
@@ -272,8 +285,10 @@ def _host(address: str) -> IPNetwork:
     return ipaddress.ip_network(address)
 
 
-def _free_part(cluster: Cluster, occupied: Iterable[IPNetwork]) -> ipaddress.IPv4Network | None:
-    """Return the lowest free subnet of the address pool; None if there is none.
+def _free_part(
+    pools: Iterable[str], prefix_length: int, occupied: Iterable[IPNetwork]
+) -> ipaddress.IPv4Network | None:
+    """Return the lowest free subnet of the first pool that has one; None if there is none.
 
     The search goes from one occupied range to the end of the next, so the size of the pool does not
     matter.
@@ -283,15 +298,15 @@ def _free_part(cluster: Cluster, occupied: Iterable[IPNetwork]) -> ipaddress.IPv
         for other in occupied
         if isinstance(other, ipaddress.IPv4Network)
     )
-    size = 2 ** (32 - cluster.subnet_size)
-    for text in cluster.default_address_pool:
+    size = 2 ** (32 - prefix_length)
+    for text in pools:
         pool = ipaddress.IPv4Network(text)
         start = int(pool.network_address)
         for first, last in others:
             if first <= start + size - 1 and last >= start:
                 start = (last // size + 1) * size
         if start + size - 1 <= int(pool.broadcast_address):
-            return ipaddress.IPv4Network((start, cluster.subnet_size))
+            return ipaddress.IPv4Network((start, prefix_length))
     return None
 
 

@@ -9,7 +9,8 @@ import msgspec
 from engine.interfaces.backend import InitRequest
 from node.host.machine import Machine, describe
 from node.stored.identity import Identity
-from proto.address import node_port_address
+from proto.address import node_port_address, split_port
+from proto.networking.subnets import DEFAULT_ADDRESS_POOLS, list_clear_pools
 
 if TYPE_CHECKING:
     from manager.store import Transaction
@@ -26,13 +27,16 @@ def new_cluster(
         spec = msgspec.structs.replace(spec, auto_lock_managers=True)
     from node.managers.membership import NewCluster  # noqa: PLC0415 -- a worker never loads it
 
+    description = describe(machine)
+    addresses = (split_port(advertise_addr, "address")[0], *description.addresses)
+    pools = tuple(list_clear_pools(DEFAULT_ADDRESS_POOLS, addresses)) or DEFAULT_ADDRESS_POOLS
     return NewCluster(
         spec=spec,
         availability=request.availability,
         # A new cluster cannot store the listeners yet; they come with the first session.
-        description=msgspec.structs.replace(describe(machine), listeners=()),
+        description=msgspec.structs.replace(description, listeners=()),
         advertise_addr=advertise_addr,
-        default_address_pool=request.default_addr_pool or ("10.0.0.0/8",),
+        default_address_pool=request.default_addr_pool or pools,
         subnet_size=request.subnet_size or 24,
         data_path_port=request.data_path_port or data_path_port,
         restored=request.restored,

@@ -18,6 +18,7 @@ from disk.replace import replace_file
 from overlay.ipam import first_free
 from overlay.observed import Observed
 from proto.errors import reason_of
+from proto.networking.subnets import list_clear_pools
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -90,8 +91,11 @@ class KeptSubnet:
         known = [interface.network for interface in observed.bridge_interfaces]
         subnet = first_free([*known, *([stored] if stored else [])], observed.occupied)
         if subnet is None:
-            taken = [*observed.occupied, *self._subnets.all(), *self._subnets.of_networks()]
-            subnet = first_free(self._candidates, taken)
+            own = [*self._subnets.all(), *self._subnets.of_networks()]
+            interfaces = (address.interface for address in observed.addresses)
+            outer = [str(one.ip) for one in interfaces if one.network not in own]
+            clear = map(ipaddress.IPv4Network, list_clear_pools(map(str, self._candidates), outer))
+            subnet = first_free([*clear, *self._candidates], [*observed.occupied, *own])
         return "" if subnet is None else str(subnet)
 
     def keep(self, subnet: ipaddress.IPv4Network) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Iterable
 
 import msgspec
 
@@ -11,6 +12,29 @@ from proto.networking.fixed_addresses import IPAddress
 from proto.objects import SubnetConfig
 
 IPNetwork = ipaddress.IPv4Network | ipaddress.IPv6Network
+
+DEFAULT_ADDRESS_POOLS = ("10.80.0.0/12", "10.48.0.0/12", "10.176.0.0/12", "10.144.0.0/12")
+"""For overlay networks. They are far from 10.0.0.0/16, which most clouds and offices use."""
+
+# Source: AWS, Azure, DigitalOcean and Oracle give a private network a /16 or less by default.
+_PRIVATE_PREFIX_LENGTH = 16
+# Source: Google Cloud's auto mode networks, which have a subnet of it in each region.
+_WIDE_RANGE = ipaddress.IPv4Network("10.128.0.0/9")
+
+
+def list_clear_pools(pools: Iterable[str], addresses: Iterable[str]) -> list[str]:
+    """Return the IPv4 pools that overlap with the private range around none of the addresses.
+
+    A cloud's server has a route only to its own subnet, or to none. The rest of its private network
+    is behind the default route, so its extent has to be assumed.
+    """
+    ranges = {_assume_range(address) for address in addresses if ":" not in address}
+    return [pool for pool in pools if not any(map(ipaddress.IPv4Network(pool).overlaps, ranges))]
+
+
+def _assume_range(address: str) -> ipaddress.IPv4Network:
+    near = ipaddress.IPv4Network((address, _PRIVATE_PREFIX_LENGTH), strict=False)
+    return _WIDE_RANGE if near.subnet_of(_WIDE_RANGE) else near
 
 
 def completed_subnet(config: SubnetConfig, network: IPNetwork) -> SubnetConfig:

@@ -203,14 +203,14 @@ def test_a_restart_of_the_daemon_is_not_noticed(cluster, clients):
 def test_an_address_may_be_chosen(clients):
     """A container has it again after each start."""
     _, worker = clients
-    run(worker, "one-fixed", "--ip", "10.0.1.200", "--network-alias", "one-other")
+    run(worker, "one-fixed", "--ip", "10.80.1.200", "--network-alias", "one-other")
     for _ in range(5):
         worker("restart", "-t", "0", "one-fixed")
-        assert worker.address("one-fixed") == "10.0.1.200"
+        assert worker.address("one-fixed") == "10.80.1.200"
     told = json.loads(
         worker("inspect", "-f", "{{json .NetworkSettings.Networks.app}}", "one-fixed")
     )
-    assert (told["Aliases"], told["IPAMConfig"]) == (["one-other"], {"IPv4Address": "10.0.1.200"})
+    assert (told["Aliases"], told["IPAMConfig"]) == (["one-other"], {"IPv4Address": "10.80.1.200"})
 
 
 def test_a_dead_nodes_containers_are_found_no_more(cluster, clients, eventually):

@@ -29,7 +29,7 @@ def addresses(cluster, node, container):
     said = cluster.docker(node, "exec", container, *command).stdout.splitlines()
     found = [line.split()[3].partition("/")[0] for line in said if " inet " in line]
     # The client puts the networks of a service in the order of their IDs.
-    return [next(one for one in found if one.startswith(part)) for part in ("10.77.", "10.0.")]
+    return [next(one for one in found if one.startswith(part)) for part in ("10.77.", "10.80.")]
 
 
 def test_tasks_are_on_the_network_outside_of_their_node(cluster, eventually):

@@ -21,7 +21,7 @@ def test_a_swarm_has_its_networks(idle_node, eventually):
     eventually(lambda: names(idle_node) == wanted, what="both networks")
     ingress = inspect(idle_node, "ingress")
     assert (ingress["Ingress"], ingress["Scope"], ingress["Driver"]) == (True, "swarm", "overlay")
-    assert ingress["IPAM"]["Config"] == [{"Subnet": "10.0.0.0/24", "Gateway": "10.0.0.1"}]
+    assert ingress["IPAM"]["Config"] == [{"Subnet": "10.80.0.0/24", "Gateway": "10.80.0.1"}]
 
 
 def test_a_network_made_fifty_times(shared_node):

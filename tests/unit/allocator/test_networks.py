@@ -105,6 +105,16 @@ def test_what_nodes_have_routes_to_is_avoided():
     assert subnets(view_of(everywhere)) == [("10.0.0.0/24", "10.0.0.1")]
 
 
+def test_a_pool_in_the_private_range_of_a_node_is_used_last():
+    """The node may have joined after the pools were chosen."""
+    pools = ("10.80.0.0/12", "10.48.0.0/24")
+    cluster = msgspec.structs.replace(CLUSTER, default_address_pool=pools)
+    node = Node(id=NodeID("n"), description=NodeDescription(addresses=("10.80.7.5", "fd00::1")))
+    assert subnets(view_of(), cluster)[0][0] == "10.80.0.0/24"
+    assert subnets(view_of(node), cluster)[0][0] == "10.48.0.0/24"
+    assert subnets(view_of(node, network("a", pools[1])), cluster)[0][0] == "10.80.0.0/24"
+
+
 def test_a_network_that_collides_with_a_node_is_named():
     """In the node's status and in those of its tasks that run."""
     there = NodeDescription(hostname="w1", occupied=("10.0.0.0/16",))
