@@ -13,6 +13,7 @@ _SKEW_SECONDS = 60.0
 """How much the clocks of two nodes may differ without either being wrong."""
 _JUMP_SECONDS_MIN = 36 * 3600.0
 _DOUBT_SECONDS = 86_400.0
+_AGE_SECONDS_MAX = 365 * 86_400.0
 
 
 def is_future(at: float, now: float) -> bool:
@@ -23,6 +24,11 @@ def is_future(at: float, now: float) -> bool:
 def discard_future(at: float, now: float) -> float:
     """Return the time of something that has happened; 0, for unknown, if it is in the future."""
     return 0.0 if is_future(at, now) else at
+
+
+def estimate_age(at: float, now: float) -> float:
+    """Return the age of an item that is kept for days; 0 if a wrong clock is likelier than that."""
+    return now - at if 0 < now - at < _AGE_SECONDS_MAX else 0.0
 
 
 def has_elapsed(since: float, seconds: float, now: float) -> bool:

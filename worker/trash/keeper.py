@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from disk import jobthread
 from proto.clock import Clock
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
+from proto.storedtimes import estimate_age
 from proto.volumes.trash import UNKNOWN_SIZE, TrashEntry, create_gone_error
 from worker.diskspace import measure_shortage, spare_bytes
 from worker.files import tree
@@ -76,7 +77,7 @@ class TrashKeeper:
         entries = await jobthread.begin(self.trash.list_entries)
         wall, now, known = self._clock.wall(), self._clock.monotonic(), self._removed_at
         self._removed_at = {
-            entry.id: known.get(entry.id, now - max(wall - entry.removed_at, 0.0))
+            entry.id: known.get(entry.id, now - estimate_age(entry.removed_at, wall))
             for entry in entries
         }
         for table in (self._sizes, self._finished_at):

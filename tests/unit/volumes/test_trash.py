@@ -136,6 +136,17 @@ async def test_room_is_made_by_measured_sizes_with_an_event(volumes, tmp_path, m
     assert [entry.name for entry in await own.list_kept()] == ["theirs"]
 
 
+async def test_volume_removed_under_a_clock_years_behind_survives_a_restart(volumes, monkeypatch):
+    """Its stored time is then long past."""
+    fill(volumes, "db")
+    with monkeypatch.context() as patch:
+        patch.setattr(SystemClock, "wall", lambda _: 1e9)
+        remove(volumes, "db")
+    own = keeper.TrashKeeper(volumes, None, SystemClock(), lambda *_: None)
+    await own._expire(await own._list())
+    assert [entry.name for entry in await own.list_kept()] == ["db"]
+
+
 @pytest.mark.parametrize(
     ("mounts", "count"),
     [
