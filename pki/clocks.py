@@ -1,4 +1,4 @@
-"""Messages about a node's clock that is wrong, or a certificate that is not valid. Pure.
+"""Judges a node's clock by certificates, and explains those that are not valid. Pure.
 
 A certificate is valid between two dates, so a node whose clock is wrong cannot talk to the others,
 and the errors of TLS libraries do not name the reason. There are two ways to find out how far a
@@ -9,12 +9,13 @@ begins one hour before it was issued. In this module `now` is the time by the no
 from __future__ import annotations
 
 import datetime as dt
+import functools
 from email.utils import parsedate_to_datetime
 
 from cryptography import x509
 
 from pki.chain import load_certificates
-from proto.errors import InvalidError
+from proto.errors import InvalidError, UnavailableError
 
 # Source: swarmkit ca/certificates.go (CertBackdate).
 BACKDATE_SECONDS = 3_600
@@ -26,6 +27,47 @@ Thus it is valid at once on nodes whose clocks are behind.
 # A smaller difference between two clocks makes no certificate invalid.
 OFF_SECONDS_MAX = float(BACKDATE_SECONDS)
 _MINUTE = 60.0
+# No cluster was created before November 2023.
+_EARLIEST_TIME = 1_700_000_000
+# Source: swarmkit ca/certificates.go (RootCAExpiration).
+ROOT_SECONDS = 20 * 365 * 86_400
+
+CLOCK_REMEDY = "set the clock (timedatectl set-ntp true); if it is right, run swarm ca --rotate"
+
+
+def compute_root_expiry(now: float) -> float:
+    """Return when a new root certificate ends. It must outlast a clock that is decades behind."""
+    return max(now, _EARLIEST_TIME) + ROOT_SECONDS
+
+
+@functools.lru_cache(maxsize=4)
+def read_root_start(roots_pem: bytes) -> float:
+    """Return when the first of some root certificates begins."""
+    roots = load_certificates(roots_pem, "the root certificates")
+    return min(root.not_valid_before_utc.timestamp() for root in roots)
+
+
+def explain_slow_clock(roots_pem: bytes, now: float) -> str:
+    """Say that a clock is behind, if it is before all the cluster's roots; otherwise "".
+
+    Nothing is issued or replaced by such a clock. The text does not depend on the time.
+    """
+    start = read_root_start(roots_pem)
+    if now >= start:
+        return ""
+    return f"the clock is behind: it is before {_minute(start)}, when the cluster's CA begins"
+
+
+def refuse_slow_clock(roots_pem: bytes, now: float) -> None:
+    """Refuse to issue a certificate by a clock that is behind.
+
+    Raises:
+        UnavailableError: the clock is behind.
+    """
+    if problem := explain_slow_clock(roots_pem, now):
+        raise UnavailableError(
+            f"this manager issues no certificates, since {problem}; {CLOCK_REMEDY}"
+        )
 
 
 def clock_ahead_seconds(date_header: str, now: float) -> float | None:

@@ -20,13 +20,15 @@ from collections.abc import Awaitable, Callable
 
 import structlog
 
-from pki.clocks import BACKDATE_SECONDS
+from pki.clocks import BACKDATE_SECONDS, explain_slow_clock
 from pki.credentials import NodeCredentials
+from pki.identity import read_identity
 from proto.access.csr import new_key_and_csr
 from proto.backoff import add_jitter, compute_pause
 from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError
 from proto.storedtimes import find_due_time
+from proto.system.waiting import until_clock_jumps, until_first
 from proto.text import time_of_day
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -38,7 +40,7 @@ LIFE_MAX = 0.8
 # again. SwarmKit waits 5 s (ca/renewer.go), which a change of the root then waits for as well.
 RETRY_SECONDS_MIN = 0.25
 RETRY_SECONDS_MAX = 3_600.0
-# The clock may be set while we wait, so it is looked at again this often.
+# Timers and the time of day drift apart, so the latter is looked at again this often.
 SLEEP_SECONDS_MAX = 600.0
 
 Request = Callable[[bytes], Awaitable[tuple[bytes, bytes]]]
@@ -180,7 +182,7 @@ class Renewer:
         """Wait until the renewal is due or was asked for, or the certificate is not valid yet.
 
         The last happens when the clock was ahead while the certificate was issued, and is then set
-        back: no other node accepts the certificate any more.
+        back: no other node accepts the certificate any more. A clock that is behind is no reason.
         """
         was_valid = self._credentials.is_valid_at(self._clock.wall())
         while not self._woken.is_set():
@@ -188,11 +190,13 @@ class Renewer:
             rest = (
                 find_due_time(self._due, self._pause_seconds, now) if self._reason else self._due
             ) - now
-            if rest <= 0 or (was_valid and now < self._credentials.valid_from):
+            is_early = was_valid and now < self._credentials.valid_from
+            roots_pem = self._credentials.source().roots_pem
+            if rest <= 0 or (is_early and not explain_slow_clock(roots_pem, now)):
                 return
             try:
                 async with asyncio.timeout(min(rest, SLEEP_SECONDS_MAX)):
-                    await self._woken.wait()
+                    await until_first(self._woken.wait(), until_clock_jumps(self._clock))
             except TimeoutError:
                 continue
 
@@ -205,6 +209,11 @@ class Renewer:
     async def _replace(self) -> None:
         key_pem, csr_pem = new_key_and_csr(self._credentials.identity.node_id)
         certificate_pem, roots_pem = await self._request(csr_pem)
+        if read_identity(certificate_pem).valid_until <= self._clock.wall():
+            raise UnavailableError(
+                "the new certificate has already expired, so the leader's clock is behind or this "
+                "node's is ahead: set the clocks (timedatectl set-ntp true)"
+            )
         # Replacing the files blocks for the disk.
         await asyncio.to_thread(
             self._credentials.replace,

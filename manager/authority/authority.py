@@ -33,6 +33,7 @@ from manager.authority.issue import (
 from manager.store import Store, Transaction, View
 from nodeport.claims import checked_hostname, node_address
 from pki.chain import check_chain
+from pki.clocks import refuse_slow_clock
 from pki.identity import Credentials, CredentialsSource, read_identity, role_name
 from pki.tokens import is_same_token, parse_join_token, root_digest
 from proto.clock import Clock
@@ -323,6 +324,7 @@ class CertificateAuthority:
     async def _sign(
         self, cluster: Cluster, signer: Signer, csr_pem: bytes, node_id: NodeID, role: NodeRole
     ) -> bytes:
+        refuse_slow_clock(root_certificates_pem(cluster).encode(), self._clock.wall())
         outside = await sign_externally(
             cluster,
             signer,

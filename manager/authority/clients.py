@@ -20,12 +20,13 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from manager.authority.issue import Signer, load_csr, sign_certificate, signer_of, subject_of
-from pki.chain import load_signing_key
+from pki.chain import load_certificates, load_signing_key
+from pki.clocks import BACKDATE_SECONDS, refuse_slow_clock
 from pki.identity import CLIENT_ROLE, NODES, Credentials, read_identity
 from proto.address import ip_of
 from proto.errors import UnavailableError
 from proto.ids import ClientID
-from proto.objects import Cluster
+from proto.objects import Cluster, root_certificates_pem
 
 # Source: RFC 1035, 2.3.4; names of machines may have underscores.
 _HOST = re.compile(r"(?=.{1,253}\Z)[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*")
@@ -69,8 +70,9 @@ def issue_client_certificate(
 
     Raises:
         InvalidError: the request is malformed, or the root certificate has ended.
-        UnavailableError: see `client_signer`.
+        UnavailableError: see `client_signer`; or the clock is behind.
     """
+    refuse_slow_clock(root_certificates_pem(cluster).encode(), now)
     # With its name in the certificate, the audit log can name a client that was revoked.
     named = [x509.NameAttribute(x509.NameOID.PSEUDONYM, name)] if name else []
     named += [x509.NameAttribute(x509.NameOID.USER_ID, user)] if user else []
@@ -107,8 +109,8 @@ def issue_for_hosts(
 
     Args:
         cluster: the cluster's row.
-        own: the manager's credentials as a node. The new certificate has the same key, and expires
-            at the same time.
+        own: the manager's credentials as a node. The new certificate has the same key, expires at
+            the same time and begins no later, whatever the clock says.
         hosts: host names and IP addresses that passed `is_host_to_certify`.
         now: seconds since the epoch.
 
@@ -121,6 +123,7 @@ def issue_for_hosts(
     key = load_signing_key(own.key_pem, "the key of this manager").public_key()
     assert isinstance(key, ec.EllipticCurvePublicKey)
     identity = read_identity(own.certificate_pem)
+    start = load_certificates(own.certificate_pem, "the certificate")[0].not_valid_before_utc
     addresses = {host: ip_of(host) for host in hosts}
     certificate_pem = sign_certificate(
         signer,
@@ -132,6 +135,6 @@ def issue_for_hosts(
             for host, address in addresses.items()
         ],
         until=identity.valid_until,
-        now=now,
+        now=min(now, start.timestamp() + BACKDATE_SECONDS),
     )
     return msgspec.structs.replace(own, certificate_pem=certificate_pem)

@@ -10,12 +10,10 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.x509.oid import NameOID
 from typing_extensions import override
 
-from pki.clocks import BACKDATE_SECONDS
+from pki.clocks import BACKDATE_SECONDS, compute_root_expiry
 from proto.access.keys import generate_private_key, generate_serial_number
 
 COMMON_NAME = "swarm-ca"
-# Source: swarmkit ca/certificates.go (RootCAExpiration).
-VALIDITY_SECONDS = 630_720_000
 
 
 class RootCA(msgspec.Struct, frozen=True):
@@ -67,7 +65,7 @@ def create_root(now: float) -> RootCA:
         .public_key(key.public_key())
         .serial_number(generate_serial_number())
         .not_valid_before(moment - dt.timedelta(seconds=BACKDATE_SECONDS))
-        .not_valid_after(moment + dt.timedelta(seconds=VALIDITY_SECONDS))
+        .not_valid_after(dt.datetime.fromtimestamp(int(compute_root_expiry(now)), tz=dt.UTC))
         .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
         .add_extension(key_usage(is_authority=True), critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)

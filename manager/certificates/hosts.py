@@ -17,7 +17,8 @@ from manager.certificates.supplied import Supplied, read_supplied
 from manager.proxy.reach import proxy_state
 from manager.proxy.table import RouteTable, content_of, proxy_settings
 from manager.store import View
-from proto.objects import Secret
+from pki.clocks import explain_slow_clock
+from proto.objects import Secret, root_certificates_pem
 from proto.objects.certificates import (
     AcmeAccount,
     IssuerSettings,
@@ -36,6 +37,9 @@ _PRIVATE_SUFFIXES = (
     *(".test", ".localhost", ".invalid", ".example", ".local", ".home.arpa"),
     *(".internal", ".intranet", ".private", ".corp", ".home", ".lan"),
 )
+
+CLOCK = "clock"
+"""The reason of a status that cannot be judged, because the clock is behind."""
 
 State = Literal["valid", "pending", "failed", "expired"]
 
@@ -61,7 +65,7 @@ class CertificateStatus(msgspec.Struct, frozen=True, kw_only=True):
         served: the issuer of the one that is served, which the dates describe; "" for none.
         state: `failed` also if the renewal of a valid certificate has failed.
         message: explains every state but `valid`.
-        reason: of a failure: that of `AcmeRetry`, `secret` or `settings`.
+        reason: of a failure: that of `AcmeRetry`, `secret`, `settings` or `clock`.
         renew_at: when the next certificate is issued, or the next attempt begins.
     """
 
@@ -76,6 +80,12 @@ class CertificateStatus(msgspec.Struct, frozen=True, kw_only=True):
     renew_at: float = 0.0
     failures: int = 0
     chain_pem: str = ""
+
+
+def explain_hold(view: View, now: float) -> str:
+    """Say why the private CA issues nothing; "" if it does."""
+    roots_pem = root_certificates_pem(view.require_cluster())
+    return roots_pem and explain_slow_clock(roots_pem.encode(), now)
 
 
 def acme_thumbprint(view: View) -> str:
@@ -207,6 +217,10 @@ def _status(
             status = replace(status, state="failed", message=message, reason="settings")
     elif status.served == CLUSTER and not status.renew_at:
         status = replace(status, state="pending", message="it is being issued")
+    is_held = now < status.not_before if status.served else source.issuer == CLUSTER
+    if is_held and (hold := explain_hold(view, now)):
+        message = f"it is kept, but {hold}" if status.served else hold
+        return replace(status, state="failed", message=message, reason=CLOCK)
     if status.served and status.not_after <= now:
         message = ": ".join(filter(None, ("the certificate has expired", status.message)))
         return replace(status, state="expired", message=message)

@@ -2,28 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
+from msgspec.structs import replace
 
 from manager.certificates.schedule import with_renewal
 from pki.chain import key_to_pem, load_certificates, load_signing_key, new_key, to_pem
+from pki.clocks import BACKDATE_SECONDS, compute_root_expiry
 from proto.access.keys import generate_serial_number
 from proto.objects.certificates import ManagedCertificate, PrivateCA, certificate_id
 from proto.routing.issuer import CLUSTER
 
-ROOT_SECONDS = 20 * 365 * 86_400
 CERTIFICATE_SECONDS = 90 * 86_400
-BACKDATE_SECONDS = 3600
-"""Clients whose clocks are behind by this much accept a new certificate."""
+PROVISIONAL_SECONDS = 86_400
+"""A clock that has gone back is trusted after this time."""
 
 
 def _builder(
-    key: ec.EllipticCurvePrivateKey, now: float, seconds: float, *, is_ca: bool
+    public: ec.EllipticCurvePublicKey, now: float, until: float, *, is_ca: bool
 ) -> x509.CertificateBuilder:
     usage = x509.KeyUsage(
         digital_signature=not is_ca,
@@ -36,13 +37,12 @@ def _builder(
         encipher_only=False,
         decipher_only=False,
     )
-    public = key.public_key()
     return (
         x509.CertificateBuilder()
         .public_key(public)
         .serial_number(generate_serial_number())
         .not_valid_before(datetime.fromtimestamp(now - BACKDATE_SECONDS, UTC))
-        .not_valid_after(datetime.fromtimestamp(now + seconds, UTC))
+        .not_valid_after(datetime.fromtimestamp(until, UTC))
         .add_extension(x509.BasicConstraints(is_ca, 0 if is_ca else None), critical=True)
         .add_extension(usage, critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(public), critical=False)
@@ -53,14 +53,36 @@ def create_ca(cluster_id: str, now: float) -> PrivateCA:
     """Create the CA. Its name has the cluster's ID, so that clients can trust several."""
     key = new_key()
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"Swarm proxy CA {cluster_id}"[:64])])
-    builder = _builder(key, now, ROOT_SECONDS, is_ca=True).subject_name(name).issuer_name(name)
-    return PrivateCA(
-        certificate_pem=to_pem(builder.sign(key, hashes.SHA256())), key_pem=key_to_pem(key)
-    )
+    return PrivateCA(certificate_pem=_sign_root(key, name, now), key_pem=key_to_pem(key))
 
 
-def issue(ca: PrivateCA, hosts: Iterable[str], now: float) -> list[ManagedCertificate]:
-    """Issue a certificate with a new key for each host."""
+def backdate_ca(ca: PrivateCA, now: float) -> PrivateCA:
+    """Let the root begin now. Its name and key stay, so clients that trust it notice nothing."""
+    root = load_certificates(ca.certificate_pem.encode(), "the private CA")[0]
+    key = load_signing_key(ca.key_pem.encode(), "the key of the private CA")
+    assert isinstance(key, ec.EllipticCurvePrivateKey)
+    return replace(ca, certificate_pem=_sign_root(key, root.subject, now))
+
+
+def _sign_root(key: ec.EllipticCurvePrivateKey, name: x509.Name, now: float) -> str:
+    builder = _builder(key.public_key(), now, compute_root_expiry(now), is_ca=True)
+    return to_pem(builder.subject_name(name).issuer_name(name).sign(key, hashes.SHA256()))
+
+
+def is_provisional(row: ManagedCertificate) -> bool:
+    """Tell whether a certificate was issued for two times, after the clock had gone back."""
+    seconds = row.not_after - row.not_before
+    return row.issuer == CLUSTER and seconds >= CERTIFICATE_SECONDS + 2 * BACKDATE_SECONDS
+
+
+def issue(
+    ca: PrivateCA, hosts: Iterable[str], now: float, future_ends: Mapping[str, float] | None = None
+) -> list[ManagedCertificate]:
+    """Issue a certificate with a new key for each host.
+
+    `future_ends` has the ends of present certificates that have not begun. Either the clock was
+    ahead, or it is behind now, so their successors are provisional: valid in both cases.
+    """
     root = load_certificates(ca.certificate_pem.encode(), "the private CA")[0]
     signer = load_signing_key(ca.key_pem.encode(), "the key of the private CA")
     authority = x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key())
@@ -68,10 +90,11 @@ def issue(ca: PrivateCA, hosts: Iterable[str], now: float) -> list[ManagedCertif
     rows = []
     for host in hosts:
         key = new_key()
+        until = max(now + CERTIFICATE_SECONDS, (future_ends or {}).get(host, 0.0))
         # Clients ignore the common name, which is limited to 64 characters.
         subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, host[-64:])])
         certificate = (
-            _builder(key, now, CERTIFICATE_SECONDS, is_ca=False)
+            _builder(key.public_key(), now, until, is_ca=False)
             .subject_name(subject)
             .issuer_name(root.subject)
             .add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=False)
@@ -86,5 +109,8 @@ def issue(ca: PrivateCA, hosts: Iterable[str], now: float) -> list[ManagedCertif
             not_before=certificate.not_valid_before_utc.timestamp(),
             not_after=certificate.not_valid_after_utc.timestamp(),
         )
-        rows.append(with_renewal(row, now))
+        row = with_renewal(row, now)
+        rows.append(
+            replace(row, renew_at=now + PROVISIONAL_SECONDS) if is_provisional(row) else row
+        )
     return rows

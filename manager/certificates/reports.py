@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from manager.certificates.hosts import CertificateStatus, certificate_statuses
+from manager.certificates.hosts import CLOCK, CertificateStatus, certificate_statuses
+from manager.certificates.privateca import is_provisional
 from manager.proxy.table import route_table
 from manager.store import View
 from proto.monitoring.checks import Check, Grade, or_else_ok, some_of
 from proto.monitoring.metrics import Family, Sample
+from proto.objects.certificates import ManagedCertificate
 from proto.routing.issuer import SUPPLIED
 
 EXPIRY_WARNING_SECONDS = 21 * 86_400
@@ -26,6 +28,9 @@ def judge_certificate(status: CertificateStatus, now: float) -> tuple[Grade, str
     remedy = "Fix the cause; it is then repeated by itself, or at once by swarm certificate renew."
     if is_supplied:
         remedy = "Put a valid certificate and its key into the route's secret."
+    if status.reason == CLOCK:
+        remedy = "Certificates are renewed as soon as the clock is set."
+        return "warning" if status.served else "failure", status.message, remedy
     if status.state in {"failed", "expired"}:
         is_usable = status.served == status.issuer and status.not_before <= now < status.not_after
         return "warning" if is_usable else "failure", status.message, remedy
@@ -35,6 +40,18 @@ def judge_certificate(status: CertificateStatus, now: float) -> tuple[Grade, str
     if is_supplied and left < min(EXPIRY_WARNING_SECONDS, lifetime / 3):
         return "warning", f"it expires in {left / 86_400:.1f} days", remedy
     return None
+
+
+def judge_setback(view: View) -> Check | None:
+    """Report a clock that has gone back, while certificates are provisional because of it."""
+    if not any(map(is_provisional, view.table(ManagedCertificate))):
+        return None
+    what = "The leader's clock has gone back, so it is behind or has been ahead."
+    remedy = (
+        "If it is behind, set it within a day (timedatectl set-ntp true): until then the private "
+        "CA's certificates are valid for both times."
+    )
+    return Check("clock", "warning", what, remedy)
 
 
 def certificate_checks(view: View, now: float) -> list[Check]:
@@ -52,7 +69,8 @@ def certificate_checks(view: View, now: float) -> list[Check]:
         what = f"There are {len(found) - FINDINGS_MAX} more problems with certificates of routes."
         found[FINDINGS_MAX:] = [Check("certificates", "warning", what, "See swarm certificate ls.")]
     ok = "The certificates of all routes are valid."
-    return or_else_ok("certificates", found, ok) if statuses else []
+    checks = or_else_ok("certificates", found, ok) if statuses else []
+    return [*checks, setback] if (setback := judge_setback(view)) else checks
 
 
 def certificate_families(view: View, now: float) -> list[Family]:

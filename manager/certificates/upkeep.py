@@ -7,11 +7,12 @@ from collections.abc import Mapping
 import msgspec
 from msgspec.structs import replace
 
-from manager.certificates import schedule
-from manager.certificates.hosts import Source, managed, proxy_states
-from manager.certificates.settings import acme_account, issuer_settings
+from manager.certificates import privateca, schedule
+from manager.certificates.hosts import Source, explain_hold, managed, proxy_states
+from manager.certificates.settings import acme_account, issuer_settings, private_ca
 from manager.proxy.table import proxy_settings
 from manager.store import Transaction, View
+from pki.clocks import CLOCK_REMEDY, read_root_start
 from proto.errors import NotFoundError, PreconditionError, TooManyRequestsError
 from proto.objects.certificates import AcmeAccount, ManagedCertificate, certificate_id
 from proto.routing.issuer import ACME, CLUSTER, SUPPLIED
@@ -33,9 +34,31 @@ class Due(msgspec.Struct, frozen=True, order=True):
 
 def private_hosts_due(view: View, sources: Mapping[str, Source], now: float) -> list[str]:
     """Return the hosts for which the private CA is to issue a certificate."""
+    if explain_hold(view, now):
+        return []
     rows = ((host, managed(view, CLUSTER, host)) for host in sources)
-    # One from the future was issued by a leader with a wrong clock.
     return [host for host, row in rows if row is None or not row.not_before <= now < row.renew_at]
+
+
+def list_future_ends(view: View, now: float) -> dict[str, float]:
+    """Return the ends of the private CA's certificates that have not begun, by host."""
+    rows = view.table(ManagedCertificate)
+    return {
+        row.host: row.not_after for row in rows if row.issuer == CLUSTER and now < row.not_before
+    }
+
+
+def is_ca_early(view: View, now: float) -> bool:
+    """Tell whether the private CA's root has not begun, although the clock is not behind."""
+    ca = private_ca(view)
+    is_early = ca is not None and now < read_root_start(ca.certificate_pem.encode())
+    return is_early and not explain_hold(view, now)
+
+
+def backdate_ca(tx: Transaction) -> None:
+    """Make a root of which `is_ca_early` holds valid."""
+    if (ca := private_ca(tx)) and is_ca_early(tx, tx.now):
+        tx.update(privateca.backdate_ca(ca, tx.now))
 
 
 def put(tx: Transaction, row: ManagedCertificate) -> None:
@@ -141,6 +164,8 @@ def request_renewal(tx: Transaction, host: str, source: Source | None) -> None:
         raise PreconditionError(f"the certificate of {host} is from a secret: update that secret")
     if source.problem:
         raise PreconditionError(f"cannot order a certificate for {host}: {source.problem}")
+    if source.issuer == CLUSTER and (hold := explain_hold(tx, tx.now)):
+        raise PreconditionError(f"cannot renew the certificate of {host}: {hold}; {CLOCK_REMEDY}")
     row, account = managed(tx, source.issuer, host), acme_account(tx)
     if row is None:
         return  # The leader is about to issue the first one.

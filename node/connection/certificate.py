@@ -9,7 +9,7 @@ from collections.abc import Callable
 import structlog
 
 from manager.controllers.supervisor import Supervisor
-from pki.clocks import explain_dates
+from pki.clocks import CLOCK_REMEDY, explain_dates, explain_slow_clock
 from pki.credentials import NodeCredentials
 from pki.identity import Credentials
 from pki.kek import Kek
@@ -118,6 +118,8 @@ class NodeCertificate:
     async def renew_ended(self) -> None:
         """Make sure that the certificate is valid before it is presented to other nodes.
 
+        While the clock is behind, the certificate is kept.
+
         Raises:
             UnavailableError: the certificate is not valid now and cannot be renewed; the message
                 says what to do.
@@ -126,6 +128,8 @@ class NodeCertificate:
         if not problem:
             return
         log.warning("certificate_not_valid", reason=problem)
+        if explain_slow_clock(self.source().roots_pem, self._clock.wall()):
+            return
         assert self._renewer is not None
         try:
             await self._renewer.renew_if(lambda: bool(self.problem()))
@@ -137,6 +141,8 @@ class NodeCertificate:
         credentials, now = self.credentials, self._clock.wall()
         if credentials is None or credentials.is_valid_at(now):
             return ""
+        if behind := explain_slow_clock(credentials.source().roots_pem, now):
+            return f"{behind}; {CLOCK_REMEDY}"
         return explain_dates(
             credentials.valid_from,
             credentials.identity.valid_until,

@@ -14,6 +14,7 @@ import msgspec
 
 from node.host.limits import OPEN_FILES, OPEN_FILES_MIN
 from node.space.judgement import LOW_BYTES_MAX, LOW_SHARE, describe_status
+from pki.clocks import CLOCK_REMEDY
 from pki.renewal import LIFE_MAX
 from proto.monitoring.checks import Check, Grade, or_else_ok, some_of
 from proto.objects import DiskState, DiskStatus
@@ -76,6 +77,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
         open_files_max: the daemon's limit of open files.
         certificate_age: the share of its certificate's life that has passed; None without one.
         is_certificate_early: whether it is not valid yet by the node's clock.
+        slow_clock: says that the clock is behind the cluster's CA, if it is.
         strays: control groups and directories that belong to no container.
         stopped: how many containers of users have ended and are kept.
         modes: the permissions of the API's socket and the state directory, by path.
@@ -95,6 +97,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
     is_locked: bool = False
     troubles: tuple[str, ...] = ()
     is_clock_set: bool = True
+    slow_clock: str = ""
     disks: tuple[DiskRoom, ...] = ()
     controllers: frozenset[str] = frozenset(_CONTROLLERS)
     missing_modules: tuple[str, ...] = ()
@@ -241,7 +244,10 @@ def _check_lxc(node: NodeReadings) -> Iterator[Check]:
 
 
 def _clock(node: NodeReadings) -> Iterator[Check]:
-    if not node.is_clock_set:
+    if node.slow_clock:
+        what = f"Certificates are not renewed, since {node.slow_clock}."
+        yield Check("clock", "failure", what, f"{CLOCK_REMEDY.capitalize()}.")
+    elif not node.is_clock_set:
         remedy = "Install chrony or systemd-timesyncd, unless a hypervisor synchronizes the clock."
         yield Check("clock", "advice", "The clock is not synchronized by a time service.", remedy)
 

@@ -30,7 +30,7 @@ from overlay.bridges.devices import bridge_names
 from overlay.hostfirewall.host import Obstacles, obstacles
 from overlay.instance import is_node_link
 from overlay.links import has_link_kind
-from pki.clocks import BACKDATE_SECONDS
+from pki.clocks import BACKDATE_SECONDS, explain_slow_clock
 from pki.credentials import NodeCredentials
 from proto.address import split_port
 from proto.errors import SwarmError
@@ -87,8 +87,9 @@ async def check_node(
         _strays(config, containers),
         asyncio.gather(*map(_why_closed, addresses)),
     )
-    age = None
+    age, slow_clock = None, ""
     if credentials is not None:
+        slow_clock = explain_slow_clock(credentials.source().roots_pem, now)
         since = credentials.valid_from + BACKDATE_SECONDS
         age = (now - since) / max(credentials.identity.valid_until - since, 1.0)
     return checks_of(
@@ -98,6 +99,7 @@ async def check_node(
             troubles=tuple(filter(None, (info.swarm.error, *info.warnings))),
             closed_ports={one: why for one, why in zip(addresses, reasons, strict=True) if why},
             certificate_age=age,
+            slow_clock=slow_clock,
             is_certificate_early=credentials is not None and now < credentials.valid_from,
             strays=strays,
             state_dir=str(config.state_dir),

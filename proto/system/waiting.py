@@ -17,6 +17,8 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
+from proto.clock import Clock
+
 S = TypeVar("S")
 T = TypeVar("T")
 K = TypeVar("K", bound=Hashable)
@@ -24,6 +26,8 @@ K = TypeVar("K", bound=Hashable)
 AHEAD_MAX = 256
 """How many items are read ahead of a consumer that is slow, over all iterators together."""
 _TIMEOUT_STEPS = 4
+_CLOCK_POLL_SECONDS = 2.0
+_JUMP_SECONDS_MIN = 60.0
 
 
 async def until_first(*works: Coroutine[Any, Any, Any]) -> None:
@@ -36,6 +40,13 @@ async def until_first(*works: Coroutine[Any, Any, Any]) -> None:
                 task.result()
     finally:
         await cancel_tasks(tasks)
+
+
+async def until_clock_jumps(clock: Clock) -> None:
+    """Wait until the time of day is set, which timers do not notice."""
+    offset = clock.wall() - clock.monotonic()
+    while abs(clock.wall() - clock.monotonic() - offset) < _JUMP_SECONDS_MIN:  # noqa: ASYNC110 -- no event tells of it
+        await asyncio.sleep(_CLOCK_POLL_SECONDS)
 
 
 async def run_together(*works: Coroutine[Any, Any, Any]) -> None:

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from manager.access.places import collection_of_service
-from manager.alerts.conditions import Condition, choose_hold
+from manager.alerts.conditions import Condition, Cover, choose_hold
 from manager.alerts.situation import Situation
-from manager.certificates.hosts import certificate_statuses
-from manager.certificates.reports import judge_certificate
+from manager.certificates.hosts import CLOCK, certificate_statuses
+from manager.certificates.reports import judge_certificate, judge_setback
 from manager.proxy.table import route_table
 from proto.access.collections import ROOT
 from proto.objects.alerts import CRITICAL, WARNING
@@ -16,8 +16,17 @@ from proto.routing.issuer import HOOK_OUTPUT
 
 
 def find_failed_certificates(situation: Situation) -> Iterator[Condition]:
-    """Yield the hosts whose certificates `swarm doctor` objects to."""
+    """Yield the hosts whose certificates `swarm doctor` objects to, and a clock set back."""
     view, now = situation.view, situation.now
+    if setback := judge_setback(view):
+        yield Condition(
+            rule="clock",
+            identity="setback",
+            subject="clock",
+            summary=setback.what.removesuffix("."),
+            affects="If it stays behind, clients reject the private CA's certificates after a day.",
+            advice=setback.remedy,
+        )
     table = route_table(view)
     collections: dict[str, set[str]] = {}
     for claim in table.claims:
@@ -40,4 +49,5 @@ def find_failed_certificates(situation: Situation) -> Iterator[Condition]:
             + ("." if is_failure else " unless it has a valid certificate in time."),
             advice=remedy,
             hold_seconds=choose_hold(is_planned=not is_failure and status.state != "valid"),
+            cover=Cover.OTHER if status.reason == CLOCK and status.served else Cover.NONE,
         )

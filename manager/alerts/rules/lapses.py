@@ -11,8 +11,9 @@ from manager.alerts.situation import Situation
 from manager.doctor import lapses
 from manager.doctor.alerting import describe_channel_remedy
 from manager.doctor.cluster import root_checks
+from pki.clocks import CLOCK_REMEDY, explain_slow_clock
 from proto.access.collections import ROOT
-from proto.objects import AlertChannel
+from proto.objects import AlertChannel, root_certificates_pem
 from proto.objects.alerts import CRITICAL, WARNING
 from proto.storedtimes import discard_future, is_future
 
@@ -64,6 +65,21 @@ def find_expiring_node_certificates(situation: Situation) -> Iterator[Condition]
                 advice=check.remedy,
                 hold_seconds=PLANNED_SECONDS,
             )
+
+
+def find_slow_clock(situation: Situation) -> Iterator[Condition]:
+    """Yield the leader's clock if it is behind."""
+    roots_pem = root_certificates_pem(situation.view.require_cluster()).encode()
+    if behind := explain_slow_clock(roots_pem, situation.now):
+        yield Condition(
+            rule="clock",
+            identity="leader",
+            subject="clock",
+            severity=CRITICAL,
+            summary=f"On the leader, {behind}",
+            affects="No certificate is issued or renewed, and nodes cannot connect to the leader.",
+            advice=f"{CLOCK_REMEDY.capitalize()}.",
+        )
 
 
 def find_expiring_web_certificate(situation: Situation) -> Iterator[Condition]:

@@ -93,6 +93,7 @@ SLOW_RULES: tuple[Rule, ...] = (
     lapses.find_expiring_credentials,
     lapses.find_expiring_node_certificates,
     lapses.find_expiring_web_certificate,
+    lapses.find_slow_clock,
     lapses.find_late_backup,
     hosts.find_taken_ports,
 )

@@ -29,9 +29,9 @@ from manager.store.backups import is_isolated
 from manager.store.watch import Event, Resync
 from proto.aliases import module_getattr
 from proto.clock import Clock
-from proto.objects import WebSettings
+from proto.objects import Cluster, WebSettings
 from proto.routing.issuer import ACME
-from proto.system.waiting import until_first
+from proto.system.waiting import until_clock_jumps, until_first
 from proto.text import printable
 
 if TYPE_CHECKING:
@@ -85,8 +85,15 @@ class CertificateKeeper:
 
     async def run(self) -> None:
         """Work until cancelled, which also ends the child processes."""
-        watch = self._store.watch(*table.KINDS, *certificates.KINDS, WebSettings)
-        await until_first(self._loop.run(watch), self._jobs.run(), self._self_checks.run())
+        watch = self._store.watch(*table.KINDS, *certificates.KINDS, WebSettings, Cluster)
+        await until_first(
+            self._loop.run(watch), self._jobs.run(), self._self_checks.run(), self._follow_clock()
+        )
+
+    async def _follow_clock(self) -> None:
+        while True:
+            await until_clock_jumps(self._clock)
+            self._loop.wake()
 
     def _note_events(self, events: Sequence[Event]) -> bool:
         """Drop the route table if events outdate it; tell whether they call for a pass."""
@@ -130,12 +137,15 @@ class CertificateKeeper:
         view = store.view()
         self._table = self._table or table.route_table(view)
         sources = sources_of(view, self._table)
+        if upkeep.is_ca_early(view, now):
+            await store.update(upkeep.backdate_ca)
         due = upkeep.private_hosts_due(view, sources, now)
         for start in range(0, len(due), ISSUED_AT_ONCE):
             ca = private_ca(view)
             assert ca is not None, "this module is loaded once there is one"
-            hosts = due[start : start + ISSUED_AT_ONCE]
-            await store.batch(await asyncio.to_thread(privateca.issue, ca, hosts, now), upkeep.put)
+            hosts, ends = due[start : start + ISSUED_AT_ONCE], upkeep.list_future_ends(view, now)
+            rows = await asyncio.to_thread(privateca.issue, ca, hosts, now, ends)
+            await store.batch(rows, upkeep.put)
         if early := upkeep.list_from_future(store.view(), now):
             await store.batch(early, upkeep.correct_times)
         if untidy := upkeep.untidy_ids(store.view(), sources, now):

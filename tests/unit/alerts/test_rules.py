@@ -408,7 +408,8 @@ def test_own_certificate_of_the_https_port_expires(story):
     settings = WebSettings(port=8443, certificate_pem=pem)
     story.put(settings)
     story.now = end - 22 * DAY_SECONDS
-    story.change(Cluster, "c1", root_ca_certificate_pem=create_ca("c1", end).certificate_pem)
+    root = create_ca("c1", story.now)
+    story.change(Cluster, "c1", root_ca_certificate_pem=root.certificate_pem)
     assert story.wait(60) == []
     assert story.wait(DAY_SECONDS, 3600) == ["firing certificate certificate/https-port"]
     assert "swarm web enable --cert" in next(check_lapses(story.view, story.now)).remedy

@@ -58,15 +58,17 @@ def test_it_is_back_dated_by_an_hour_and_ends_as_asked(issue):
     assert leaf.not_valid_after_utc == MOMENT + dt.timedelta(hours=2)
 
 
-def test_it_never_outlives_its_issuer(issue):
+def test_it_never_outlives_its_issuer(issue, monkeypatch):
     """A certificate ends with the root's at the latest."""
+    monkeypatch.setattr("pki.clocks._EARLIEST_TIME", 0)
     old = create_root(NOW - 630_720_000 + 86_400)
     leaf = leaf_of(issue(by=old))
     assert leaf.not_valid_after_utc == MOMENT + dt.timedelta(days=1)
 
 
-def test_an_ended_root_issues_nothing(issue):
+def test_an_ended_root_issues_nothing(issue, monkeypatch):
     """The error names the date and the way out."""
+    monkeypatch.setattr("pki.clocks._EARLIEST_TIME", 0)
     with pytest.raises(InvalidError, match=r"expired on .*swarm ca --rotate"):
         issue(by=create_root(NOW - 630_720_000))
 

@@ -343,9 +343,10 @@ def test_commands_import_little(tmp_path: Path) -> None:
     ],
 )
 def test_an_expired_client_certificate_is_named(
-    tmp_path: Path, age_years: int, message: str
+    tmp_path: Path, age_years: int, message: str, monkeypatch
 ) -> None:
     """The daemon only closes the connection, so the client has to find the reason itself."""
+    monkeypatch.setattr("pki.clocks._EARLIEST_TIME", 0)
     root = create_root(time.time() - age_years * 365 * 86_400)
     (tmp_path / "ca.pem").write_text(root.certificate_pem)
     (tmp_path / "cert.pem").write_text(root.certificate_pem)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -144,6 +145,14 @@ async def test_renew_now_raises(renewer, requests, credentials):
     assert credentials.source() == before
 
 
+async def test_an_expired_certificate_is_not_taken(requests, credentials, clock, rng):
+    """With one from a leader whose clock is behind, a worker could never connect again."""
+    before, later = credentials.source(), SimpleNamespace(wall=lambda: clock.now + 91 * 86_400)
+    with pytest.raises(UnavailableError, match="leader's clock is behind"):
+        await Renewer(credentials, requests, clock=later, rng=rng).renew_now()
+    assert credentials.source() == before
+
+
 async def test_the_loop_waits_for_its_time(renewer, requests, clock):
     """Nothing is asked before 50 % of the life; at 80 % it was."""
     clock.now += 44 * 86_400
@@ -273,6 +282,9 @@ async def test_a_certificate_from_a_clock_that_was_ahead_is_renewed(
     renewer, requests, credentials, clock, monkeypatch
 ):
     """Once the clock is right, its time has not begun."""
+    clock.now += 86_400
+    await renewer.renew_now()
+    requests.sent.clear()
     monkeypatch.setattr(renewal, "SLEEP_SECONDS_MAX", 0.01)
     running = asyncio.create_task(renewer.run())
     await asyncio.sleep(0)
