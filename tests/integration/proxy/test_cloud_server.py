@@ -32,7 +32,7 @@ def server():
     cluster = ProxyCluster(own_name("t2cl"), 1, 0, is_formed=False)
     try:
         for prefix in RANGES:
-            cluster.host("m1").exec("ip", "address", "add", f"{prefix}.0.5/32", "dev", "eth0")
+            cluster.host("m1").exec("ip", "address", "add", f"{prefix}.9.5/32", "dev", "eth0")
             add = ["ip", "address", "add", f"{prefix}.1.200/32", "dev", "switch"]
             subprocess.run(cluster.lab.switch().enter(add), check=True)
         cluster.docker("m1", "swarm", "init", "--advertise-addr", cluster.host("m1").address)
