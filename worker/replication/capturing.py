@@ -74,8 +74,11 @@ class _Capture:
             await self._take(copy, may_create=False)
         idle = list(self.snapshots)
         changed = [copy for copy in self._copies if copy not in idle]
-        if len(changed) != 1:
-            return not changed
+        if len(changed) > 1:
+            return False
+        if not changed:
+            # A volume also looks idle if another capture has just taken its snapshot.
+            return await self._is_unchanged(idle[:-1])
         await self._take(changed[0])
         return await self._is_unchanged(idle)
 

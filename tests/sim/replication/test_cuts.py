@@ -144,6 +144,23 @@ async def test_standby_always_has_a_whole_cut_from_one_moment(monkeypatch):
     await run_seeds(monkeypatch)
 
 
+async def test_snapshot_of_another_capture_does_not_pass_for_an_idle_volume(monkeypatch):
+    """During a capture both are written, and the second is captured for another standby."""
+    data, wal, _ = World(0, monkeypatch).owned.values()
+    async with capturing.capture_together([data, wal]):
+        capture = wal.capture
+
+        async def write_and_capture(**options):
+            monkeypatch.setattr(wal, "capture", capture)
+            data.image.live = wal.image.live = 1
+            await capture()
+            return await capture(**options)
+
+        monkeypatch.setattr(wal, "capture", write_and_capture)
+        async with capturing.capture_together([data, wal]) as snapshots:
+            assert [copy.image.contents[name] for copy, name in snapshots.items()] == [1, 1]
+
+
 @pytest.mark.parametrize(
     ("mistake", "broken"),
     [
