@@ -68,6 +68,7 @@ replace = msgspec.structs.replace
 SEEDS = choose_seeds(4)
 STEPS = 120
 NAMES = ("db", "queue")
+TAKES_OTHER = "tasks get that of their new node"
 CONSTRAINTS = ((), (), ("node.labels.disk==ssd",), ("node.role==worker",), ("node.id!=w1",))
 
 
@@ -137,7 +138,7 @@ class Story:
 
     def note(self, name, warnings):
         """Only a command that says so lets tasks leave, and only the nodes that it excludes."""
-        if any("with an empty volume" in warning for warning in warnings):
+        if any("with an empty volume" in text or TAKES_OTHER in text for text in warnings):
             task = replace(self.world.service(name).spec.task, ownership=None)
             nodes = self.world.view.nodes
             self.may_leave |= {(name, n.id) for n in nodes if not meets_constraints(task, n)}
@@ -435,7 +436,10 @@ class DataStory(Story):
             ):
                 if (place := (self.last[name][0], name)) in self.overtaken and place[0] in others:
                     self.given_up.add(place)
-            if any(words in said for words in ("empty volume", "not the one", "older data")):
+            if any(
+                words in said
+                for words in (TAKES_OTHER, "empty volume", "not the one", "older data")
+            ):
                 nodes = [n for n in self.world.view.nodes if not meets_constraints(spec.task, n)]
                 self.given_up |= {
                     (n.id, m.source) for n in nodes for m in spec.task.container.mounts
