@@ -31,7 +31,7 @@ _PORT = "port-"
 _FAMILIES = (("ip", "4", "ipv4_addr"), ("ip6", "6", "ipv6_addr"))
 _HOOKS = {
     "encrypted": "",
-    "tunnel": "",
+    "sw_tunnel": "",
     "untracked": "",
     "arriving": "type filter hook prerouting priority -300",
     "leaving": "type filter hook output priority -300",
@@ -68,7 +68,7 @@ def table_text(instance: Instance, port: int) -> str:
         # `encrypted_text` writes them, and they stay until it is called again.
         "encrypted": [],
         # VXLAN's packets are in chains of their own, since all others pass the hooks as well.
-        "tunnel": [
+        "sw_tunnel": [
             *(f"{match} drop" for match in instance.from_containers),
             f"iifname {tunnels} accept",
             *(f"{one} accept" for one in between_nodes),
@@ -89,7 +89,7 @@ def table_text(instance: Instance, port: int) -> str:
             f"{from_containers} ip saddr @{_CONFINED} ct state new drop",
             f"{from_containers} ip6 saddr @{_CONFINED}6 ct state new drop",
         ],
-        "input": [f"udp dport {port} jump encrypted", f"udp dport {ports} jump tunnel"],
+        "input": [f"udp dport {port} jump encrypted", f"udp dport {ports} jump sw_tunnel"],
         "forward": [
             *(
                 f"{match} udp dport {ports} {family} daddr @nodes{suffix} drop"
