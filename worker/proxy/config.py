@@ -291,7 +291,9 @@ def _relay(name: str, frontend: str, settings: list[str]) -> str:
         f"server h1 {server}",
         # Over HTTP/1, HAProxy 3.0 would damage gRPC's responses without a body, and stall a client
         # whose upload fails. 2.6 does neither, and would not count failures over HTTP/2.
-        ".if version_atleast(2.7)",
+        # Over HTTP/2, 2.8 would reset a gRPC stream that the task ends first, and 2.8.0 would not
+        # log every failure.
+        ".if version_atleast(3.0)",
         "use-server h2 if { fc_http_major eq 2 } !{ req.hdr(upgrade) -m found }",
         f"server h2 {server} proto h2 weight 0",
         ".endif",

@@ -1,5 +1,7 @@
 """The pure parts of the proxy: what is let into HAProxy, and in which order it changes."""
 
+import re
+
 import msgspec
 import pytest
 
@@ -55,6 +57,15 @@ def test_unsafe_route_is_left_out_and_named(fields):
     """Managers check routes too, but the node does not rely on that."""
     result = target(SHOP, ProxyRoute(**{"host": "a.test"} | fields))
     assert (list(result.routes), len(result.problems)) == (["shop.test"], 1)
+
+
+def test_edge_relays_over_http2_only_from_haproxy_3():
+    """With 2.8, which no suite has, that breaks gRPC streams and loses lines of the access log."""
+    wanted = target(SHOP, web=servers(1))
+    text = config.render(wanted, plan.fresh_layout(wanted, ""), config.Surroundings())
+    before_3 = re.sub(r"(?s)\.if version_atleast\(3\.0\).*?\.endif", "", text)
+    assert "use-server h2" in text
+    assert "use-server h2" not in before_3
 
 
 def test_unsafe_users_are_left_out():
