@@ -16,9 +16,13 @@ from worker.runtime.api import ContainerConfig
 
 # What Linux allows a process by default. Source: execve(2).
 _FILLED_CHARACTERS_MAX = 2 * 1024 * 1024
-# How ps(1) prints each byte in the C locale.
-_AS_LISTED = bytes.maketrans(
-    bytes([*range(32), *range(127, 256)]), b"." * 10 + b" " + b"." * 22 + b"?" * 128
+# How ps(1) prints each byte in the C locale. For a control character other than a newline, procps
+# 4.0.2 prints a dot, and 4.0.7 a question mark. Source: `esc_all` in its library/escape.c.
+_AS_LISTED = tuple(
+    bytes.maketrans(
+        bytes([*range(32), *range(127, 256)]), control * 10 + b" " + control * 22 + b"?" * 128
+    )
+    for control in (b".", b"?")
 )
 
 
@@ -68,11 +72,13 @@ class SecretValues(msgspec.Struct, frozen=True):
 
     def redact_listing(self, text: str) -> str:
         """Like `redact_text`, for ps(1), which replaces the characters that it cannot print."""
-        listed = {
-            name: value.encode().translate(_AS_LISTED).decode().strip()
+        names = {
+            listed: name.encode()
             for name, value in self.values.items()
+            for table in _AS_LISTED
+            if (listed := value.encode().translate(table).strip())
         }
-        return SecretValues(listed).redact_text(text)
+        return _replace_values(text.encode(errors="replace"), names).decode()
 
     def redact_output(self, output: bytes, *, is_cut: bool = False) -> bytes:
         """Replace each value with its placeholder; with `is_cut`, also a part of one at the end."""
@@ -83,10 +89,15 @@ class SecretValues(msgspec.Struct, frozen=True):
                 if whole := next((value for value in names if value.startswith(tail)), None):
                     output = output[:start] + whole
                     break
-        # No regular expression is built from the values, since `re` would keep it in its cache.
-        pieces = [output]
-        for value in sorted(names, key=len, reverse=True):
-            for i in reversed(range(0, len(pieces), 2)):  # The odd pieces are placeholders.
-                parts = pieces[i].split(value)
-                pieces[i : i + 1] = [piece for part in parts for piece in (part, names[value])][:-1]
-        return b"".join(pieces)
+        return _replace_values(output, names)
+
+
+def _replace_values(output: bytes, names: Mapping[bytes, bytes]) -> bytes:
+    """Replace each key of `names` with its placeholder, the longest first."""
+    # No regular expression is built from the values, since `re` would keep it in its cache.
+    pieces = [output]
+    for value in sorted(names, key=len, reverse=True):
+        for i in reversed(range(0, len(pieces), 2)):  # The odd pieces are placeholders.
+            parts = pieces[i].split(value)
+            pieces[i : i + 1] = [piece for part in parts for piece in (part, names[value])][:-1]
+    return b"".join(pieces)

@@ -141,6 +141,13 @@ def test_values_are_inserted_once_and_within_a_limit():
         SecretValues({KEY: "x" * 100_000}).fill_texts([KEY] * 30)
 
 
+@pytest.mark.parametrize("listed", ["open.?? sesame", "open??? sesame"], ids=["4.0.2", "4.0.7"])
+def test_listing_hides_a_value_as_each_procps_prints_it(listed):
+    """A shorter value within it does not leave the rest visible."""
+    values = SecretValues({"${secret:B}": "open", KEY: "open\té\nsesame\n", "${secret:C}": "\n"})
+    assert values.redact_listing(f"sh -c {listed} open") == f"sh -c {KEY} ${{secret:B}}"
+
+
 def test_output_hides_overlapping_and_cut_values():
     """A placeholder is not searched again."""
     values = SecretValues({KEY: "secret word", "${secret:B}": "secret"})
