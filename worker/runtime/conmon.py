@@ -30,6 +30,11 @@ _PREFIXES = (
     "unable to start container process: ",
     "error during container init: ",
 )
+# Newer versions of crun mention $PATH only if they have searched it.
+# Source: `find_executable` in crun's src/libcrun/utils.c.
+_NOT_FOUND = re.compile(
+    r"executable file `.*` not found|cannot find ``|exec: .*not found in \$path"
+)
 CONTROL_REOPEN_LOG = b"2 0 0\n"
 CONTROL_RESIZE = b"1 %d %d\n"
 
@@ -145,17 +150,17 @@ def failure(message: str, config: ContainerConfig) -> RuntimeFailedError:
     # The kernel says the same of a control group without processors.
     if "no space left on device" in lower and "/sys/fs/cgroup" not in lower:
         return RuntimeFailedError(f"the disk is full: {text}")
-    if lower.startswith(("executable file `", "exec: ")) and "not found in $path" in lower:
+    if _NOT_FOUND.match(lower):
         reason = (
             f"stat {program}: no such file or directory"
             if "/" in program
             else "executable file not found in $PATH"
         )
         return SettingsRefusedError(f'exec: "{program}": {reason}')
-    if lower.startswith("open executable: "):
+    if lower.startswith(("open executable: ", "the path `")):
         # crun says "operation not permitted" of whatever is no regular file, runc and Docker's
         # client "permission denied".
-        reason = lower.partition(": ")[2].replace("operation not permitted", "permission denied")
+        reason = lower.rpartition(": ")[2].replace("operation not permitted", "permission denied")
         if not program:
             reason = "executable file not found in $PATH"
         return SettingsRefusedError(f'exec: "{program}": {reason}')

@@ -50,6 +50,7 @@ class _Ends(msgspec.Struct):
     input: int | None = None
     terminal: int | None = None
     console: TerminalSocket | None = None
+    messages: int | None = None
 
 
 class OciExecution:
@@ -76,7 +77,7 @@ class OciExecution:
         finally:
             console.close()
         if terminal is not None:
-            os.close(self._ends.outputs.pop("stdout"))
+            self._ends.messages = self._ends.outputs.pop("stdout")
             _set_size(terminal, self._command.rows, self._command.columns)
             self._ends.terminal, self._ends.input = terminal, os.dup(terminal)
             self._ends.outputs["stdout"] = os.dup(terminal)
@@ -118,10 +119,20 @@ class OciExecution:
                 break
             await asyncio.sleep(_POLL_SECONDS)
         if pid is None:
-            said = b"".join([await output.read() for output in self.outputs.values()])
+            said = bytearray().join([await output.read() for output in self.outputs.values()])
+            if self._ends.messages is not None:
+                # crun 1.8 reports a failure on the terminal, and 1.28 in its own output.
+                os.set_blocking(self._ends.messages, False)
+                spawn.read_available(self._ends.messages, said, _PIPE_BYTES)
             await self.wait()
             raise conmon.failure(said.decode(errors="replace"), self._config)
+        self._close_messages()
         self.pid = pid
+
+    def _close_messages(self) -> None:
+        if self._ends.messages is not None:
+            os.close(self._ends.messages)
+            self._ends.messages = None
 
     def resize(self, rows: int, columns: int) -> None:
         """Change the size of the terminal."""
@@ -154,6 +165,7 @@ class OciExecution:
             if descriptor is not None:
                 os.close(descriptor)
         self._ends.outputs, self._ends.input = {}, None
+        self._close_messages()
         for transport in self._reading:
             transport.close()
         if self.input is not None:
@@ -224,6 +236,9 @@ async def begin(
         raise RuntimeFailedError(
             f"the command did not start within {BEGIN_SECONDS_MAX:g} s"
         ) from error
+    except RuntimeFailedError:
+        begun.close()
+        raise
     except asyncio.CancelledError:
         # Before the runtime has written the command's PID, the command could not be killed, and
         # would go on without the runtime's process.

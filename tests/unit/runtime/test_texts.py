@@ -215,6 +215,26 @@ def test_counting_backwards():
             'exec: "nosuch": executable file not found in $PATH',
         ),
         (
+            "/bin/nosuch",
+            "executable file `/bin/nosuch` not found: No such file or directory\n",
+            'exec: "/bin/nosuch": stat /bin/nosuch: no such file or directory',
+        ),
+        (
+            "/a: b",
+            "the path `/a: b` exists but it is not executable: Operation not permitted\n",
+            'exec: "/a: b": permission denied',
+        ),
+        (
+            "/etc",
+            "the path `/etc` is not a regular file: Operation not permitted\n",
+            'exec: "/etc": permission denied',
+        ),
+        (
+            "",
+            "cannot find `` in $PATH: No such file or directory\n",
+            'exec: "": executable file not found in $PATH',
+        ),
+        (
             "/etc",
             "open executable: Operation not permitted\n",
             'exec: "/etc": permission denied',
