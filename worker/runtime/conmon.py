@@ -47,6 +47,16 @@ class Binaries(msgspec.Struct, frozen=True):
     conmon: str
     version: str = ""
 
+    @property
+    def reads_id_mappings(self) -> bool:
+        """Whether this is a runc that reads the mappings of a user namespace which it joins.
+
+        It warns in the container's output if the spec has them too. Earlier versions need them.
+        Source: `setupUserNamespace` in libcontainer/specconv/spec_linux.go of 1.1.5 and 1.1.11.
+        """
+        numbers = tuple(map(int, re.findall(r"\d+", self.version)))
+        return self.name == "runc" and numbers >= (1, 1, 11)
+
 
 class _Report(msgspec.Struct, frozen=True):
     data: int

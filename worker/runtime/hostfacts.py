@@ -57,6 +57,7 @@ class HostFacts(msgspec.Struct, frozen=True):
         has_disk_weight: whether the machine can share out its disks by weight.
         disks: the numbers of the disks for which the container has limits, by their paths.
         is_unprivileged: whether the node is itself a container with a user namespace.
+        reads_id_mappings: whether the runtime takes the mappings from the user namespace itself.
     """
 
     cgroup_version: Literal[1, 2]
@@ -77,3 +78,4 @@ class HostFacts(msgspec.Struct, frozen=True):
     has_disk_weight: bool = True
     disks: Mapping[str, tuple[int, int]] = {}
     is_unprivileged: bool = False
+    reads_id_mappings: bool = False

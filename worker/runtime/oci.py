@@ -213,7 +213,9 @@ class OciRuntime:
         self._facts = host_facts(
             self._layout, pids_default=pids_default, apparmor_profile=apparmor.load_default()
         )
-        self._facts = msgspec.structs.replace(self._facts, defaults=defaults)
+        self._facts = msgspec.structs.replace(
+            self._facts, defaults=defaults, reads_id_mappings=binaries.reads_id_mappings
+        )
         self.apparmor_profile = self._facts.apparmor_profile
         self._api_socket = api_socket
         self._moving: asyncio.Future[None] | None = None

@@ -430,7 +430,7 @@ def _linux(
             }
             for one in facts.devices
         ]
-    if config.user_namespace is not None:
+    if config.user_namespace is not None and not facts.reads_id_mappings:
         first_id = config.user_namespace.first_id
         mapping = {"containerID": 0, "hostID": first_id, "size": RANGE_IDS}
         result["uidMappings"] = result["gidMappings"] = [mapping]

@@ -475,3 +475,18 @@ def test_a_freeze_that_fails_is_taken_back(tmp_path: Path, monkeypatch: pytest.M
         cgroups.freeze(cgroups.Layout(2, (tmp_path,), has_swap_limit=True), "/", is_frozen=True)
     assert (tmp_path / "cgroup.freeze").read_text() == "0"
     assert sum(pauses) > 1
+
+
+@pytest.mark.parametrize(
+    ("version", "expected"),
+    [
+        ("runc 1.1.5+ds1", False),
+        ("runc 1.1.12-0ubuntu3", True),
+        ("runc 1.3.6+ds1", True),
+        ("runc", False),
+        ("crun 1.28", False),
+    ],
+)
+def test_only_a_newer_runc_reads_the_id_mappings_itself(version, expected):
+    """It would warn in the container's output, while an older one fails without them."""
+    assert Binaries(version.split()[0], "", "", version).reads_id_mappings == expected

@@ -35,7 +35,8 @@ def binaries() -> Binaries:
     runtime, monitor = shutil.which(name), shutil.which("conmon")
     assert runtime is not None
     assert monitor is not None
-    return Binaries(name, runtime, monitor)
+    version = subprocess.check_output([runtime, "--version"], text=True).splitlines()[0]
+    return Binaries(name, runtime, monitor, version)
 
 
 @pytest.fixture(scope="session")
