@@ -164,12 +164,12 @@ def test_a_network_is_a_bridge_of_the_node(node):
     node.outside("ip", "route", "delete", "172.30.0.0/16")
     # A container cannot send with the address of another machine.
     count = (
-        "chain inet count input { type filter hook input priority 0; ip saddr 10.77.0.8 counter; }"
+        "chain inet forged input { type filter hook input priority 0; ip saddr 10.77.0.8 counter; }"
     )
-    node.sh(f"nft 'add table inet count; add {count}'")
+    node.sh(f"nft 'add table inet forged; add {count}'")
     node.inside("db", "ip address add 10.77.0.8/32 dev lo")
     assert "1 packets transmitted" in node.inside("db", "ping -c 1 -W 1 -I 10.77.0.8 172.30.2.1")
-    assert "packets 0 " in node.sh("nft list table inet count; nft delete table inet count")
+    assert "packets 0 " in node.sh("nft list table inet forged; nft delete table inet forged")
 
 
 @pytest.mark.parametrize("netfilter", [0, 1])

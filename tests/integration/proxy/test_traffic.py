@@ -8,7 +8,7 @@ from manager.orchestrator.updates.errorrates import ERRORS_MIN
 
 URL = "https://canary.test/"
 # BusyBox's httpd sends what a CGI program prints.
-PROGRAM = "mkdir -p /tmp/www/cgi-bin; printf '#!/bin/sh\\necho HTTP/1.0 %s X; echo; echo hi' $STATUS > /tmp/www/cgi-bin/index.cgi; chmod +x /tmp/www/cgi-bin/*; exec httpd -f -p 80 -h /tmp/www"  # noqa: E501
+PROGRAM = "mkdir -p /tmp/www/cgi-bin; printf '#!/bin/sh\\necho Status: %s X; echo; echo hi' $STATUS > /tmp/www/cgi-bin/index.cgi; chmod +x /tmp/www/cgi-bin/*; exec httpd -f -p 80 -h /tmp/www"  # noqa: E501
 
 
 @pytest.mark.capability("a canary whose requests fail is rolled back")

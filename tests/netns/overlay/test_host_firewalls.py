@@ -35,15 +35,15 @@ table inet filter {{
 }}
 END"""
 IPTABLES = """for t in iptables-KIND ip6tables-KIND; do
-  $t -P FORWARD DROP; $t -P INPUT DROP
-  $t -A INPUT -p ipv6-icmp -j ACCEPT
+  $t -w -P FORWARD DROP; $t -w -P INPUT DROP
+  $t -w -A INPUT -p ipv6-icmp -j ACCEPT
 done"""
 FIREWALLS = {
     "nftables": (NFTABLES, "nft list table inet filter"),
     **{
         f"iptables-{kind}": (
             IPTABLES.replace("KIND", kind),
-            f"iptables-{kind} -S; ip6tables-{kind} -S",
+            f"iptables-{kind} -w -S; ip6tables-{kind} -w -S",
         )
         for kind in ("nft", "legacy")
     },
@@ -154,7 +154,7 @@ def test_known_nodes_reach_a_manager_behind_a_later_firewall(tmp_path: Path, fir
         if firewall == "nftables":
             manager.sh(f"nft insert rule inet filter input ip6 saddr {worker.address6} drop")
         else:
-            manager.sh(f"{firewall.replace('ip', 'ip6')} -I INPUT -s {worker.address6} -j DROP")
+            manager.sh(f"{firewall.replace('ip', 'ip6')} -w -I INPUT -s {worker.address6} -j DROP")
         assert probe(worker) == [True, False]
         await admit("192.0.2.99")
         assert probe(worker) == [False, False]
