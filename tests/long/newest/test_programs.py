@@ -17,7 +17,7 @@ TREE = ROOT / "dist/systems/testing"
 VERSIONS = (
     "nft --version, crun --version, runc --version, conmon --version, haproxy -v, restic version,"
     "btrfs --version, skopeo --version, git --version, ssh -V, ip -V, iptables -V, wg --version,"
-    "tar --version, unshare --version, env --version, docker --version"
+    "ps --version, tar --version, unshare --version, env --version, docker --version"
 )
 
 
@@ -40,16 +40,17 @@ def test_the_daemon_finds_each_program_and_the_seccomp_profile_in_testing(worker
     """It searches its own PATH, in its own mount namespace."""
     process = Path(f"/proc/{worker.daemon.pid}")
     search = re.search(r"(?:^|\0)PATH=([^\0]*)", (process / "environ").read_text())[1]
-    # systemd 258 has dropped `runlevel`. Only the script for SysV init runs it.
-    names = {name for programs in PROGRAMS.values() for name in programs} - {"runlevel"}
+    # Testing's systemd has no `runlevel`, and `tools/setup` may have put a `docker` into .venv.
+    names = {name for programs in PROGRAMS.values() for name in programs} - {"runlevel", "docker"}
     paths = [Path(shutil.which(name, path=search) or name).resolve() for name in sorted(names)]
     paths.append(DEFAULT_PROFILE_PATH)
     assert [path for path in paths if not is_from_testing(f"{process}/root{path}", path)] == []
 
 
+@pytest.mark.usefixtures("worker")
 @pytest.mark.parametrize("library", ["libnftables", "libc", "libssl", "libsqlite3"])
-def test_the_daemon_has_loaded_the_library_of_testing(proxy_lab, worker, library):  # noqa: F811
-    """The kernel shows each mapped file."""
+def test_the_daemon_has_loaded_the_library_of_testing(proxy_lab, library):  # noqa: F811
+    """The kernel shows each mapped file. A manager loads the most."""
     mapped = Path(f"/proc/{proxy_lab.host('m1').daemon.pid}/map_files").iterdir()
     file = next(file for file in mapped if file.readlink().name.startswith(f"{library}.so"))
     assert is_from_testing(file, file.readlink())
