@@ -603,7 +603,9 @@ class Agent:
         self._plan_saving()
         for assignment, _ in stored:
             container_id = container_id_of(assignment.task.id)
-            if container_id not in live:
+            if container_id in live:
+                self._runner.resume_dns(assignment)
+            else:
                 self._runner.release_volumes(container_id)
         instructions = self._table.adopt(stored, remains, self._clock.monotonic())
         self._has_adopted = True

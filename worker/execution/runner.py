@@ -479,10 +479,14 @@ class Runner:
         places = named_places(assignment)
         if not places:
             return
-        dns = assignment.spec.task.container.dns_config
         with self.waits.on(assignment.task.id, "its networks to be created"):
-            names = NameSettings(dns.nameservers, dns.search, list_own_links(assignment.spec))
-            await self._network.attach(container_id, places, names)
+            await self._network.attach(container_id, places, _name_settings(assignment))
+
+    def resume_dns(self, assignment: Assignment) -> None:
+        """Keep answering the DNS queries of a task that an earlier daemon has started."""
+        places = named_places(assignment)
+        names = _name_settings(assignment) if places else NameSettings()
+        self._network.resume_dns(container_id_of(assignment.task.id), places, names)
 
     def _api_mounts(self, assignment: Assignment) -> tuple[ContainerMount, ...]:
         if not ownership_of(assignment.spec.task).api_account:
@@ -804,6 +808,11 @@ def _log_crash(task: asyncio.Task[None]) -> None:
     """Log that an instruction has ended without an event, which is a bug in this module."""
     if not task.cancelled() and task.exception() is not None:
         log.error("instruction_crashed", exc_info=task.exception())
+
+
+def _name_settings(assignment: Assignment) -> NameSettings:
+    dns = assignment.spec.task.container.dns_config
+    return NameSettings(dns.nameservers, dns.search, list_own_links(assignment.spec))
 
 
 def _is_of_links(sysctl: str) -> bool:

@@ -128,6 +128,14 @@ class ContainerNetworks(Protocol):
         sees to the DNS of a guest that is managed.
         """
 
+    def resume_dns(
+        self, container_id: ContainerID, places: tuple[NetworkPlace, ...], names: NameSettings
+    ) -> None:
+        """Give the DNS settings of a container that `start` has adopted; the next update uses them.
+
+        Without them no other process of the resolver could take over, as after an upgrade.
+        """
+
     async def place(
         self,
         container_id: ContainerID,
@@ -207,6 +215,8 @@ class Networking(ContainerNetworks):
         # The addresses outside that this node answers for until their containers do.
         self._claims: dict[ContainerID, list[Claim]] = {}
         self._bridged: dict[ContainerID, Attachment] = {}
+        # The adopted containers of which the resolver's client has yet to be told.
+        self._resumed: dict[ContainerID, tuple[tuple[NetworkPlace, ...], NameSettings]] = {}
         self._is_started = False
         self._steps = BlockingSteps("the kernel")
 
@@ -287,7 +297,7 @@ class Networking(ContainerNetworks):
         attached = await self._bridge.start(live, avoided)
         joined = {**attached, **guests}
         self._joined, self._guests = set(joined), guests.keys() - attached.keys()
-        self._bridged = dict(attached)
+        self._bridged, self._resumed = dict(attached), {}
         if self._node_made is not None:
             self._node_made.adopt(joined)
         await overlays.start(joined)
@@ -338,8 +348,7 @@ class Networking(ContainerNetworks):
         elif container_id not in self._bridged:
             self._guests.add(container_id)
         has_resolver = self._make_resolver is not None and not attachment.is_managed
-        has_servers = bool(names.servers or self._nameservers)
-        if not places and (not has_resolver or has_servers or not hostdns.needs_forwarder()):
+        if not places and not (has_resolver and self._needs_forwarder(names)):
             return attachment
         if self._overlays is None or not self._is_started:
             raise UnavailableError("this node's swarm networks have not started yet: try again")
@@ -347,13 +356,24 @@ class Networking(ContainerNetworks):
         if places:
             await self._overlays.join(attachment, places)
             self._release_claims(container_id)
-        if self._resolver is None or not has_resolver:
-            return attachment
+        if has_resolver:
+            await self._answer(attachment, places, names)
+        return attachment
+
+    def _needs_forwarder(self, names: NameSettings) -> bool:
+        return not (names.servers or self._nameservers) and hostdns.needs_forwarder()
+
+    async def _answer(
+        self, attachment: Attachment, places: tuple[NetworkPlace, ...], names: NameSettings
+    ) -> None:
+        assert self._overlays is not None
+        if self._resolver is None:
+            return
         known = self._overlays.state.networks
         networks = tuple(place.network_id for place in places)
         await self._resolver.attach(
             Asker(
-                container_id=container_id,
+                container_id=attachment.container_id,
                 netns_path=attachment.netns_path,
                 networks=networks,
                 is_internal=bool(places)
@@ -365,7 +385,24 @@ class Networking(ContainerNetworks):
                 links=names.links,
             )
         )
-        return attachment
+
+    @override
+    def resume_dns(
+        self, container_id: ContainerID, places: tuple[NetworkPlace, ...], names: NameSettings
+    ) -> None:
+        if container_id in self._bridged and (places or self._needs_forwarder(names)):
+            self._resumed[container_id] = places, names
+
+    async def _answer_resumed(self) -> None:
+        while self._resumed:
+            container_id, (places, names) = self._resumed.popitem()
+            try:
+                await self._answer(self._bridged[container_id], places, names)
+            except RuntimeFailedError as error:
+                # It may just be ending, which must not keep the others from their answers.
+                log.warning(
+                    "container_not_answered", container_id=container_id, reason=error.message
+                )
 
     @override
     async def place(
@@ -439,6 +476,7 @@ class Networking(ContainerNetworks):
             claim.release()
 
     async def _detach(self, container_id: ContainerID) -> None:
+        self._resumed.pop(container_id, None)
         self._release_claims(container_id)
         if container_id in self._joined and self._overlays is not None:
             if self._resolver is not None:
@@ -477,6 +515,7 @@ class Networking(ContainerNetworks):
             # The overlay networks repair themselves later, but names are only sent once.
             if resolver is not None:
                 await resolver.update(msgspec.structs.replace(update, proxy_access=None))
+        await self._answer_resumed()
 
     @override
     async def examine(self, examination: OverlayExamination) -> ExaminationResult:

@@ -413,6 +413,11 @@ class SimNetwork:
             tuple(NetworkReport(network_id=one) for one in examination.network_ids if one in known)
         )
 
+    def resume_dns(
+        self, container_id: ContainerID, places: tuple[NetworkPlace, ...], names: NameSettings
+    ) -> None:
+        """Do nothing: there is no resolver."""
+
     async def refuse_taken(self, ports: frozenset[PortKey]) -> None:
         """Refuse nothing: no other daemon is here."""
 
