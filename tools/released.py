@@ -13,7 +13,7 @@ import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 
-RELEASES = ("7c2bdb07", "69c3d727", "de41b6a1", "fa885199")
+RELEASES = ("7c2bdb07", "69c3d727", "de41b6a1", "fa885199", "de48d22e")
 ROOT = Path(__file__).parents[1]
 LIST = ROOT / "tests/tidy/released.txt"
 

@@ -8,7 +8,7 @@ from tests.support.packages import PACKAGES, ROOT
 from tools.released import RELEASES
 
 LAST_RELEASE = RELEASES[-1]
-LAST_RELEASE_LEVEL = 19
+LAST_RELEASE_LEVEL = 20
 """Its feature level, which may still be the present one."""
 
 

@@ -22,6 +22,7 @@ from proto.levels import (
     IMAGE_STORE_LEVEL,
     PROXY_LEVEL,
     REPLICATION_LEVEL,
+    UNCONFIRMED_LEVEL,
 )
 from tests.support.bundles import Bundle
 from tests.support.packages import PACKAGES, ROOT
@@ -33,7 +34,12 @@ from tests.support.releases import (
 )
 
 UNGATED_COMMIT = "7c2bdb07"
-OLDER_LEVELS = {UNGATED_COMMIT: 3, "69c3d727": PROXY_LEVEL, "de41b6a1": REPLICATION_LEVEL}
+OLDER_LEVELS = {
+    UNGATED_COMMIT: 3,
+    "69c3d727": PROXY_LEVEL,
+    "de41b6a1": REPLICATION_LEVEL,
+    "fa885199": UNCONFIRMED_LEVEL,
+}
 LEVELS = OLDER_LEVELS | {LAST_RELEASE: LAST_RELEASE_LEVEL}
 PRESENT = ROOT
 MANAGERS = ("m1", "m2", "m3")
