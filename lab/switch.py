@@ -52,11 +52,11 @@ for file in iptables ip6tables arptables; do
   if [ -e $file ]; then echo 0 > $file; fi
 done
 nft -f - <<END
-table bridge lab {{
-  set cuts {{ type ifname . ifname; }}
-  chain forward {{
+table bridge swarm_lab {{
+  set sw_cuts {{ type ifname . ifname; }}
+  chain sw_forward {{
     type filter hook forward priority 0; policy accept;
-    iifname . oifname @cuts drop
+    iifname . oifname @sw_cuts drop
   }}
 }}
 END
@@ -172,7 +172,7 @@ class Switch:
 
     def cuts(self) -> set[tuple[str, str]]:
         """Return the pairs of hosts that are cut off from each other, each pair in both orders."""
-        listed = run(self.enter(["nft", "-j", "list", "set", "bridge", "lab", "cuts"]))
+        listed = run(self.enter(["nft", "-j", "list", "set", "bridge", "swarm_lab", "sw_cuts"]))
         for item in json.loads(listed)["nftables"]:
             if "set" in item:
                 elements = item["set"].get("elem", [])
@@ -191,7 +191,7 @@ class Switch:
     def _change(self, verb: str, pairs: Iterable[tuple[str, str]]) -> None:
         elements = ", ".join(f'"{one}" . "{other}"' for one, other in sorted(pairs))
         if elements:
-            run(self.enter(["nft", f"{verb} element bridge lab cuts {{ {elements} }}"]))
+            run(self.enter(["nft", f"{verb} element bridge swarm_lab sw_cuts {{ {elements} }}"]))
 
 
 def _both_ways(pairs: Iterable[tuple[str, str]]) -> set[tuple[str, str]]:

@@ -30,6 +30,7 @@ from engine.metrics import serve_metrics
 from engine.monitoring.figures import ApiFigures
 from engine.server import ApiSocket, serve_unix
 from engine.webstate import WebState
+from node.doctor.trial import HostTrial
 from node.host.limits import can_reserve_resources, raise_limits
 from node.host.machine import RuntimeFacts, read_machine
 from node.host.storage import backing_filesystem
@@ -47,7 +48,15 @@ from node.process.statelevel import claim_state
 from node.settings.auditing import audit_trail
 from node.settings.config import DaemonConfig
 from node.settings.configtext import default_text
-from node.settings.options import CHECK, PRINT_CONFIG, SHUTDOWN, make_parser, read_options, reloaded
+from node.settings.options import (
+    CHECK,
+    PREPARE_DOWNGRADE,
+    PRINT_CONFIG,
+    SHUTDOWN,
+    make_parser,
+    read_options,
+    reloaded,
+)
 from overlay import ipam
 from overlay.bridges.subnets import BridgeSubnets, KeptSubnet
 from overlay.firewall import HostFirewall
@@ -55,6 +64,7 @@ from overlay.links import has_link_kind, occupied_networks
 from overlay.macvlan import ParentLinks
 from overlay.networks import OverlayNetworks
 from overlay.node import BridgeNetwork
+from overlay.renaming import add_prefix, remove_prefix, rename_rules
 from overlay.tunnel import Tunnel
 from pki.identity import Credentials
 from proto.address import split_port
@@ -111,10 +121,22 @@ def main(arguments: Sequence[str] | None = None) -> None:
     if is_shutdown and os.geteuid() == 0 and ask_daemon(config):
         return
     try:
+        if PREPARE_DOWNGRADE in given:
+            prepare_downgrade(config)
+            return
         with report_failure():
             asyncio.run(run(config, lambda: read_options(given), is_shutdown=is_shutdown))
     except SwarmError as error:
         fail(error.message)
+
+
+def prepare_downgrade(config: DaemonConfig) -> None:
+    """Give the rules in the kernel the names that 0.4 knows; the daemon has to be stopped."""
+    if os.geteuid() != 0:
+        raise RuntimeFailedError("only root can change the node's rules")
+    if config.run_dir.exists():  # Otherwise no daemon has run since the last boot.
+        with contextlib.closing(lock_for_this_daemon(config.pid_file)):
+            asyncio.run(rename_rules(config.instance, config.namespace_dirs, remove_prefix))
 
 
 async def run(
@@ -147,6 +169,7 @@ async def run(
     loop.add_signal_handler(SHUTDOWN_SIGNAL, shutdown.set)
     # Until the node is composed, SIGHUP changes nothing, and must not end the process.
     loop.add_signal_handler(signal.SIGHUP, lambda: None)
+    await rename_rules(config.instance, config.namespace_dirs, add_prefix)
     if is_shutdown:
         await shut_down_alone(config)
     else:
@@ -333,14 +356,15 @@ def reload(node: SwarmNode, read_again: Callable[[], DaemonConfig]) -> None:
 async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
     """Create the parts of the node for this machine."""
     candidates = CANDIDATES if config.runtime == "auto" else (config.runtime,)
-    binaries, _ = await probe(
+    try_runtimes = partial(
+        probe,
         config.state_dir,
         spare_dir=config.run_dir,
-        candidates=candidates,
         cgroup_parent=config.cgroup_parent,
         clock=clock,
     )
-    namespaces = config.run_dir / "netns"
+    binaries, _ = await try_runtimes(candidates=candidates)
+    namespaces, *_ = config.namespace_dirs
     tunnel = await asyncio.to_thread(Tunnel, config.instance)
     configure_registries(config)
     os.environ[NOTE_VARIABLE] = str(config.disk_note_file)
@@ -410,6 +434,7 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
             clock=clock,
             log_driver=config.defaults.log,
         ),
+        trial=HostTrial(config.instance, partial(try_runtimes, candidates=(binaries.name,))),
     )
     node.kept_logs = kept_logs
     node.history = make_recorder(
@@ -455,7 +480,7 @@ def standalone_networks(
     """Create the networks for the containers of users."""
     subnets = subnets or BridgeSubnets(config.bridge_subnets_file)
     instance = config.instance.of_networks()
-    of_bridge, namespaces = config.run_dir / "bridge", config.run_dir / "networks"
+    _, of_bridge, namespaces = config.namespace_dirs
     # An operator who chooses the address pools wants Docker's usual range left alone.
     has_pools = bool(config.address_pools.pools)
     candidates = ipam.SPARE_CANDIDATES if has_pools else ipam.DEFAULT_BRIDGE_CANDIDATES

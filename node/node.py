@@ -117,6 +117,7 @@ if TYPE_CHECKING:
     from manager.controllers.host import BackupLinks, ReplicationLinks, VolumeLinks
     from manager.controllers.images.service import ClusterImages
     from manager.controllers.scanning.scanner import Scanner
+    from node.doctor.trial import HostTrial
     from node.managers.manager import Manager
     from worker.history.recorder import Recorder
     from worker.keptlogs.keeper import KeptLogs
@@ -154,6 +155,7 @@ class SwarmNode:
         rng: random.Random,
         files: Files | None = None,
         standalone: StandaloneContainers | None = None,
+        trial: HostTrial | None = None,
     ) -> None:
         """Compose a node.
 
@@ -168,11 +170,13 @@ class SwarmNode:
             rng: randomness.
             files: the disk of its state; the machine's own if not given.
             standalone: the containers of users; without it the node only runs tasks.
+            trial: tries the host's rules and runtime; the simulator has none.
         """
         if standalone is not None:
             machine = with_container_ports(machine, standalone.published_ports)
         self._machine = machine
         self._runtime_facts = runtime_facts
+        self._trial = trial
         self._network = network
         self._runtime = runtime
         self._clock = clock
@@ -308,8 +312,14 @@ class SwarmNode:
         address = request.advertise_addr or self.config.default_advertise_addr
         return msgspec.structs.replace(request, advertise_addr=address)
 
+    async def _require_working_host(self) -> None:
+        """Keep a host that cannot work out of clusters. A member may always recover its own."""
+        if self._trial is not None and self._life.identity is None:
+            await self._trial.require()
+
     async def swarm_init(self, request: InitRequest) -> str:
         """Create a cluster with this node as its manager; return the node's ID."""
+        await self._require_working_host()
         if not request.force_new_cluster:  # a forced new cluster keeps the address
             request = self._with_address(request)
         event = on.InitRequested(request=request, machine=tuple(machine_addresses()))
@@ -342,6 +352,7 @@ class SwarmNode:
 
     async def swarm_join(self, request: JoinRequest) -> None:
         """Join the swarm of a manager at one of the given addresses, by its token."""
+        await self._require_working_host()
         request = self._with_address(request)
         event = on.JoinRequested(request=request, machine=tuple(machine_addresses()))
         await self._parts.driver.run(lambda: event)
@@ -454,6 +465,7 @@ class SwarmNode:
             web_port=self._parts.managing.web_port,
             disk=self._parts.disk.judge(),
             log_fault="" if self._manager is None else self._manager.raft.disk_fault,
+            trial_faults=() if self._trial is None else await self._trial.check(),
         )
 
     async def measure_disk(self) -> DiskUsage:

@@ -40,8 +40,8 @@ def kernel_settings(instance: Instance) -> tuple[tuple[str, str], ...]:
         # Containers reach the outside, and the outside published ports.
         ("net/ipv4/ip_forward", "1"),
         # A container cannot send with an address that is not behind the bridge. A host with
-        # `all.rp_filter` 2 overrides this, so chain `raw` checks the same.
+        # `all.rp_filter` 2 overrides this, so chain `sw_raw` checks the same.
         (f"net/ipv4/conf/{bridge}/rp_filter", "1"),
-        # 127.0.0.1 of the node reaches published ports; chain `raw` keeps everybody else out of it.
+        # 127.0.0.1 of the node reaches published ports; chain `sw_raw` keeps everybody else out.
         (f"net/ipv4/conf/{bridge}/route_localnet", "1"),
     )

@@ -62,22 +62,22 @@ def table_text(instance: Instance, protected: Protected) -> str:
     The sets in which the kernel counts are kept, and with them what it has counted.
     """
     rules = {
-        "input": [f"ct state new meta l4proto tcp tcp dport @ports jump {_STRANGERS}"],
-        "forward": [],
+        "sw_input": [f"ct state new meta l4proto tcp tcp dport @sw_ports jump {_STRANGERS}"],
+        "sw_forward": [],
         _STRANGERS: [
-            *_per_source("members", "known", MEMBER_CONNECTIONS_MAX),
-            "ip saddr @members4 return",
-            "ip6 saddr @members6 return",
-            *_per_source("", "others", SOURCE_CONNECTIONS_MAX),
+            *_per_source("sw_members", "sw_known", MEMBER_CONNECTIONS_MAX),
+            "ip saddr @sw_members4 return",
+            "ip6 saddr @sw_members6 return",
+            *_per_source("", "sw_others", SOURCE_CONNECTIONS_MAX),
             f"ct count over {STRANGER_CONNECTIONS_MAX} {_REFUSE}",
         ],
     }
     if not protected.is_open_to_containers:
         for match in instance.from_containers:
             rules[_STRANGERS].insert(0, f"{match} {_REFUSE}")
-            rules["forward"] += [
-                f"{match} ip daddr . tcp dport @managers4 {_REFUSE}",
-                f"{match} ip6 daddr . tcp dport @managers6 {_REFUSE}",
+            rules["sw_forward"] += [
+                f"{match} ip daddr . tcp dport @sw_managers4 {_REFUSE}",
+                f"{match} ip6 daddr . tcp dport @sw_managers6 {_REFUSE}",
                 f"{match} {_FEW}",
             ]
     lines = [
@@ -94,7 +94,7 @@ def table_text(instance: Instance, protected: Protected) -> str:
 
 def listened_on(instance: Instance) -> str:
     """Write the command that lists the ports on which a daemon's manager listens."""
-    return f"list set inet {instance.ports_table} ports"
+    return f"list set inet {instance.ports_table} sw_ports"
 
 
 def listed_ports(listing: str) -> tuple[int, ...]:
@@ -111,7 +111,7 @@ def has_chains(instance: Instance, listing: str) -> bool:
 
 def read_members(instance: Instance, list_json: Callable[[str], str]) -> tuple[str, ...]:
     """Read the addresses of the cluster's nodes from the table."""
-    commands = (f"list set inet {instance.ports_table} members{family}" for family in "46")
+    commands = (f"list set inet {instance.ports_table} sw_members{family}" for family in "46")
     items = (item for text in commands for item in msgspec.json.decode(list_json(text))["nftables"])
     return tuple(sorted(member for item in items for member in item.get("set", {}).get("elem", [])))
 
@@ -122,7 +122,7 @@ def ports_of_others(own: Instance, listing: str) -> dict[int, Instance]:
     for item in msgspec.json.decode(listing)["nftables"]:
         listed = item.get("set", {})
         for other in others_of(own, [listed.get("table", "")]):
-            if (listed["table"], listed["name"]) == (other.ports_table, "ports"):
+            if (listed["table"], listed["name"]) == (other.ports_table, "sw_ports"):
                 found |= dict.fromkeys(listed.get("elem", []), other)
     return found
 
@@ -132,16 +132,16 @@ def elements_text(instance: Instance, protected: Protected) -> str:
     members = [ipaddress.ip_address(text) for text in protected.members]
     managers = [(ipaddress.ip_address(text), port) for text, port in protected.managers]
     contents = {
-        "ports": [str(port) for port in sorted(protected.ports)],
-        "manager_ports": [str(port) for port in sorted({port for _, port in managers})],
-        "members4": _sorted(one for one in members if one.version == _IPV4),
-        "members6": _sorted(one for one in members if one.version != _IPV4),
-        "managers4": _services(managers, is_ipv4=True),
-        "managers6": _services(managers, is_ipv4=False),
+        "sw_ports": [str(port) for port in sorted(protected.ports)],
+        "sw_manager_ports": [str(port) for port in sorted({port for _, port in managers})],
+        "sw_members4": _sorted(one for one in members if one.version == _IPV4),
+        "sw_members6": _sorted(one for one in members if one.version != _IPV4),
+        "sw_managers4": _services(managers, is_ipv4=True),
+        "sw_managers6": _services(managers, is_ipv4=False),
     }
     lines = []
     for name, elements in contents.items():
-        if not (protected.keeps_members and name in {"members4", "members6"}):
+        if not (protected.keeps_members and name in {"sw_members4", "sw_members6"}):
             lines.append(f"flush set inet {instance.ports_table} {name}")
         if elements:
             lines.append(
@@ -164,24 +164,26 @@ def has_table(instance: Instance, listing: str) -> bool:
     )
 
 
-_FEW = f"ct state new tcp dport @manager_ports ct count over {CONTAINERS_CONNECTIONS_MAX} {_REFUSE}"
+_FEW = (
+    f"ct state new tcp dport @sw_manager_ports ct count over {CONTAINERS_CONNECTIONS_MAX} {_REFUSE}"
+)
 _IPV4 = 4
-_STRANGERS = "strangers"
+_STRANGERS = "sw_strangers"
 _CHAINS = {
-    "input": " { type filter hook input priority -10; policy accept; }",
-    "forward": " { type filter hook forward priority -10; policy accept; }",
+    "sw_input": " { type filter hook input priority -10; policy accept; }",
+    "sw_forward": " { type filter hook forward priority -10; policy accept; }",
     _STRANGERS: "",
 }
 _SETS = (
-    "ports { type inet_service; }",
-    "manager_ports { type inet_service; }",
-    "members4 { type ipv4_addr; }",
-    "members6 { type ipv6_addr; }",
-    "managers4 { type ipv4_addr . inet_service; }",
-    "managers6 { type ipv6_addr . inet_service; }",
+    "sw_ports { type inet_service; }",
+    "sw_manager_ports { type inet_service; }",
+    "sw_members4 { type ipv4_addr; }",
+    "sw_members6 { type ipv6_addr; }",
+    "sw_managers4 { type ipv4_addr . inet_service; }",
+    "sw_managers6 { type ipv6_addr . inet_service; }",
     *(
         f"{name}{family} {{ type {kind}; size {_SOURCES_MAX}; flags dynamic; }}"
-        for name in ("known", "others")
+        for name in ("sw_known", "sw_others")
         for family, kind in (("4", "ipv4_addr"), ("6", "ipv6_addr"))
     ),
 )

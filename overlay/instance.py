@@ -205,8 +205,14 @@ def is_node_link(name: str) -> bool:
 
 def is_own_table(name: str) -> bool:
     """Tell whether an nftables table belongs to any Swarm daemon."""
+    return suffix_of_table(name) is not None
+
+
+def suffix_of_table(name: str) -> str | None:
+    """Return the suffix of the instance that a table belongs to; None if it is not Swarm's."""
     base = name.removesuffix("_ranges").removesuffix("_kept").removesuffix("_zones")
-    return _TABLE.fullmatch(base) is not None
+    match = _TABLE.fullmatch(base)
+    return None if match is None else match["suffix"] or ""
 
 
 def others_of(own: Instance, tables: Iterable[str]) -> tuple[Instance, ...]:

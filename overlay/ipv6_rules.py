@@ -30,12 +30,12 @@ _TO_THE_NODE = "ip6 daddr != ::1 fib daddr type local"
 _PORT = "meta l4proto . th dport"
 _LOOKUP = f"{_TO_THE_NODE} {_PORT}"
 _HOOKS = {
-    "raw": "type filter hook prerouting priority -300",
-    "prerouting": "type nat hook prerouting priority -100",
-    "output": "type nat hook output priority -100",
-    "input": "type filter hook input priority 0",
-    "forward": "type filter hook forward priority 0",
-    "postrouting": "type nat hook postrouting priority 100",
+    "sw_raw": "type filter hook prerouting priority -300",
+    "sw_prerouting": "type nat hook prerouting priority -100",
+    "sw_output": "type nat hook output priority -100",
+    "sw_input": "type filter hook input priority 0",
+    "sw_forward": "type filter hook forward priority 0",
+    "sw_postrouting": "type nat hook postrouting priority 100",
 }
 
 
@@ -62,26 +62,30 @@ def marker_of(
 ) -> str:
     """Name the chain that is there after `table_text`, without writing the rules of the ports."""
     contents = msgspec.msgpack.encode((_base_text(instance, gateway), sorted(ports.items())))
-    return f"all-{hashlib.sha256(contents).hexdigest()[:_MARKER_CHARACTERS]}"
+    return f"sw_all-{hashlib.sha256(contents).hexdigest()[:_MARKER_CHARACTERS]}"
 
 
 def _base_text(instance: Instance, gateway: ipaddress.IPv4Interface) -> str:
     pool = ipv6_of(gateway).network
-    refused = f"ct state new {_PORT} @refused {_TO_THE_NODE}"
+    refused = f"ct state new {_PORT} @sw_refused {_TO_THE_NODE}"
     kept = f"{rules.IS_KEPT} accept"
     chains = {
         # A container sends with addresses of its own only.
-        "raw": [f'iifname "{instance.bridge}" ip6 saddr != {{ {pool}, fe80::/10, :: }} drop'],
-        "prerouting": [kept, f"{_LOOKUP} vmap @ports"],
-        "output": [kept, f"{_LOOKUP} vmap @ports"],
-        "input": [kept, f"{refused} meta l4proto tcp reject with tcp reset", f"{refused} reject"],
-        "forward": [
+        "sw_raw": [f'iifname "{instance.bridge}" ip6 saddr != {{ {pool}, fe80::/10, :: }} drop'],
+        "sw_prerouting": [kept, f"{_LOOKUP} vmap @sw_ports"],
+        "sw_output": [kept, f"{_LOOKUP} vmap @sw_ports"],
+        "sw_input": [
+            kept,
+            f"{refused} meta l4proto tcp reject with tcp reset",
+            f"{refused} reject",
+        ],
+        "sw_forward": [
             f'iifname "{instance.bridge}" oifname != "{instance.bridge}" ct state invalid drop',
             f'oifname "{instance.bridge}" ct state established,related accept',
             f'oifname "{instance.bridge}" ct status dnat accept',
             f'oifname "{instance.bridge}" drop',
         ],
-        "postrouting": [
+        "sw_postrouting": [
             f'oifname "{instance.bridge}" ip6 saddr {pool} masquerade',
             f'oifname != "{instance.bridge}" ip6 saddr {pool} masquerade',
         ],
@@ -90,8 +94,8 @@ def _base_text(instance: Instance, gateway: ipaddress.IPv4Interface) -> str:
         f"add table ip6 {instance.table}",
         f"delete table ip6 {instance.table}",
         f"add table ip6 {instance.table}",
-        f"add map ip6 {instance.table} ports {{ type inet_proto . inet_service : verdict; }}",
-        f"add set ip6 {instance.table} refused {{ type inet_proto . inet_service; }}",
+        f"add map ip6 {instance.table} sw_ports {{ type inet_proto . inet_service : verdict; }}",
+        f"add set ip6 {instance.table} sw_refused {{ type inet_proto . inet_service; }}",
     ]
     for chain, hook in _HOOKS.items():
         lines.append(f"add chain ip6 {instance.table} {chain} {{ {hook}; policy accept; }}")

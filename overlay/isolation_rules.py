@@ -20,10 +20,11 @@ def table_text(instance: Instance) -> str:
     lines = [f"add table {table}"]
     # Both come before br_netfilter, whose hooks have the priorities 0 and -1.
     for hook, kinds in (("prerouting", "other"), ("forward", "{ broadcast, multicast }")):
+        chain = f"{table} sw_{hook}"
         lines += [
-            f"add chain {table} {hook} {{ type filter hook {hook} priority -200; policy accept; }}",
-            f"flush chain {table} {hook}",
-            f"add rule {table} {hook} {from_port} meta pkttype {kinds} drop",
+            f"add chain {chain} {{ type filter hook {hook} priority -200; policy accept; }}",
+            f"flush chain {chain}",
+            f"add rule {chain} {from_port} meta pkttype {kinds} drop",
         ]
     return "\n".join(lines) + "\n"
 

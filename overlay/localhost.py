@@ -164,7 +164,7 @@ class LocalhostRelay(Relay):
         name: of the relay's chain there.
     """
 
-    def __init__(self, table: str = "swarm", name: str = "relay") -> None:
+    def __init__(self, table: str = "swarm", name: str = "sw_relay") -> None:
         """Relay nothing yet."""
         super().__init__(Table("ip6", table, only=(name,)), "::1")
         self._ports: Sequence[range] = ()
@@ -186,13 +186,8 @@ class LocalhostRelay(Relay):
         """Relay exactly these ports to 127.0.0.1, and those of `direct` to their first backend."""
         self._ports, self._direct = merged((*ports, *(span.numbers for span in direct))), direct
         own = await self._own_port() if self._ports else None
-        chains = []
-        if own is not None:
-            numbers = ", ".join(map(written, self._ports))
-            redirect = f"ip6 daddr ::1 tcp dport {{ {numbers} }} redirect to :{own}"
-            hook = "type nat hook output priority -100"
-            chains = [chain(self._table.only[0], hook, f"{IS_KEPT} accept", redirect)]
-        await self._set_rules(chains)
+        name = self._table.only[0]
+        await self._set_rules([] if own is None else [relay_chain(name, self._ports, own)])
 
     @override
     async def _connect(self, address: str, number: int) -> Streams | None:
@@ -203,6 +198,12 @@ class LocalhostRelay(Relay):
         if any(number in span for span in self._ports):
             return await asyncio.open_connection("127.0.0.1", number)
         return None
+
+
+def relay_chain(name: str, ports: Sequence[range], own: int) -> Chain:
+    """Return the chain that redirects some ports of [::1] to the relay's own port."""
+    redirect = f"ip6 daddr ::1 tcp dport {{ {', '.join(map(written, ports))} }} redirect to :{own}"
+    return chain(name, "type nat hook output priority -100", f"{IS_KEPT} accept", redirect)
 
 
 async def _pass(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

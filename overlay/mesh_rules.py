@@ -10,7 +10,7 @@ asked: a connection that arrives by the mesh is marked with that node's number, 
 are routed to the link, where `table netdev` puts the node's link address on them. Each node's
 connections are tracked in a zone of their own, since a client may use one port of its own with two
 nodes. A client that is the very node of the task would be taken for an impostor there; it gets the
-asked node's address. The set `selves` has all addresses by which a node may ask another one.
+asked node's address. The set `sw_selves` has all addresses by which a node may ask another one.
 
 A port may answer at one address of the nodes only, such as 127.0.0.1. Then a chain that comes
 before all translations refuses connections to the others.
@@ -37,10 +37,10 @@ from proto.networking.networks import MeshPort, OverlayPeer
 # The first byte of a mark says which daemon's it is; the rest is the node's number.
 MARK_MASK = 0xFF000000
 _NUMBER_MASK, _ZONE_MASK = 0x00FFFFFF, 0xFFFF
-_PORTS, _PUBLISHED, _MASQUERADED = "ports", "published", "masqueraded"
+_PORTS, _PUBLISHED, _MASQUERADED = "sw_ports", "sw_published", "sw_masqueraded"
 # Ports that answer at one address only, and these addresses.
-_LIMITED, _OPEN = "limited", "open"
-_LIMITS = "limits"
+_LIMITED, _OPEN = "sw_limited", "sw_open"
+_LIMITS = "sw_limits"
 
 Key = tuple[int, str]
 _FAMILIES = ("ip", "ip6")
@@ -107,24 +107,24 @@ def table_text(instance: Instance, mtu: int = 0) -> str:
             f"add set {table} {_MASQUERADED} {{ type inet_proto . inet_service; }}",
             f"add set {table} {_LIMITED} {{ type inet_proto . inet_service; }}",
             f"add set {table} {_OPEN} {{ type inet_proto . inet_service . {address}; }}",
-            f"add set {table} selves {{ type {address} . {address}; }}",
-            f"add map {table} zones {{ typeof ether saddr : ct zone; }}",
-            f"add map {table} marks {{ type ether_addr : mark; }}",
+            f"add set {table} sw_selves {{ type {address} . {address}; }}",
+            f"add map {table} sw_zones {{ typeof ether saddr : ct zone; }}",
+            f"add map {table} sw_marks {{ type ether_addr : mark; }}",
         ]
         for chain, (hook, rules) in _chains(instance, family, mtu).items():
             lines += _chain(instance, family, chain, hook, rules)
     is_marked = _is_marked(instance)
     lines += [
         f"add table netdev {instance.mesh_table}",
-        f"add map netdev {instance.mesh_table} nodes {{ type mark : ether_addr; }}",
+        f"add map netdev {instance.mesh_table} sw_nodes {{ type mark : ether_addr; }}",
         *_chain(
             instance,
             "netdev",
-            "egress",
+            "sw_egress",
             f'type filter hook egress device "{instance.mesh_link}" priority 0',
             (
                 # Without the mark, or the packet around this one would be routed by it as well.
-                f"meta mark {is_marked} ether daddr set meta mark map @nodes meta mark set 0",
+                f"meta mark {is_marked} ether daddr set meta mark map @sw_nodes meta mark set 0",
             ),
         ),
     ]
@@ -153,12 +153,12 @@ def peers_text(instance: Instance, peers: Iterable[OverlayPeer]) -> str:
         for source in sources:
             family = "ip6" if ":" in source else "ip"
             selves[family].append(f"{source} . {_address(family, address)}")
-    contents = [("netdev", "map", "nodes", nodes)]
+    contents = [("netdev", "map", "sw_nodes", nodes)]
     for family in _FAMILIES:
         contents += [
-            (family, "map", "zones", zones),
-            (family, "map", "marks", marks),
-            (family, "set", "selves", selves[family]),
+            (family, "map", "sw_zones", zones),
+            (family, "map", "sw_marks", marks),
+            (family, "set", "sw_selves", selves[family]),
         ]
     lines = []
     for family, kind, name, elements in contents:
@@ -246,7 +246,7 @@ def port_chains(instance: Instance, listing: str) -> frozenset[Key]:
     found: set[Key] = set()
     for item in msgspec.json.decode(listing)["nftables"]:
         chain = item.get("chain", {})
-        protocol, _, number = chain.get("name", "").partition("-")
+        protocol, _, number = chain.get("name", "").removeprefix("sw_").partition("-")
         if chain.get("table") == instance.mesh_table and number.isdecimal():
             found.add((int(number), protocol))
     return frozenset(found)
@@ -320,43 +320,43 @@ def _chains(instance: Instance, family: str, mtu: int) -> dict[str, tuple[str, t
     # The link's own MTU is never below what IPv6 needs, although the tunnel's may be.
     sizes = ("rt mtu", *([str(mtu - _TCP_HEADER_BYTES[family])] if 0 < mtu < IPV6_MTU_MIN else []))
     return {
-        **({"routing": routing} if is_ipv6 else {}),
+        **({"sw_routing": routing} if is_ipv6 else {}),
         # No hook of its own: each one costs every packet, and this concerns first ones only.
         _LIMITS: ("", (kept, *refuse)),
-        "raw": (
+        "sw_raw": (
             "type filter hook prerouting priority -300",
             (
-                f'iifname "{link}" ct original zone set ether saddr map @zones',
+                f'iifname "{link}" ct original zone set ether saddr map @sw_zones',
                 *([mark_arrival] if is_ipv6 else []),
             ),
         ),
-        "marks": (
+        "sw_marks": (
             "type filter hook prerouting priority -150",
             (
                 kept,
-                f'iifname "{link}" ct state new ct mark set ether saddr map @marks',
+                f'iifname "{link}" ct state new ct mark set ether saddr map @sw_marks',
                 f"{is_masqueraded} ct mark set {MASQUERADE_MARK:#x}",
                 f'iifname != "{link}" ct state new jump {_LIMITS}',
                 *([] if is_ipv6 else [mark_reply]),
             ),
         ),
-        "refusals": (
+        "sw_refusals": (
             "type route hook output priority -150",
             (
                 f"ct state new jump {_LIMITS}",
                 f"ct direction reply ct mark {is_marked} meta mark set ct mark",
             ),
         ),
-        "prerouting": (
+        "sw_prerouting": (
             "type nat hook prerouting priority -101",
             (kept, f'iifname != "{link}" {lookup} vmap @{_PORTS}'),
         ),
-        "output": ("type nat hook output priority -101", (kept, f"{lookup} vmap @{_PORTS}")),
-        "input": (
+        "sw_output": ("type nat hook output priority -101", (kept, f"{lookup} vmap @{_PORTS}")),
+        "sw_input": (
             "type filter hook input priority 10",
             (kept, f"{not_taken} meta l4proto tcp reject with tcp reset", f"{not_taken} reject"),
         ),
-        "forward": (
+        "sw_forward": (
             "type filter hook forward priority -10",
             (
                 *(
@@ -368,11 +368,11 @@ def _chains(instance: Instance, family: str, mtu: int) -> dict[str, tuple[str, t
                 f'meta l4proto udp iifname "{link}" ct state new ct status & dnat == 0 drop',
             ),
         ),
-        "postrouting": (
+        "sw_postrouting": (
             "type nat hook postrouting priority 95",
             (
                 f'oifname "{link}" fib saddr type local masquerade',
-                f'oifname "{link}" {family} saddr . {family} daddr @selves masquerade',
+                f'oifname "{link}" {family} saddr . {family} daddr @sw_selves masquerade',
                 f"ct mark and {MARK_MASK:#x} == {MASQUERADE_MARK:#x} masquerade",
             ),
         ),
@@ -427,7 +427,7 @@ def _removal(instance: Instance, key: Key) -> list[str]:
 
 
 def _chain_name(key: Key) -> str:
-    return f"{key[1]}-{key[0]}"
+    return f"sw_{key[1]}-{key[0]}"
 
 
 def _limit(instance: Instance, verb: str, key: Key, address: str) -> list[str]:

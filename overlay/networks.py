@@ -76,7 +76,7 @@ class OverlayNetworks(Overlays):
         self._home: int | None = None
         self._lock = asyncio.Lock()
         self._updated = asyncio.Condition()
-        self._localhost = LocalhostRelay(instance.table, "mesh_relay")
+        self._localhost = LocalhostRelay(instance.table, "sw_mesh_relay")
         self._kept = KeptPorts(instance.mesh_table)
         self._published: dict[str, list[range]] | None = None
         self._leaving: list[ContainerID] = []

@@ -1,15 +1,17 @@
-"""The one adapter to nftables: libnftables through ctypes, else the `nft` program.
+"""The one adapter to nftables: libnftables through ctypes.
 
 The library's context is made once and kept: a rule change then costs a fraction of a millisecond,
 against 12-16 ms for a process. The context belongs to the network namespace of the thread that
 makes it, and takes one command at a time.
+
+The name of every chain, set and map of ours begins with `sw_`. Names cannot be quoted, and new
+versions of nftables make keywords of ordinary words.
 """
 
 from __future__ import annotations
 
 import contextlib
 import ctypes
-import subprocess
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -27,10 +29,10 @@ from proto.system.linux import trim_heap
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _LIBRARY = "libnftables.so.1"
-_OUTPUT_JSON = 1 << 4
-_PROGRAM_SECONDS_MAX = 30
+_OUTPUT_JSON, _OUTPUT_NUMERIC_TIME = 1 << 4, 1 << 10
 _LISTINGS_MAX = 10
 """How often something is listed at most until `is_torn` is false: one repetition is usual."""
+_COMMAND_CHARACTERS_MAX = 160
 _CLOSING_SECONDS = 0.05
 _TRIM_SECONDS = 0.25
 _CLOCK = SystemClock()
@@ -39,6 +41,11 @@ _LOW = LowDescriptors()
 
 class NftError(RuntimeFailedError):
     """nftables refused a transaction; nothing of it was done."""
+
+    def __init__(self, reason: str) -> None:
+        """Keep the words of nftables in `reason`."""
+        super().__init__(f"nftables rejected a change to the node's rules: {reason}")
+        self.reason = reason
 
 
 class Closeable(Protocol):
@@ -51,26 +58,8 @@ class Closeable(Protocol):
 Opened = TypeVar("Opened", bound=Closeable)
 
 
-class Nft(Closeable, Protocol):
-    """Runs nft commands in one network namespace."""
-
-    def run(self, text: str) -> None:
-        """Carry out the text as one transaction.
-
-        Raises:
-            NftError: it was refused.
-        """
-
-    def list_json(self, command: str) -> str:
-        """Give the JSON answer of a listing command.
-
-        Raises:
-            NftError: it was refused.
-        """
-
-
-class NftLibrary:
-    """libnftables in this process."""
+class Nft:
+    """Runs nft commands in one network namespace. A command that is refused raises `NftError`."""
 
     def __init__(self, library: ctypes.CDLL) -> None:
         library.nft_ctx_new.restype = ctypes.c_void_p
@@ -107,6 +96,16 @@ class NftLibrary:
         self._forget()
         return answer
 
+    def list_text(self, command: str) -> str:
+        """Give the answer of a listing command as text that `run` accepts."""
+        # A date would be in local time, which is ambiguous for an hour each year.
+        return self._command(command, _OUTPUT_NUMERIC_TIME)
+
+    def read_version(self) -> str:
+        """Return the library's version, such as 1.0.6."""
+        first, *_ = msgspec.json.decode(self.list_json("list tables"))["nftables"]
+        return str(first["metainfo"]["version"])
+
     def _forget(self) -> None:
         """Free the library's copy of all tables, half a megabyte for each, until it needs one.
 
@@ -137,37 +136,6 @@ class NftLibrary:
         if result != 0:
             raise _refused(error.decode(errors="replace"))
         return bytes(output).decode()
-
-
-class NftProgram:
-    """The `nft` program, a process for each command."""
-
-    def run(self, text: str) -> None:
-        """Carry out the text as one transaction."""
-        self._command(["nft", "-f", "-"], text)
-
-    def list_json(self, command: str) -> str:
-        """Give the JSON answer of a listing command."""
-        return _listed(lambda: self._command(["nft", "-j", *command.split()], ""))
-
-    def close(self) -> None:
-        """Do nothing: there is no context."""
-
-    def _command(self, arguments: list[str], text: str) -> str:
-        try:
-            done = subprocess.run(
-                arguments,
-                input=text,
-                text=True,
-                capture_output=True,
-                check=False,
-                timeout=_PROGRAM_SECONDS_MAX,
-            )
-        except FileNotFoundError as error:
-            raise _missing() from error
-        if done.returncode != 0:
-            raise _refused(done.stderr)
-        return done.stdout
 
 
 class _Collection(msgspec.Struct, frozen=True):
@@ -212,15 +180,15 @@ def open_nft() -> Nft:
     """Open nftables in the calling thread's network namespace.
 
     Raises:
-        RuntimeFailedError: neither the library nor the program is installed.
+        RuntimeFailedError: the library is not installed.
     """
     try:
         library = ctypes.CDLL(_LIBRARY)
-    except OSError:
-        program = NftProgram()
-        program.run("")
-        return program
-    return NftLibrary(library)
+    except OSError as error:
+        raise RuntimeFailedError(
+            f"cannot load libnftables ({error}); install the package nftables"
+        ) from error
+    return Nft(library)
 
 
 @contextlib.contextmanager
@@ -255,16 +223,12 @@ def _close_at(opened: Closeable, due: float) -> None:
         log.warning("nftables_not_closed", reason=reason_of(error))
 
 
-def _missing() -> RuntimeFailedError:
-    return RuntimeFailedError(
-        f"neither {_LIBRARY} nor the nft program is installed on this node; "
-        "install the package nftables (it brings libnftables)"
-    )
-
-
 def _refused(text: str) -> NftError:
     lines = [line.strip() for line in text.splitlines() if line.strip()]
+    # The first error is the cause of the others. The command that has it is on the next line.
     reason = lines[0] if lines else "no reason given"
+    if lines[1:]:
+        reason += f', in "{lines[1][:_COMMAND_CHARACTERS_MAX]}"'
     if "Message too long" in reason:
         reason += "; in an unprivileged container, raise net.core.wmem_default on its host"
-    return NftError(f"nftables rejected a change to the node's rules: {reason}")
+    return NftError(reason)

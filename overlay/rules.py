@@ -1,12 +1,12 @@
 """The node's nftables rules: base chains, one chain per published port, and how to change them.
 
-Pure: text in and out. `table ip swarm` holds a verdict map `ports` from (protocol, port) to the
+Pure: text in and out. `table ip swarm` holds a verdict map `sw_ports` from (protocol, port) to the
 port's own chain, and the base chains look a packet for a local address up in it. A port's chain
 picks a backend by its position: of N rules the first takes every Nth connection, the second every
 (N-1)th of the rest, the last what remains, which is exactly even for each port by itself. The
-chain of a port without backend is empty: the packet goes on to the node itself, where chain `input`
-refuses it because the port is in the set `refused`. (`reject` in the output hook would make a local
-UDP sender's `send` fail with "operation not permitted".)
+chain of a port without backend is empty: the packet goes on to the node itself, where chain
+`sw_input` refuses it because the port is in the set `sw_refused`. (`reject` in the output hook
+would make a local UDP sender's `send` fail with "operation not permitted".)
 
 Why the order of transactions is what it is. A chain's rules are replaced in one step, and a packet
 sees either all old or all new ones; a map lookup may see the next generation while the packet is
@@ -31,17 +31,17 @@ from proto.address import PORT_MAX
 from proto.errors import InvalidError
 from proto.objects import ALL_ADDRESSES, ALL_ADDRESSES6, are_addresses_apart
 
-_PORTS = "ports"
-_REFUSED = "refused"
-_MARKER_PREFIX = "base-"
+_PORTS = "sw_ports"
+_REFUSED = "sw_refused"
+_MARKER_PREFIX = "sw_base-"
 _MARKER_CHARACTERS = 12
 _BASE_CHAINS = {
-    "raw": "type filter hook prerouting priority -300",
-    "prerouting": "type nat hook prerouting priority -100",
-    "output": "type nat hook output priority -100",
-    "input": "type filter hook input priority 0",
-    "forward": "type filter hook forward priority 0",
-    "postrouting": "type nat hook postrouting priority 100",
+    "sw_raw": "type filter hook prerouting priority -300",
+    "sw_prerouting": "type nat hook prerouting priority -100",
+    "sw_output": "type nat hook output priority -100",
+    "sw_input": "type filter hook input priority 0",
+    "sw_forward": "type filter hook forward priority 0",
+    "sw_postrouting": "type nat hook postrouting priority 100",
 }
 
 Protocol = Literal["tcp", "udp", "sctp"]
@@ -101,21 +101,21 @@ def base(instance: Instance, pool: ipaddress.IPv4Network) -> Base:
     refused = f"ct state new meta l4proto . th dport @{_REFUSED} {TO_THE_NODE}"
     kept = f"{IS_KEPT} accept"
     rules = {
-        "raw": [
+        "sw_raw": [
             # The bridge routes 127.0.0.0/8 (route_localnet): nobody may come in with it.
             'iifname != "lo" ip daddr 127.0.0.0/8 drop',
             f'iifname "{bridge}" ip saddr 127.0.0.0/8 drop',
             # Strict reverse path filtering, whatever the host's rp_filter settings are.
             f'iifname "{bridge}" ip saddr != {pool} fib saddr . iif oif missing drop',
         ],
-        "prerouting": [kept, lookup],
-        "output": [kept, lookup],
-        "input": [
+        "sw_prerouting": [kept, lookup],
+        "sw_output": [kept, lookup],
+        "sw_input": [
             kept,
             f"{refused} meta l4proto tcp reject with tcp reset",
             f"{refused} reject",
         ],
-        "forward": [
+        "sw_forward": [
             # A packet that belongs to no connection would leave with the container's own address.
             f'iifname "{bridge}" oifname != "{bridge}" ct state invalid drop',
             f'oifname "{bridge}" ct state established,related accept',
@@ -124,7 +124,7 @@ def base(instance: Instance, pool: ipaddress.IPv4Network) -> Base:
             *([f'iifname "{bridge}" oifname "{bridge}" accept'] if instance.is_open else []),
             f'oifname "{bridge}" drop',
         ],
-        "postrouting": [
+        "sw_postrouting": [
             # Containers reach each other's published ports, and the node itself 127.0.0.1's,
             # only when the answer comes back this way.
             f'oifname "{bridge}" ip saddr {{ 127.0.0.0/8, {pool} }} masquerade',
@@ -387,11 +387,11 @@ def forward_remedy(chain: str) -> str:
 
 
 def _chain(key: Key) -> str:
-    return f"{key[0]}-{key[1]}"
+    return f"sw_{key[0]}-{key[1]}"
 
 
 def _key_of(chain: str) -> Key | None:
-    protocol, _, number = chain.partition("-")
+    protocol, _, number = chain.removeprefix("sw_").partition("-")
     if protocol not in get_args(Protocol) or not number.isdecimal():
         return None
     return protocol, int(number)

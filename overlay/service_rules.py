@@ -2,8 +2,8 @@
 
 `table inet swarm_services` translates what the container itself sends, so that the service's
 container sees the true client and may be the client itself. For each IP version there are two maps:
-`services` from a virtual address to a chain, and `backends` from (virtual address, slot) to an
-address. The chains are shared by all services: `ip-3` picks one of three slots at random.
+`sw_services` from a virtual address to a chain, and `sw_backends` from (virtual address, slot) to
+an address. The chains are shared by all services: `sw_ip-3` picks one of three slots at random.
 
 Why the order of transactions is what it is. A packet that is on its way while the rules change may
 find the chain of one generation and the slots of the next, but never of the one before. So slots
@@ -41,10 +41,10 @@ from overlay.nf_tables import (
 from overlay.rtnetlink import Message
 
 TABLE = "swarm_services"
-_NONE = "none"
-_SWITCH, _SLOTS = "services", "backends"
+_NONE = "sw_none"
+_SWITCH, _SLOTS = "sw_services", "sw_backends"
 _FAMILIES = ("ip", "ip6")
-_HOOKS = ("output", "prerouting")
+_HOOKS = {"sw_output": "output", "sw_prerouting": "prerouting"}
 # How many rules a chain has, which shows that nobody else changed it.
 _RULES_EACH = 2
 _RULES_OF_HOOKS = 3
@@ -78,8 +78,8 @@ def table_text() -> str:
     # Without any translation the kernel tracks no connections, and calls no chain of type nat.
     for family in _FAMILIES:
         lines += _chain(family, 1)
-    for chain in _HOOKS:
-        hook = f"type nat hook {chain} priority -100; policy drop;"
+    for chain, name in _HOOKS.items():
+        hook = f"type nat hook {name} priority -100; policy drop;"
         lines += [
             f"add chain inet {TABLE} {chain} {{ {hook} }}",
             f"add rule inet {TABLE} {chain} ip daddr vmap @{_SWITCH}4",
@@ -168,7 +168,7 @@ def filling(services: Services) -> list[Message]:
         for name, packed in parts:
             elements.setdefault(name, []).extend(packed)
     pickings = [
-        Picking(f"{family}-{count}", family == "ip6", count, _slots_of(family))
+        Picking(_picking_name(family, count), family == "ip6", count, _slots_of(family))
         for family, count in sorted(chains)
         if count > 1  # `table_text` has the others.
     ]
@@ -233,7 +233,7 @@ def parse_table(listing: str) -> dict[str, tuple[str, ...]] | None:
             rules[chain] = rules.get(chain, 0) + 1
         elif "map" in item and item["map"]["name"].startswith(_SWITCH):
             chosen |= {address: _target(verdict) for address, verdict in _elements(item["map"])}
-        elif "map" in item:
+        elif "map" in item and item["map"]["name"].startswith(_SLOTS):
             for key, backend in _elements(item["map"]):
                 address, number = key["concat"]
                 slots.setdefault(address, {})[number] = backend
@@ -303,7 +303,7 @@ class TableChange:
     def messages(self) -> list[Message]:
         """Write it for `NetlinkSocket.transact`."""
         chains = [
-            Picking(f"{family}-{count}", family == "ip6", count, _slots_of(family))
+            Picking(_picking_name(family, count), family == "ip6", count, _slots_of(family))
             for family, count in sorted(self._chains)
         ]
         changes = [
@@ -352,7 +352,11 @@ def _map(collection: str, address: str) -> str:
 
 
 def _chain_name(address: str, slots: tuple[str, ...]) -> str:
-    return f"{_family(address)}-{len(slots)}" if slots else _NONE
+    return _picking_name(_family(address), len(slots)) if slots else _NONE
+
+
+def _picking_name(family: str, count: int) -> str:
+    return f"sw_{family}-{count}"
 
 
 def _slots_of(family: str) -> str:
@@ -361,7 +365,7 @@ def _slots_of(family: str) -> str:
 
 def _chain(family: str, count: int) -> list[str]:
     """Restate the chain that picks one of `count` slots."""
-    name = f"{family}-{count}"
+    name = _picking_name(family, count)
     picked = f"{family} daddr . numgen random mod {count} map @{_slots_of(family)}"
     return [
         f"add chain inet {TABLE} {name}",

@@ -25,20 +25,20 @@ from overlay.ports import shadows
 from overlay.rtnetlink import IPAddress
 from proto.networking.networks import tunnel_ports
 
-_CONFINED = "confined"
+_CONFINED = "sw_confined"
 # An empty chain whose name ends in the port says which one the table is for.
-_PORT = "port-"
+_PORT = "sw_port-"
 _FAMILIES = (("ip", "4", "ipv4_addr"), ("ip6", "6", "ipv6_addr"))
 _HOOKS = {
-    "encrypted": "",
+    "sw_encrypted": "",
     "sw_tunnel": "",
-    "untracked": "",
-    "arriving": "type filter hook prerouting priority -300",
-    "leaving": "type filter hook output priority -300",
-    "raw": "type filter hook prerouting priority -190",
-    "input": "type filter hook input priority -10",
-    "forward": "type filter hook forward priority -10",
-    "postrouting": "type nat hook postrouting priority 90",
+    "sw_untracked": "",
+    "sw_arriving": "type filter hook prerouting priority -300",
+    "sw_leaving": "type filter hook output priority -300",
+    "sw_raw": "type filter hook prerouting priority -190",
+    "sw_input": "type filter hook input priority -10",
+    "sw_forward": "type filter hook forward priority -10",
+    "sw_postrouting": "type nat hook postrouting priority 90",
 }
 
 
@@ -53,12 +53,12 @@ def table_text(instance: Instance, port: int) -> str:
     ]
     lines.append(f"add set inet {instance.overlay_table} {_CONFINED}6 {{ type ipv6_addr; }}")
     lines += [
-        f"add set inet {instance.overlay_table} nodes{suffix} {{ type {kind}; }}"
+        f"add set inet {instance.overlay_table} sw_nodes{suffix} {{ type {kind}; }}"
         for _, suffix, kind in _FAMILIES
     ]
     lines += shadows.sets(instance)
     between_nodes = [
-        f"{family} daddr @nodes{suffix} {family} saddr @nodes{suffix}"
+        f"{family} daddr @sw_nodes{suffix} {family} saddr @sw_nodes{suffix}"
         for family, suffix, _ in _FAMILIES
     ]
     ports = f"{{ {', '.join(map(str, (port, *tunnel_ports(port))))} }}"
@@ -66,7 +66,7 @@ def table_text(instance: Instance, port: int) -> str:
     from_containers = f'iifname "{instance.any_bridge}"'
     rules = {
         # `encrypted_text` writes them, and they stay until it is called again.
-        "encrypted": [],
+        "sw_encrypted": [],
         # VXLAN's packets are in chains of their own, since all others pass the hooks as well.
         "sw_tunnel": [
             *(f"{match} drop" for match in instance.from_containers),
@@ -76,23 +76,23 @@ def table_text(instance: Instance, port: int) -> str:
         ],
         # Each connection of a container has a source port of its own around it: the kernel would
         # track that as a connection too, and drop it when its table is full.
-        "untracked": [f"{one} notrack" for one in between_nodes],
-        "arriving": [
-            f"udp dport {ports} jump untracked",
+        "sw_untracked": [f"{one} notrack" for one in between_nodes],
+        "sw_arriving": [
+            f"udp dport {ports} jump sw_untracked",
             f"iifname {tunnels} notrack",
         ],
-        "leaving": [
-            f"udp dport {ports} jump untracked",
+        "sw_leaving": [
+            f"udp dport {ports} jump sw_untracked",
             f"oifname {tunnels} notrack",
         ],
-        "raw": [
+        "sw_raw": [
             f"{from_containers} ip saddr @{_CONFINED} ct state new drop",
             f"{from_containers} ip6 saddr @{_CONFINED}6 ct state new drop",
         ],
-        "input": [f"udp dport {port} jump encrypted", f"udp dport {ports} jump sw_tunnel"],
-        "forward": [
+        "sw_input": [f"udp dport {port} jump sw_encrypted", f"udp dport {ports} jump sw_tunnel"],
+        "sw_forward": [
             *(
-                f"{match} udp dport {ports} {family} daddr @nodes{suffix} drop"
+                f"{match} udp dport {ports} {family} daddr @sw_nodes{suffix} drop"
                 for match in instance.from_containers
                 for family, suffix, _ in _FAMILIES
             ),
@@ -100,7 +100,7 @@ def table_text(instance: Instance, port: int) -> str:
             f'iifname "{instance.bridge}" tcp flags syn tcp option maxseg size set rt mtu',
             f'oifname "{instance.bridge}" tcp flags syn tcp option maxseg size set rt mtu',
         ],
-        "postrouting": [
+        "sw_postrouting": [
             f'oifname "{instance.any_bridge}" ip daddr @{_CONFINED} masquerade',
             f'oifname "{instance.any_bridge}" ip6 daddr @{_CONFINED}6 masquerade',
             *shadows.RULES,
@@ -170,7 +170,7 @@ def nodes_text(instance: Instance, nodes: Collection[IPAddress]) -> str:
         is_ipv4 = kind == "ipv4_addr"
         chosen = {node for node in nodes if isinstance(node, ipaddress.IPv4Address) is is_ipv4}
         lines += _restated(
-            instance, f"nodes{suffix}", (str(node) for node in sorted(chosen, key=int))
+            instance, f"sw_nodes{suffix}", (str(node) for node in sorted(chosen, key=int))
         )
     return "\n".join(lines) + "\n"
 
@@ -178,7 +178,7 @@ def nodes_text(instance: Instance, nodes: Collection[IPAddress]) -> str:
 def listed_nodes(instance: Instance, listing: str) -> frozenset[str]:
     """Read the nodes whose packets are let in from the JSON of `list sets inet`."""
     sets = [item.get("set", {}) for item in msgspec.json.decode(listing)["nftables"]]
-    names = {f"nodes{suffix}" for _, suffix, _ in _FAMILIES}
+    names = {f"sw_nodes{suffix}" for _, suffix, _ in _FAMILIES}
     return frozenset(
         element
         for one in sets
@@ -192,7 +192,7 @@ def encrypted_text(instance: Instance, vnis: Collection[int]) -> str:
 
     The network's number stands in a packet after 8 bytes of UDP and 4 bytes of flags (RFC 7348).
     """
-    chain = f"inet {instance.overlay_table} encrypted"
+    chain = f"inet {instance.overlay_table} sw_encrypted"
     lines = [f"flush chain {chain}"]
     if vnis:
         numbers = ", ".join(map(str, sorted(vnis)))
@@ -219,7 +219,7 @@ def sources_text(instance: Instance, confined: Mapping[str, str]) -> str:
         confined: by the names of their links to the NAT bridge, their IPv4 addresses there.
     """
     table = f"table bridge {instance.overlay_table}"
-    chain = f"bridge {instance.overlay_table} input"
+    chain = f"bridge {instance.overlay_table} sw_input"
     lines = [f"add {table}", f"delete {table}"]
     if confined:
         hook = "type filter hook input priority 0; policy accept;"

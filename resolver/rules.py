@@ -15,7 +15,7 @@ packets. There queries are translated with connection tracking.
 from __future__ import annotations
 
 ADDRESS = "127.0.0.11"
-TABLE = "dns"
+TABLE = "swarm_dns"
 PORT = 53
 
 
@@ -25,20 +25,20 @@ _EMPTY_TABLE = (f"add table ip {TABLE}", f"delete table ip {TABLE}", f"add table
 def redirection(port: int) -> str:
     """Return the nft commands that redirect port 53 to `port` and replace earlier rules."""
     lines = [*_EMPTY_TABLE]
-    lines.append(f"add chain ip {TABLE} output {{ type filter hook output priority raw; }}")
+    lines.append(f"add chain ip {TABLE} sw_output {{ type filter hook output priority raw; }}")
     for protocol in ("udp", "tcp"):
         there = f"ip daddr {ADDRESS} {protocol} dport {PORT} notrack {protocol} dport set {port}"
         back = f"ip saddr {ADDRESS} {protocol} sport {port} notrack {protocol} sport set {PORT}"
-        lines += [f"add rule ip {TABLE} output {rule}" for rule in (there, back)]
+        lines += [f"add rule ip {TABLE} sw_output {rule}" for rule in (there, back)]
     return "\n".join(lines) + "\n"
 
 
 def translation(port: int) -> str:
     """Return nft commands with the effect of `redirection` that track connections."""
     lines = [*_EMPTY_TABLE]
-    lines.append(f"add chain ip {TABLE} output {{ type nat hook output priority -100; }}")
+    lines.append(f"add chain ip {TABLE} sw_output {{ type nat hook output priority -100; }}")
     lines += [
-        f"add rule ip {TABLE} output ip daddr {ADDRESS} {protocol} dport {PORT} "
+        f"add rule ip {TABLE} sw_output ip daddr {ADDRESS} {protocol} dport {PORT} "
         f"dnat to {ADDRESS}:{port}"
         for protocol in ("udp", "tcp")
     ]

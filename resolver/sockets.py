@@ -7,7 +7,7 @@ import socket
 from pathlib import Path
 
 from overlay import netns
-from overlay.nft import NftError, closing_soon, open_nft
+from overlay.nft import Nft, NftError, closing_soon, open_nft
 from resolver import rules
 
 PORT = 61053
@@ -38,12 +38,7 @@ def open_in(namespace: Path) -> tuple[socket.socket, ...]:
         raise OSError(errno.EADDRINUSE, f"no free port from {PORT} upwards in {namespace}")
     try:
         with closing_soon(open_nft()) as nft:
-            try:
-                nft.run(rules.redirection(port))
-            except NftError:
-                # The network may belong to the container's own users. If this is refused as well,
-                # the error says why.
-                nft.run(rules.translation(port))
+            redirect_queries(nft, port)
         probe = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         probe.connect((rules.ADDRESS, rules.PORT))
     except BaseException:
@@ -51,6 +46,16 @@ def open_in(namespace: Path) -> tuple[socket.socket, ...]:
             channel.close()
         raise
     return *sockets, probe
+
+
+def redirect_queries(nft: Nft, port: int) -> None:
+    """Write the rules that lead a namespace's DNS queries to a port."""
+    try:
+        nft.run(rules.redirection(port))
+    except NftError:
+        # The network may belong to the container's own users. If this is refused as well, the
+        # error says why.
+        nft.run(rules.translation(port))
 
 
 def _open(port: int) -> tuple[socket.socket, socket.socket] | None:

@@ -85,6 +85,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
         images_omitted: why this manager's last scheduled backup has no images.
         state_disk: what is wrong with the disk of `state_dir`.
         log_fault: why this manager cannot write its Raft log.
+        trial_faults: what the trial of its rules and its runtime has found.
         reserve_gaps: what containers can take from the node.
         is_ipv6_only: whether it has a default route only for IPv6.
         forwards_dns: whether all containers ask the host's name servers through the resolver.
@@ -132,6 +133,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
     state_dir: str = ""
     state_disk: DiskStatus | None = None
     log_fault: str = ""
+    trial_faults: tuple[Check, ...] = ()
     reserve_gaps: tuple[Check, ...] = ()
     is_ipv6_only: bool = False
     forwards_dns: bool = True
@@ -146,6 +148,7 @@ def checks_of(node: NodeReadings) -> list[Check]:
     return [
         *or_else_ok("node", _state(node), "swarmd reports no problems."),
         *_check_log(node),
+        *(fault for fault in node.trial_faults if fault.topic != "firewall"),
         *_check_ipv6(node),
         *_check_lxc(node),
         *or_else_ok("clock", _clock(node), "A time service synchronizes the clock."),
@@ -362,6 +365,7 @@ def _ports(node: NodeReadings) -> Iterator[Check]:
 
 
 def _firewall(node: NodeReadings) -> Iterator[Check]:
+    yield from (fault for fault in node.trial_faults if fault.topic == "firewall")
     if node.nftables_error:
         what = f"nftables cannot be used: {node.nftables_error}."
         yield Check("firewall", "failure", what, "Install nftables, and restart swarmd.")

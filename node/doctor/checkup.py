@@ -65,6 +65,7 @@ async def check_node(
     web_port: int = 0,
     disk: DiskStatus | None = None,
     log_fault: str = "",
+    trial_faults: Sequence[Check] = (),
 ) -> list[Check]:
     """Check this node; it takes some seconds if a manager does not answer.
 
@@ -78,6 +79,7 @@ async def check_node(
         web_port: this manager's open HTTPS port; 0 if there is none.
         disk: what is wrong with the disk of the state directory.
         log_fault: why this manager cannot write its Raft log.
+        trial_faults: what the trial of its rules and its runtime has found.
     """
     # Other managers forward requests to the API port, so a manager needs both ports.
     others = (peer.address for peer in info.swarm.remote_managers if peer.node_id != info.node_id)
@@ -105,6 +107,7 @@ async def check_node(
             state_dir=str(config.state_dir),
             state_disk=disk,
             log_fault=log_fault,
+            trial_faults=tuple(trial_faults),
             images_omitted=read.images_omitted if info.swarm.control_available else "",
         )
     )

@@ -38,7 +38,7 @@ _LINK_KINDS = {
 _PYTHON_PARTS = ("_bz2", "_ctypes", "_lzma", "_ssl", "zlib")
 _DEPENDENCIES = ("cronsim", "cryptography", "google.protobuf", "grpc", "h2", "immutables", "re2")
 _EGRESS_TRIAL = (
-    "add table netdev swarm-trial; add chain netdev swarm-trial egress "
+    "add table netdev swarm-trial; add chain netdev swarm-trial sw_egress "
     '{ type filter hook egress device "lo" priority 0; }'
 )
 _TRIAL_SECONDS_MAX = 30

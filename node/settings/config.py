@@ -172,6 +172,11 @@ class DaemonConfig(msgspec.Struct, frozen=True, kw_only=True):
         return self.state_dir / "standalone"
 
     @property
+    def namespace_dirs(self) -> tuple[Path, Path, Path]:
+        """The network namespaces of tasks, of the network `bridge`, and of users' networks."""
+        return self.run_dir / "netns", self.run_dir / "bridge", self.run_dir / "networks"
+
+    @property
     def plain_names_file(self) -> Path:
         """The empty file that exists while the daemon has an older version's link names."""
         return self.run_dir / "plain-names"

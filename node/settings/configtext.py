@@ -7,7 +7,7 @@ import json
 import textwrap
 
 from node.settings.dockerdkeys import key_of
-from node.settings.options import CHECK, INSTALL_UNITS, PRINT_CONFIG, SHUTDOWN
+from node.settings.options import CHECK, INSTALL_UNITS, PREPARE_DOWNGRADE, PRINT_CONFIG, SHUTDOWN
 
 _WIDTH = 98
 _HEAD = """\
@@ -15,7 +15,15 @@ _HEAD = """\
 # Command-line options take precedence over this file. Validate changes with `swarmd --check`,
 # then restart the daemon; containers keep running.
 """
-_NOT_IN_FILES = {"--help", "--config-file", CHECK, PRINT_CONFIG, INSTALL_UNITS, SHUTDOWN}
+_NOT_IN_FILES = {
+    "--help",
+    "--config-file",
+    CHECK,
+    PRINT_CONFIG,
+    INSTALL_UNITS,
+    SHUTDOWN,
+    PREPARE_DOWNGRADE,
+}
 # Defaults that follow from other options, or that a file writes otherwise than the command line.
 _USUAL = {
     "cgroup-parent": '"/swarm"',

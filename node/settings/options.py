@@ -40,6 +40,7 @@ JSON_FILE = CONFIG_FILE.with_suffix(".json")
 """Read instead if it is there; both are refused, since one would be ignored."""
 CHECK, PRINT_CONFIG = "--check", "--print-config"
 """Options with which the program only prints something; they have no place in a file."""
+PREPARE_DOWNGRADE = "--prepare-downgrade"
 INSTALL_UNITS = "--install-units"
 SHUTDOWN = "--shutdown"
 """Declared for `--help` only: `node.start` handles it before the parser runs."""
@@ -250,6 +251,11 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
         SHUTDOWN,
         action="store_true",
         help="stop all containers and the daemon, for a host shutdown",
+    )
+    add(
+        PREPARE_DOWNGRADE,
+        action="store_true",
+        help="convert the stopped daemon's nftables rules for version 0.4, then exit",
     )
     add(
         CHECK,

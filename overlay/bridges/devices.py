@@ -133,7 +133,7 @@ def ensure_bridge(
     wanted = usable(subnet.gateway for subnet in bridge.subnets if subnet.is_assigned)
     missing = [address for address in wanted if address not in host.addresses.get(index, ())]
     is_changed = _set("ipv4/ip_forward", "1")
-    # The node's 127.0.0.1 reaches published ports; chain `raw` keeps containers out of it.
+    # The node's 127.0.0.1 reaches published ports; chain `sw_raw` keeps containers out of it.
     is_changed |= _set(f"ipv4/conf/{bridge.name}/route_localnet", "1")
     # The loose mode overrides a strict one for the whole host; `rules` checks the sources.
     is_changed |= _set(f"ipv4/conf/{bridge.name}/rp_filter", "2")

@@ -61,32 +61,32 @@ def _chains(
     """Yield the name, the hook and the rules of each chain."""
 
     def by_name(kind: str) -> str:
-        jumps = (f'"{bridge.name}" : jump {kind}-{i}' for i, bridge in enumerate(bridges))
+        jumps = (f'"{bridge.name}" : jump sw_{kind}-{i}' for i, bridge in enumerate(bridges))
         return f"vmap {{ {', '.join(jumps)} }}"
 
     postrouting = [f"oifgroup {BRIDGE_GROUP} oifname {by_name('hairpin')}"]
     outbound: dict[str, list[str]] = {}
     for i, bridge in enumerate(bridges):
         own = [ports for ports in exposed if ports.network_id == bridge.network_id]
-        yield f"to-{i}", "", _inbound(bridge, own)
-        yield f"from-{i}", "", _outbound(bridge)
-        yield f"hairpin-{i}", "", _hairpin(bridge)
+        yield f"sw_to-{i}", "", _inbound(bridge, own)
+        yield f"sw_from-{i}", "", _outbound(bridge)
+        yield f"sw_hairpin-{i}", "", _hairpin(bridge)
         masqueraded = [subnet for subnet in bridge.subnets if subnet.is_masqueraded]
-        yield f"nat-{i}", "", [_masquerade(bridge, subnet) for subnet in masqueraded]
+        yield f"sw_nat-{i}", "", [_masquerade(bridge, subnet) for subnet in masqueraded]
         for subnet in masqueraded:
-            jump = f"{subnet.gateway.network} : jump nat-{i}"
+            jump = f"{subnet.gateway.network} : jump sw_nat-{i}"
             outbound.setdefault(_family(subnet), []).append(jump)
     postrouting += [f"{key} saddr vmap {{ {', '.join(jumps)} }}" for key, jumps in outbound.items()]
     # The bridges route 127.0.0.0/8 (route_localnet), which containers must not use.
     raw = [f"iifgroup {BRIDGE_GROUP} ip {end} {_LOOPBACK} drop" for end in ("saddr", "daddr")]
-    yield "raw", "filter hook prerouting priority -300", raw
+    yield "sw_raw", "filter hook prerouting priority -300", raw
     # DHCP clients have no address yet.
     to_node = f"iifgroup {BRIDGE_GROUP} ip saddr != 0.0.0.0 fib daddr type local"
-    yield "prerouting", "filter hook prerouting priority 0", [f"{to_node} {_FOREIGN_SOURCE}"]
+    yield "sw_prerouting", "filter hook prerouting priority 0", [f"{to_node} {_FOREIGN_SOURCE}"]
     forward = [f"oifname {by_name('to')}", f"iifname {by_name('from')}"]
-    yield "forward", "filter hook forward priority 0", forward
+    yield "sw_forward", "filter hook forward priority 0", forward
     # Before the other tables, so that `host_ipv4` also holds towards their bridges.
-    yield "postrouting", "nat hook postrouting priority 99", postrouting
+    yield "sw_postrouting", "nat hook postrouting priority 99", postrouting
 
 
 def _inbound(bridge: Bridge, exposed: Sequence[ExposedPorts]) -> list[str]:

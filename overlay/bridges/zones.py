@@ -61,7 +61,7 @@ def zone_chains(
 
     def by_port(kind: str) -> str:
         targets = (
-            f'"{link_name(owner.container_id)}" : goto {kind}-{i}'
+            f'"{link_name(owner.container_id)}" : goto sw_{kind}-{i}'
             for i, zone in enumerate(zones)
             for owner in zone
         )
@@ -69,20 +69,20 @@ def zone_chains(
 
     members, everyone = list(map(_Members, zones)), _Members([o for zone in zones for o in zone])
     chains = [
-        chain(f"from-{i}", "", *_from_zone(zone, gateway, is_open=is_open))
+        chain(f"sw_from-{i}", "", *_from_zone(zone, gateway, is_open=is_open))
         for i, zone in enumerate(members)
     ]
     prerouting = (by_port("from"), *_from_outside(everyone, is_open=is_open))
-    chains.append(chain("prerouting", _hook("prerouting"), *prerouting))
+    chains.append(chain("sw_prerouting", _hook("prerouting"), *prerouting))
     if is_open:
         chains += [
-            chain(f"within-{i}", "", f"oifname != {{ {zone.ports} }} drop")
+            chain(f"sw_within-{i}", "", f"oifname != {{ {zone.ports} }} drop")
             for i, zone in enumerate(members)
         ]
         # br_netfilter bridges a frame for the node again after it has translated a published port.
         forward = ("meta pkttype host accept", by_port("within"))
         chains.append(
-            chain("forward", _hook("forward"), *forward, f"oifname {{ {everyone.ports} }} drop")
+            chain("sw_forward", _hook("forward"), *forward, f"oifname {{ {everyone.ports} }} drop")
         )
     return chains
 

@@ -11,6 +11,8 @@ from proto.world import external
 @external
 def note_replication_port(table_name: str, is_used: bool) -> None:  # noqa: FBT001 -- for a thread
     """Have the port opened in the host's firewalls, or closed. This blocks."""
-    chains = [Chain("note", "", (Rule("return", f"port {REPLICATION_PORT}"),))] if is_used else []
+    chains = (
+        [Chain("sw_note", "", (Rule("return", f"port {REPLICATION_PORT}"),))] if is_used else []
+    )
     with closing_soon(open_nft()) as nft:
         Table("inet", table_name).ensure(nft, chains)

@@ -33,8 +33,14 @@ from proto.objects import ALL_ADDRESSES6
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-_SET = "ipv4_only"
-_CHAINS = ("ipv4_learn", "ipv4_unreachable", "ipv4_prerouting", "ipv4_output", "ipv4_input")
+_SET = "sw_ipv4_only"
+_CHAINS = (
+    "sw_ipv4_learn",
+    "sw_ipv4_unreachable",
+    "sw_ipv4_prerouting",
+    "sw_ipv4_output",
+    "sw_ipv4_input",
+)
 _ELEMENTS_MAX = 65_536
 # A container on this node answers at once, unless it has no IPv6 address.
 _IPV6_SECONDS_MAX = 0.05
@@ -45,11 +51,7 @@ class Ipv4Fallback(Relay):
 
     def __init__(self, table: str) -> None:
         """Relay nothing yet."""
-        declaration = (
-            f"add set ip6 {table} {_SET} {{ type ipv6_addr . inet_service; size {_ELEMENTS_MAX}; "
-            "flags dynamic, timeout; timeout 1d; }"
-        )
-        super().__init__(Table("ip6", table, _CHAINS, (declaration,)), ALL_ADDRESSES6)
+        super().__init__(fallback_table(table), ALL_ADDRESSES6)
         self._spans: Sequence[PortRange] = ()
         self._turns = itertools.count()
         self._is_clearing = False
@@ -65,7 +67,7 @@ class Ipv4Fallback(Relay):
             and span.address != "::1"
         ]
         own = await self._own_port() if self._spans else None
-        await self._set_rules([] if own is None else _chains(self._spans, own))
+        await self._set_rules([] if own is None else fallback_chains(self._spans, own))
 
     @override
     async def _connect(self, address: str, number: int) -> Streams | None:
@@ -106,7 +108,17 @@ class Ipv4Fallback(Relay):
             self._is_clearing = False
 
 
-def _chains(spans: Sequence[PortRange], own: int) -> list[Chain]:
+def fallback_table(name: str) -> Table:
+    """Return the fallback's part of an IPv6 table."""
+    declaration = (
+        f"add set ip6 {name} {_SET} {{ type ipv6_addr . inet_service; size {_ELEMENTS_MAX}; "
+        "flags dynamic, timeout; timeout 1d; }"
+    )
+    return Table("ip6", name, _CHAINS, (declaration,))
+
+
+def fallback_chains(spans: Sequence[PortRange], own: int) -> list[Chain]:
+    """Return the chains for some ranges; `own` is the relay's port."""
     ports = f"{{ {', '.join(map(written, merged(span.numbers for span in spans)))} }}"
     note = (
         f"ct status dnat ct protocol tcp ct original proto-dst {ports} "

@@ -126,13 +126,15 @@ def kept_chains(kept: Iterable[Listener]) -> list[Chain]:
         f"ct mark set {KEPT_MARK:#x}"
         for (address, protocol), numbers in ports.items()
     ]
-    jump = "ct state new jump programs"
+    jump = "ct state new jump sw_programs"
     return [
-        chain("programs", "", *rules),
+        chain("sw_programs", "", *rules),
         chain(
-            "arriving", "type filter hook prerouting priority -160", f'iifname != "swmesh*" {jump}'
+            "sw_arriving",
+            "type filter hook prerouting priority -160",
+            f'iifname != "swmesh*" {jump}',
         ),
-        chain("leaving", "type filter hook output priority -160", jump),
+        chain("sw_leaving", "type filter hook output priority -160", jump),
     ]
 
 

@@ -104,11 +104,11 @@ def bridge_chains(ranges: Iterable[PortRange]) -> list[Chain]:
     rules = tuple(rule for span in ranges for rule in _bridge_rules(span))
     if not rules:
         return []
-    jumps = [f"{where} jump ranges" for where in _TO_THE_NODE]
+    jumps = [f"{where} jump sw_ranges" for where in _TO_THE_NODE]
     return [
-        Chain("ranges", "", (Rule(f"{IS_KEPT} return"), *rules)),
-        chain("prerouting", "type nat hook prerouting priority -100", *jumps),
-        chain("output", "type nat hook output priority -100", *jumps),
+        Chain("sw_ranges", "", (Rule(f"{IS_KEPT} return"), *rules)),
+        chain("sw_prerouting", "type nat hook prerouting priority -100", *jumps),
+        chain("sw_output", "type nat hook output priority -100", *jumps),
     ]
 
 
@@ -190,21 +190,23 @@ def mesh_chains(instance: Instance, ranges: MeshRanges) -> list[Chain]:
 
     is_new, from_client = "ct state new", f'iifname != "{instance.mesh_link}" ct state new'
     return [
-        Chain("limits", "", tuple(limits)),
-        Chain("marks", "", tuple(marks)),
-        Chain("shares", "", tuple(shares)),
-        Chain("refusals", "", tuple(refusals)),
+        Chain("sw_limits", "", tuple(limits)),
+        Chain("sw_marks", "", tuple(marks)),
+        Chain("sw_shares", "", tuple(shares)),
+        Chain("sw_refusals", "", tuple(refusals)),
         chain(
-            "arriving",
+            "sw_arriving",
             "type filter hook prerouting priority -150",
-            *jumps(from_client, "limits", "marks"),
+            *jumps(from_client, "sw_limits", "sw_marks"),
         ),
-        chain("leaving", "type filter hook output priority -150", *jumps(is_new, "limits")),
+        chain("sw_leaving", "type filter hook output priority -150", *jumps(is_new, "sw_limits")),
         chain(
-            "prerouting", "type nat hook prerouting priority -101", *jumps(from_client, "shares")
+            "sw_prerouting",
+            "type nat hook prerouting priority -101",
+            *jumps(from_client, "sw_shares"),
         ),
-        chain("output", "type nat hook output priority -101", *jumps(is_new, "shares")),
-        chain("input", "type filter hook input priority 10", *jumps(is_new, "refusals")),
+        chain("sw_output", "type nat hook output priority -101", *jumps(is_new, "sw_shares")),
+        chain("sw_input", "type filter hook input priority 10", *jumps(is_new, "sw_refusals")),
     ]
 
 
@@ -250,7 +252,7 @@ def _derived(address: str) -> str:
 def _map_of(span: PortRange) -> str:
     """Name the map of a shifted range after its contents; "" for other ranges."""
     is_shifted = span.step and span.target != span.first
-    return f"shift-{span.first}-{span.last}-{span.target}" if is_shifted else ""
+    return f"sw_shift-{span.first}-{span.last}-{span.target}" if is_shifted else ""
 
 
 def _shifts(span: PortRange) -> Iterator[bytes]:

@@ -22,7 +22,7 @@ from overlay.nft import Nft
 from overlay.ports.tables import Chain, Table, chain
 from overlay.rules import MASQUERADE_MARK
 
-_CHAIN = "return_path"
+_CHAIN = "sw_return_path"
 _RETURN_MARK = 0x52000000
 _WHOLE_MARK = 0xFFFFFFFF
 _TABLE_OFFSET = 0x100

@@ -23,7 +23,7 @@ from proto.networking.networks import Subnet
 Element = tuple[str, bytes]
 """The name of a set, and a packed element: a container's address on the bridge, and clients."""
 
-_ALWAYS, _ALWAYS6, _BUT_TCP = "hidden4", "hidden6", "hidden4_but_tcp"
+_ALWAYS, _ALWAYS6, _BUT_TCP = "sw_hidden4", "sw_hidden6", "sw_hidden4_but_tcp"
 _TYPES = {_ALWAYS: "ipv4_addr", _ALWAYS6: "ipv6_addr", _BUT_TCP: "ipv4_addr"}
 
 RULES = (

@@ -16,7 +16,7 @@ from proto.routing.proxy import PROXY_UID, ProxyAccess
 PLAIN_VNI, ENCRYPTED_VNI = 4094, 4093
 """The mesh has 4095, and networks have those from 4096 on."""
 
-_TARGETS, _PROXIES = "targets", "proxies"
+_TARGETS, _PROXIES = "sw_targets", "sw_proxies"
 _RESET = "meta l4proto tcp reject with tcp reset"
 
 Place = tuple[str, int]
@@ -63,44 +63,47 @@ def chains(
     )
     is_proxy = f"meta skuid {PROXY_UID}"
     # The reset that refuses a connection passes the NAT chains too, in the state related.
-    translate = f"{to_node} ct state new jump translate"
+    translate = f"{to_node} ct state new jump sw_translate"
     listening = " ".join(map(str, access.listening))
     return [
-        chain("from_link", "", *admitted, "drop"),
-        chain("to_link", "", *unreachable, f"{is_proxy} {admit}", _RESET, "drop"),
+        chain("sw_from_link", "", *admitted, "drop"),
+        chain("sw_to_link", "", *unreachable, f"{is_proxy} {admit}", _RESET, "drop"),
         # A connection that the kernel has forgotten counts as new, but it has no SYN.
         chain(
-            "from_proxy", "", f"tcp flags & (syn | ack) == syn {_RESET}", "meta l4proto != tcp drop"
+            "sw_from_proxy",
+            "",
+            f"tcp flags & (syn | ack) == syn {_RESET}",
+            "meta l4proto != tcp drop",
         ),
         chain(
-            "translate",
+            "sw_translate",
             "",
             f"dnat ip to ip daddr . tcp dport map @{_TARGETS}",
             _RESET,
         ),
         chain(
-            "arriving",
+            "sw_arriving",
             "type filter hook prerouting priority -170",
             f"udp dport {port} @th,96,24 {ENCRYPTED_VNI} iifname != {tunnels} drop",
             f"{to_links} iifname != {_names((*instance.proxy_links, 'lo'))} drop",
-            f"ct state invalid,new,untracked iifname {links} goto from_link",
+            f"ct state invalid,new,untracked iifname {links} goto sw_from_link",
         ),
         Chain(
-            "leaving",
+            "sw_leaving",
             "type filter hook output priority -170",
             # `overlay.hostfirewall` reads the note.
-            (Rule(f"ct state new {to_links} goto to_link", f"listening {listening}"),),
+            (Rule(f"ct state new {to_links} goto sw_to_link", f"listening {listening}"),),
         ),
-        # After the chain `leaving` of all daemons on this machine, whose proxies have one user.
+        # After the chain `sw_leaving` of all daemons on this machine, whose proxies have one user.
         chain(
-            "confinement",
+            "sw_confinement",
             "type filter hook output priority -165",
-            f"ct state new {is_proxy} ct mark != {KEPT_MARK:#x} goto from_proxy",
+            f"ct state new {is_proxy} ct mark != {KEPT_MARK:#x} goto sw_from_proxy",
         ),
-        chain("prerouting", "type nat hook prerouting priority -102", translate),
-        chain("output", "type nat hook output priority -102", translate),
+        chain("sw_prerouting", "type nat hook prerouting priority -102", translate),
+        chain("sw_output", "type nat hook output priority -102", translate),
         chain(
-            "postrouting",
+            "sw_postrouting",
             "type nat hook postrouting priority 85",
             f'{IS_KEPT} oifname "{instance.bridge}" ip saddr {{ {plain}, {encrypted} }} masquerade',
         ),

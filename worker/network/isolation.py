@@ -21,7 +21,8 @@ _TABLE = "inet swarm_trial"
 _HOOK = "type filter hook output priority -150; policy drop;"
 
 
-def _format_rules(addresses: Sequence[str]) -> str:
+def format_rules(addresses: Sequence[str]) -> str:
+    """Return the transaction that isolates a task with these addresses."""
     subnets = (ipaddress.ip_interface(address).network for address in addresses)
     rules = (
         'oifname "lo" accept',
@@ -32,8 +33,8 @@ def _format_rules(addresses: Sequence[str]) -> str:
         "reject",
     )
     lines = [f"add table {_TABLE}", f"flush table {_TABLE}"]
-    lines.append(f"add chain {_TABLE} output {{ {_HOOK} }}")
-    return "\n".join([*lines, *(f"add rule {_TABLE} output {rule}" for rule in rules), ""])
+    lines.append(f"add chain {_TABLE} sw_output {{ {_HOOK} }}")
+    return "\n".join([*lines, *(f"add rule {_TABLE} sw_output {rule}" for rule in rules), ""])
 
 
 def _write_rules(namespace: Path, text: str) -> None:
@@ -50,6 +51,6 @@ async def isolate_namespace(namespace: Path, addresses: Sequence[str]) -> None:
         RuntimeFailedError: the kernel has refused them.
     """
     try:
-        await uncancelled(in_new_thread(partial(_write_rules, namespace, _format_rules(addresses))))
+        await uncancelled(in_new_thread(partial(_write_rules, namespace, format_rules(addresses))))
     except (NftError, OSError) as error:
         raise RuntimeFailedError(f"cannot isolate the task: {reason_of(error)}") from error

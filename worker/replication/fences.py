@@ -37,20 +37,21 @@ def format_fence(seconds: float, wall: float) -> str:
     lines = [f"add table {TABLE}"]
     if seconds == math.inf:
         return "\n".join([*lines, f"delete table {TABLE}", ""])
-    lines += [f"add set {TABLE} lease {{ type nf_proto; flags timeout; }}", f"flush table {TABLE}"]
-    lines.append(f"flush set {TABLE} lease")
+    lines.append(f"add set {TABLE} sw_lease {{ type nf_proto; flags timeout; }}")
+    lines += [f"flush table {TABLE}", f"flush set {TABLE} sw_lease"]
     milliseconds = int(max(seconds, 0.0) * 1000)
     for hook, link in (("input", "iifname"), ("output", "oifname")):
+        chain = f"{TABLE} sw_{hook}"
         lines += [
-            f"add chain {TABLE} {hook} {{ type filter hook {hook} priority -400; policy drop; }}",
-            f'add rule {TABLE} {hook} {link} "lo" accept',
+            f"add chain {chain} {{ type filter hook {hook} priority -400; policy drop; }}",
+            f'add rule {chain} {link} "lo" accept',
         ]
         if milliseconds:
             end = int(wall + seconds)
-            lines.append(f"add rule {TABLE} {hook} meta nfproto @lease meta time < {end} accept")
+            lines.append(f"add rule {chain} meta nfproto @sw_lease meta time < {end} accept")
     if milliseconds:
         timeout = f"timeout {milliseconds // 1000}s{milliseconds % 1000}ms"
-        lines.append(f"add element {TABLE} lease {{ ipv4 {timeout}, ipv6 {timeout} }}")
+        lines.append(f"add element {TABLE} sw_lease {{ ipv4 {timeout}, ipv6 {timeout} }}")
     return "\n".join([*lines, ""])
 
 

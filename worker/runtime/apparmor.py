@@ -11,6 +11,7 @@ Source: what Docker's default profile allows (moby `profiles/apparmor`); apparmo
 
 from __future__ import annotations
 
+import functools
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -88,6 +89,7 @@ def is_enabled() -> bool:
         return False
 
 
+@functools.cache
 def load_default() -> str:
     """Load the profile into the kernel, and return its name; "" if there is no AppArmor."""
     if not is_enabled():

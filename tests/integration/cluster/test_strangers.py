@@ -50,7 +50,7 @@ def pair(make_cluster, eventually):
     cluster.join("m2", "m1", cluster.tokens("m1")["Manager"])
     cluster.join("w1", "m1", cluster.tokens("m1")["Worker"])
     # Until the manager's firewall knows the worker, it also lets it in as a stranger.
-    listed = re.compile(rf"set members4 {{[^}}]*\b{re.escape(cluster.host('w1').address)}\b")
+    listed = re.compile(rf"set sw_members4 {{[^}}]*\b{re.escape(cluster.host('w1').address)}\b")
     eventually(lambda: listed.search(cluster.host("m1").exec("nft", "list ruleset").stdout))
     return cluster
 

@@ -1,6 +1,7 @@
 """init, leave, autolock and restarts of a manager of one."""
 
 import re
+import shutil
 
 import pytest
 
@@ -12,6 +13,27 @@ def test_a_node_in_no_swarm_says_so(idle_node):
     assert "This node is not a swarm manager" in done.stderr
     assert "bb" in idle_node.docker("image", "ls").stdout
     assert "Swarm: inactive" in idle_node.docker("info").stdout
+
+
+def test_a_broken_runtime_keeps_the_node_out_of_a_swarm(idle_node):
+    """It was replaced after the daemon's start; the error has its version and its own words."""
+    host = idle_node.host
+    name = idle_node.docker("info", "--format", "{{.DefaultRuntime}}").stdout.strip()
+    broken, installed = host.root / "broken", shutil.which(name)
+    answers = 'case "$1" in --version) echo "crun version 99";; *) echo no luck >&2; exit 1;; esac'
+    broken.write_text(f"#!/bin/sh\n{answers}\n")
+    broken.chmod(0o755)
+    host.exec("mount", "--bind", str(broken), installed)
+    try:
+        for command in (("init",), ("join", "--token", "SWMTKN-1-a-b", "127.0.0.1:1")):
+            done = idle_node.docker("swarm", *command, check=False)
+            assert re.search("crun 99 failed: .*no luck", done.stderr), done.stderr
+            assert "Swarm: inactive" in idle_node.docker("info").stdout
+        done = host.exec("swarm", "doctor", "--node", check=False)
+        assert (done.returncode, "crun 99 failed" in done.stdout) == (2, True), done.stdout
+    finally:
+        host.exec("umount", installed)
+    idle_node.init()
 
 
 def test_a_second_init_is_refused(shared_node):

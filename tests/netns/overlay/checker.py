@@ -124,9 +124,9 @@ def _services(host: Host) -> Facts:
         table = _listing_of(sh("nft -j list table inet swarm_services", attachment.netns_path))
         for suffix in "46":
             backends: dict[str, list[str]] = {}
-            for key, backend in table[f"backends{suffix}"]:
+            for key, backend in table[f"sw_backends{suffix}"]:
                 backends.setdefault(key["concat"][0], []).append(backend)
-            for virtual, verdict in table[f"services{suffix}"]:
+            for virtual, verdict in table[f"sw_services{suffix}"]:
                 count = int(verdict["goto"]["target"].partition("-")[2] or 0)
                 found[_service(attachment, virtual)] = (count, sorted(backends.pop(virtual, [])))
             found |= {_service(attachment, key): ("unused", one) for key, one in backends.items()}
@@ -160,7 +160,7 @@ def _wanted_node(cluster: Cluster, host: Host) -> Facts:
 
 def _node(host: Host) -> Facts:
     sets = _listing_of(host.sh("nft -j list table inet swarm_overlay"))
-    members = sets["nodes4"] + sets["nodes6"]
+    members = sets["sw_nodes4"] + sets["sw_nodes6"]
     ports = host.sh("ip -br link show master gwbr up")
     found: Facts = {
         "members": sorted(members),
@@ -168,7 +168,7 @@ def _node(host: Host) -> Facts:
     }
     if "swmesh" in host.sh("ip link"):
         table = _listing_of(host.sh("nft -j list table ip swarm_mesh"))
-        found["ports"] = sorted(" ".join(map(str, one["concat"])) for one in table["published"])
+        found["ports"] = sorted(" ".join(map(str, one["concat"])) for one in table["sw_published"])
         entries = _listing(host.sh("bridge -j fdb show dev swmesh"))
         found["mesh"] = sorted(one["dst"] for one in entries if "dst" in one)
     return found

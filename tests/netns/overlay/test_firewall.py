@@ -148,7 +148,7 @@ def test_a_table_that_was_removed_or_is_another_ones_is_made_again(on_node: OnNo
 
     async def scenario(lab: Any) -> None:
         lab.sh(f"nft add table inet {Instance().ports_table}")
-        lab.sh(f"nft 'add set inet {Instance().ports_table} ports {{ type ipv4_addr; }}'")
+        lab.sh(f"nft 'add set inet {Instance().ports_table} sw_ports {{ type ipv4_addr; }}'")
         firewall, protected = HostFirewall(), Protected(ports=(PORT,))
         await firewall.protect(protected)
         before = lab.sh(f"nft list table inet {Instance().ports_table}")

@@ -145,7 +145,7 @@ def test_known_nodes_reach_a_manager_behind_a_later_firewall(tmp_path: Path, fir
         await eventually(is_open)
         # A restarted daemon has not read its state yet.
         await manager.do(HostFirewall().protect(Protected(ports=(2377, 2378), keeps_members=True)))
-        assert worker.address in manager.sh("nft list set inet swarm_ports members4")
+        assert worker.address in manager.sh("nft list set inet swarm_ports sw_members4")
 
         async def blocked() -> Obstacles:
             return obstacles([], [2377])

@@ -13,10 +13,8 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from overlay import nft as nft_module
 from overlay.api import PublishedPort
 from overlay.instance import Instance
-from overlay.nft import NftProgram
 from overlay.node import BridgeNetwork
 from proto.errors import (
     ConflictError,
@@ -387,11 +385,11 @@ def test_rules_changed_by_hand_are_put_right(on_node: OnNode) -> None:
         await network.start(frozenset())
         await network.publish((web_port("172.18.0.2"), web_port("172.18.0.2", published=8081)))
         wanted = (web_port("172.18.0.2"), web_port(published=8082))
-        lab.sh("nft add rule ip swarm tcp-8080 counter")
-        lab.sh("nft add rule ip swarm tcp-8081 counter")
-        lab.sh("nft add element ip swarm refused { tcp . 8080, udp . 99 }")
-        lab.sh("nft add chain ip swarm sctp-7")
-        lab.sh("nft add rule ip swarm forward counter")
+        lab.sh("nft add rule ip swarm sw_tcp-8080 counter")
+        lab.sh("nft add rule ip swarm sw_tcp-8081 counter")
+        lab.sh("nft add element ip swarm sw_refused { tcp . 8080, udp . 99 }")
+        lab.sh("nft add chain ip swarm sw_sctp-7")
+        lab.sh("nft add rule ip swarm sw_forward counter")
         await network.close()
         second = lab.network()
         await second.start(frozenset())
@@ -405,32 +403,6 @@ def test_rules_changed_by_hand_are_put_right(on_node: OnNode) -> None:
         # Tables are listed in the order in which they were created.
         tables = lab.sh("nft list ruleset").split("table ")
         assert sorted(tables) == sorted(repaired.split("table "))
-
-    on_node(scenario)
-
-
-def test_without_the_library_the_program_does_the_same(
-    on_node: OnNode, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Without libnftables the `nft` program is used; without both, the sentence says what to do."""
-
-    async def scenario(lab: Any) -> None:
-        first = lab.network()
-        await first.start(frozenset())
-        await first.publish((web_port("172.18.0.2", "172.18.0.3"), web_port(published=8081)))
-        wanted = lab.sh("nft list ruleset")
-        await first.destroy()
-        monkeypatch.setattr(nft_module, "_LIBRARY", "libnone.so.1")
-        second = lab.network()
-        await second.start(frozenset())
-        assert isinstance(second._nft, NftProgram)
-        await second.publish((web_port("172.18.0.2", "172.18.0.3"), web_port(published=8081)))
-        assert lab.sh("nft list ruleset") == wanted
-        await second.destroy()
-        monkeypatch.setenv("PATH", "")
-        with pytest.raises(RuntimeFailedError, match="install the package nftables"):
-            await lab.network().start(frozenset())
-        monkeypatch.undo()
 
     on_node(scenario)
 

@@ -266,10 +266,10 @@ def test_changes_of_other_tables_cause_no_repair(tmp_path: Path) -> None:
             return list_rules() == before
 
         async def is_repaired() -> bool:
-            return "notrack" in one.sh("nft list chain inet swarm_overlay untracked")
+            return "notrack" in one.sh("nft list chain inet swarm_overlay sw_untracked")
 
         await eventually(is_left_alone)
-        one.sh("nft flush chain inet swarm_overlay untracked")
+        one.sh("nft flush chain inet swarm_overlay sw_untracked")
         await eventually(is_repaired)
 
     play(scenario, tmp_path)

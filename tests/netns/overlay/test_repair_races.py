@@ -6,17 +6,18 @@ from pathlib import Path
 
 import pytest
 
-from overlay import names, node, segment
+from overlay import names, node, segment, underlay_rules
 from overlay.bridges import driver
 from overlay.bridges.options import Bridge, BridgeSubnet
 from overlay.instance import Instance
 from overlay.node import CHECK_SECONDS
+from proto.errors import RuntimeFailedError
 from tests.netns.overlay.hosts import eventually, offer, overlay, play
 from tests.netns.overlay.shell import sh
 
 pytestmark = pytest.mark.netns
 
-CHAIN = "chain inet swarm_overlay untracked"
+CHAIN = "chain inet swarm_overlay sw_untracked"
 FLUSH_CHAIN = f"nft flush {CHAIN}"
 
 
@@ -48,9 +49,26 @@ def test_node_rules_changed_during_a_repair_come_back(tmp_path, monkeypatch, fau
     play(scenario, tmp_path, hosts=1)
 
 
+def test_task_fails_with_the_cause_of_rejected_rules(tmp_path, monkeypatch):
+    """Not with that of a later change, which misses the table."""
+
+    async def scenario(cluster):
+        (one,) = cluster.hosts
+        network = cluster.add(overlay())
+        monkeypatch.setattr(underlay_rules, "_PORT", "counter ")
+        with pytest.raises(RuntimeFailedError, match="syntax error"):
+            await cluster.run(one, 10, network)
+        with pytest.raises(RuntimeFailedError, match="syntax error"):
+            await cluster.start(one, 10, network)
+        monkeypatch.undo()
+        await cluster.run(one, 10, network)
+
+    play(scenario, tmp_path, hosts=1)
+
+
 def has_dispatch_rule(container):
     """Tell whether a container still sends packets for virtual addresses to their chains."""
-    listing = sh("nft list chain inet swarm_services output", Path(container.netns_path))
+    listing = sh("nft list chain inet swarm_services sw_output", Path(container.netns_path))
     return "vmap" in listing
 
 
@@ -65,7 +83,7 @@ def test_container_rules_changed_before_an_update_come_back(tmp_path):
         members = one.networks._fabric._members
 
         def change_and_update():
-            sh("nft flush chain inet swarm_services output", Path(client.netns_path))
+            sh("nft flush chain inet swarm_services sw_output", Path(client.netns_path))
             (member,) = members.containers.values()
             members.offer_to_all([member], {"10.0.1.3": ()}, {})
             return members.has_other_rules(member)
@@ -94,7 +112,7 @@ def test_container_rules_changed_during_a_repair_come_back(tmp_path, monkeypatch
         client = await cluster.run(one, 10, network)
 
         def flush():
-            sh("nft flush chain inet swarm_services output", Path(client.netns_path))
+            sh("nft flush chain inet swarm_services sw_output", Path(client.netns_path))
             flushes.append(None)
 
         def compare_and_flush(rules, desired):
@@ -144,7 +162,7 @@ def test_own_changes_of_container_rules_cause_no_repair(tmp_path, monkeypatch):
 def test_bridge_rules_changed_while_they_are_written_come_back(on_node, monkeypatch):
     """The change comes between the transaction and the listing that later checks compare with."""
     instance = Instance().of_user_bridges()
-    chain = f"chain inet {instance.bridges_table} forward"
+    chain = f"chain inet {instance.bridges_table} sw_forward"
     subnet = BridgeSubnet(gateway=ipaddress.ip_interface("172.30.0.1/24"))
     bridge = Bridge(network_id="n" * 25, network="app", name="br-app", subnets=(subnet,))
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from overlay import segment, service_rules
-from overlay.nft import NftLibrary, open_nft
+from overlay.nft import Nft, open_nft
 
 from .conftest import CLIENT
 
@@ -39,7 +39,7 @@ def test_a_packet_that_finds_no_rules_is_not_sent_untranslated(
             lab.open_socket(None, socket.SOCK_DGRAM) as other,
         ):
             server.bind((CLIENT, 80))
-            nft.run(f"flush chain inet {service_rules.TABLE} ip-2")
+            nft.run(f"flush chain inet {service_rules.TABLE} sw_ip-2")
             with pytest.raises(PermissionError):
                 one.sendto(b"lost", (ADDRESS, 80))
             other.sendto(b"to others", (CLIENT, 80))
@@ -60,7 +60,7 @@ def test_a_packet_that_finds_no_rules_is_not_sent_untranslated(
 
 def test_table_that_is_deleted_while_it_is_read_counts_as_missing(on_node, monkeypatch):
     """`swarm trace` and `network doctor` then name it, instead of failing on that node."""
-    list_json = NftLibrary.list_json
+    list_json = Nft.list_json
 
     async def scenario(_lab):
         def delete_and_list(context, command):
@@ -71,7 +71,7 @@ def test_table_that_is_deleted_while_it_is_read_counts_as_missing(on_node, monke
         nft = open_nft()
         nft.run(service_rules.table_text())
         assert segment.observe_services("/proc/thread-self/ns/net") == {}
-        monkeypatch.setattr(NftLibrary, "list_json", delete_and_list)
+        monkeypatch.setattr(Nft, "list_json", delete_and_list)
         assert segment.observe_services("/proc/thread-self/ns/net") is None
         nft.close()
 

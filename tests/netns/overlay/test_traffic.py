@@ -321,8 +321,8 @@ def test_loopback_of_the_node_is_closed_to_containers_and_neighbours(on_node: On
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(0.5):
                     await lab.ask(web, "127.0.0.1", 9999)
-            chain = lab.sh("nft list chain ip swarm raw")
-            lab.sh("nft flush chain ip swarm raw")
+            chain = lab.sh("nft list chain ip swarm sw_raw")
+            lab.sh("nft flush chain ip swarm sw_raw")
             # Without the rule it would be open: the test above can fail.
             assert (await lab.ask(web, "127.0.0.1", 9999)).server == "secret"
 

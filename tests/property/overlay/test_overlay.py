@@ -227,7 +227,7 @@ class Table:
 
     def run(self, text: str) -> None:
         """Carry a transaction out, or fail as the kernel does."""
-        for line in text.splitlines():
+        for line in text.replace(" sw_", " ").splitlines():
             verb, what, rest = re.fullmatch(r"(\w+) (\w+) ip swarm (.*)", line).groups()  # type: ignore[union-attr]
             if what == "element":
                 kind, element = re.fullmatch(r"(\w+) \{ (\w+ \. \d+).*\}", rest).groups()  # type: ignore[union-attr]

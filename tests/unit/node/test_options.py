@@ -146,7 +146,7 @@ def test_the_printed_file_has_every_option_with_its_default(tmp_path):
     lines.write_text("\n".join(in_force))
     assert read_options(["--config-file", str(whole)]) == parse_options([])
     assert read_options(["--config-file", str(lines)]) == parse_options([])
-    assert len(in_force) == len(make_parser().format_usage().split("[-")) - 7
+    assert len(in_force) == len(make_parser().format_usage().split("[-")) - 8
 
 
 def test_two_files_are_refused(tmp_path, monkeypatch):

@@ -55,6 +55,6 @@ def test_only_changed_targets_are_written():
     before, after = (kept | {("253.0.1.2", 2001): (f"172.18.0.{n}", 80)} for n in (3, 4))
     assert rules.targets_text(Instance(), kept, kept) == ""
     assert rules.targets_text(Instance(), before, after).splitlines() == [
-        "delete element inet swarm_proxy targets { 253.0.1.2 . 2001 }",
-        "add element inet swarm_proxy targets { 253.0.1.2 . 2001 : 172.18.0.4 . 80 }",
+        "delete element inet swarm_proxy sw_targets { 253.0.1.2 . 2001 }",
+        "add element inet swarm_proxy sw_targets { 253.0.1.2 . 2001 : 172.18.0.4 . 80 }",
     ]

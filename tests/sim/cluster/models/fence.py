@@ -18,7 +18,7 @@ class Fence:
                 self._element_end = -math.inf
             if line.startswith(("delete table", "add chain")):
                 self._drops = "policy drop" in line
-            elif found := re.search(r"@lease (?:meta time < (\d+) )?accept", line):
+            elif found := re.search(r"@sw_lease (?:meta time < (\d+) )?accept", line):
                 self._rule_ends.append(float(found[1] or math.inf))
             elif found := re.search(r"ipv4 timeout (\d+)s(\d+)ms", line):
                 self._element_end = self._clock.monotonic() + int(found[1]) + int(found[2]) / 1000

@@ -1,0 +1,66 @@
+"""The rules of features that a node can do without, for `trial`. Only `swarm doctor` tries them."""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Iterator, Sequence
+
+from overlay import firewall_rules, isolation_rules, underlay_rules
+from overlay.bridges import rules as bridge_rules
+from overlay.bridges.options import Bridge, BridgeSubnet
+from overlay.bridges.zones import zone_chains
+from overlay.instance import Instance
+from overlay.links import has_ipv6
+from overlay.localhost import relay_chain
+from overlay.names import Owner
+from overlay.ports import ipv4_only, range_rules, return_path
+from overlay.ports.kept import kept_chains
+from overlay.ports.ranges import PortRange
+from overlay.ports.tables import Chain, Table
+from overlay.proxy import rules as proxy_rules
+from overlay.trial import BACKENDS, GATEWAY, PEER, ROUTE, RuleTrial, from_text
+from proto.ids import ContainerID, NetworkID
+from proto.objects import Listener
+from proto.routing.proxy import ProxyAccess
+
+
+def list_optional(instance: Instance) -> Iterator[RuleTrial]:
+    """Yield the rules of each feature."""
+    port, address = instance.data_path_port, PEER.address
+    protected = firewall_rules.Protected(
+        ports=(2377,), members=(address,), managers=((address, 2377),)
+    )
+    yield from_text("limits on the manager's ports", firewall_rules.table_text(instance, protected))
+
+    proxy = proxy_rules.chains(instance, PEER, port, ProxyAccess(), has_tunnel=False)
+    yield _from_chains("the HTTPS proxy", proxy_rules.table(instance), proxy)
+
+    subnets = (BridgeSubnet(gateway=GATEWAY),)
+    bridge = Bridge(network_id=NetworkID("trial"), network="trial", name="br-0", subnets=subnets)
+    yield from_text("bridge networks", bridge_rules.table_text(instance, [bridge]))
+
+    span = PortRange(protocol="tcp", first=100, last=199, target=200, backends=BACKENDS)
+    yield RuleTrial("port ranges", lambda nft: range_rules.ensure(instance, nft, [span]))
+    ranges = range_rules.mesh_chains(instance, {("tcp", span.numbers): ROUTE})
+    yield _from_chains("port ranges", range_rules.mesh_table(instance), ranges)
+
+    kept = kept_chains([Listener(port=22)])
+    yield _from_chains("ports that programs use", Table("inet", "swarm_kept"), kept)
+    marks = return_path.chains(instance, [GATEWAY.network])
+    table = Table("ip", instance.table, only=(marks[0].name,))
+    yield _from_chains("clients in a bridge's subnet", table, marks)
+    if has_ipv6():
+        relays = [relay_chain("sw_relay", [span.numbers], 1), *ipv4_only.fallback_chains([span], 1)]
+        yield _from_chains("relays from IPv6", ipv4_only.fallback_table(instance.table), relays)
+
+    # All of these need the bridge family, which some kernels lack.
+    purpose = "the isolation of containers"
+    owner = Owner(ContainerID("0" * 64), ipaddress.IPv4Interface(f"{BACKENDS[0]}/16"))
+    zones = zone_chains([[owner]], GATEWAY, is_open=True)
+    yield _from_chains(purpose, Table("bridge", "swarm_zones"), zones)
+    sources = underlay_rules.sources_text(instance, {"sw0": BACKENDS[0]})
+    yield from_text(purpose, isolation_rules.table_text(instance), sources)
+
+
+def _from_chains(purpose: str, table: Table, chains: Sequence[Chain]) -> RuleTrial:
+    return RuleTrial(purpose, lambda nft: table.write(nft, chains))
