@@ -209,6 +209,9 @@ class Fabric:
 
     def join(self, member: ConnectedContainer) -> None:
         """Connect a container to its networks; existing links stay."""
+        # If an update has failed here, this raises its cause before anything needs the rules.
+        self._use_port()
+        self._underlay.guard_encrypted(self.state)
         container_id = member.attachment.container_id
         former = self.members.get(container_id)
         if former is not None:
