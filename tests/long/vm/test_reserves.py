@@ -40,15 +40,16 @@ MEMORY = {
     "children": "while :; do dd if=/dev/zero bs=20M count=1 | sleep 9999 & sleep 0.3; done",
     "tmpfs": "cat /dev/zero >/scratch/file; sleep 9999",
 }
-# It grows more slowly the more it waits for its code, so the OOM killer is minutes away.
+# It hardly grows while it waits for its code, so the OOM killer is minutes away at any speed.
 THRASH = """dd if=/dev/zero of=/file bs=1M count=30 conv=fsync; exec /usr/bin/python3 -Sc '
-import mmap, os, time
+import mmap, os, resource, time
 data = mmap.mmap(os.open("/file", os.O_RDONLY), 0, prot=mmap.PROT_READ | mmap.PROT_EXEC)
 held = []
 while True:
-    start = time.monotonic()
+    start, blocks = time.monotonic(), resource.getrusage(resource.RUSAGE_SELF).ru_inblock
     data[::4096]
-    held.append(b"x" * (8 << 20 if time.monotonic() - start < 1 else 512 << 10))'
+    has_waited = resource.getrusage(resource.RUSAGE_SELF).ru_inblock > blocks
+    held.append(b"x" * (int((time.monotonic() - start) * 400_000) if has_waited else 4 << 20))'
 """
 DOCKERFILE = """FROM web:1
 RUN for i in $(seq 16); do while :; do :; done & done; sleep 15
