@@ -78,7 +78,7 @@ suites: setup
 	@$(PY) -m tests.release.run $(if $(NAMES),--names $(NAMES),--minutes $(MINUTES))
 
 ##@ Test one subject (K selects tests, as pytest's -k does)
-.PHONY: unit guides ui-test clusters mutants same-as-docker pythons machines vm-test vm-server vm-arm64
+.PHONY: unit guides ui-test clusters mutants newest-programs same-as-docker pythons machines vm-test vm-server vm-arm64
 PYTEST = $(PY) -m pytest -rsfE -k '$(K)'
 
 ## The unit, property, golden and tidy tests
@@ -101,6 +101,12 @@ clusters: setup
 ## Find changes to raft/core that no test notices; resumes (MUTANTS=100 for a sample)
 mutants: setup
 	PYTHONHASHSEED=0 $(PY) tests/long/mutation/run.py --sample $(MUTANTS)
+
+## The first two guides, a replicated volume and each capability with Debian testing's programs
+newest-programs: setup
+	SWARM_GUIDES="first-server three-servers" tools/debian-testing $(PYTEST) tests/long/newest tests/docs/test_guides.py \
+		tests/long/failovers/test_small.py tests/integration/runtime/test_runtime.py
+	tools/debian-testing tools/test capability
 
 ## The same containers, networks, API objects and builds on Docker 26.1
 same-as-docker: setup

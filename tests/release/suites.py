@@ -85,7 +85,7 @@ REQUIRED = (
         "guides",
         5,
         ("make guides",),
-        _paths(_PRODUCT, _LAB_TESTS, "tools/released.py tests/docs tests/long/migration"),
+        _paths(_PRODUCT, _LAB_TESTS, "tests/docs tests/long/migration"),
         pages=("docs/guides",),
         programs=CONDA,
     ),
@@ -93,14 +93,22 @@ REQUIRED = (
         "upgrade",
         6,
         (f"{_PYTEST} tests/long/migration -k latest",),
-        _paths(_PRODUCT, _LAB_TESTS, "tools/released.py tests/long/migration")
+        _paths(_PRODUCT, _LAB_TESTS, "tests/long/migration")
         + _paths("tests/long/restores/damage.py"),
     ),
     Suite(
         "soak",
         12,
         (f"{_PYTEST} -s tests/long/soak/test_everything.py",),
-        _paths(_PRODUCT, _LAB_TESTS, "tools/released.py tests/long/soak tests/long/failovers"),
+        _paths(_PRODUCT, _LAB_TESTS, "tests/long/soak tests/long/failovers"),
+    ),
+    Suite(
+        "newest-programs",
+        12,
+        ("make newest-programs",),
+        _paths(_PRODUCT, _LAB_TESTS, "packaging tools/debian-testing tests/run.py tests/docs")
+        + _paths("tests/long/newest tests/long/failovers tests/integration tests/netns"),
+        pages=("docs/guides",),
     ),
     # CI itself checks the Markdown files of every commit, and their tests need no other Python.
     Suite(
