@@ -1,7 +1,7 @@
 """The file operations for data that must survive a power failure, as an interface and for real.
 
 Whoever writes such data uses the interface `Files`. A test or the simulator can then pass a
-simulated disk (`disk.simulated`) that loses what was not synced, fills up, or stops at a chosen
+simulated disk that loses what was not synced, fills up, or stops at a chosen
 operation. A file's content is durable after `OpenFile.sync`, its name after `Files.sync_directory`.
 Errors are the operating system's `OSError`s; `disk_error` makes messages for users of them.
 """

@@ -3,7 +3,3 @@
 `engine.server` has the server, and `engine.interfaces.backend` the interface that the daemon
 implements. This module imports neither, so that `import engine` loads nothing.
 """
-
-from proto.aliases import keep_released_paths
-
-keep_released_paths(__name__)

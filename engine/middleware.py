@@ -6,7 +6,6 @@ import asyncio
 import logging
 from functools import lru_cache
 from http import HTTPStatus
-from typing import TYPE_CHECKING
 
 import structlog
 from aiohttp import web
@@ -22,11 +21,9 @@ from engine.requests import (
     NO_NULL,
     PEERS,
     STALE,
-    api_version_of,
     backend_of,
     json_response,
 )
-from proto.aliases import module_getattr
 from proto.errors import (
     ConsequencesError,
     InvalidError,
@@ -149,13 +146,6 @@ async def linearized(request: web.Request, handler: Handler) -> web.StreamRespon
 
 
 @web.middleware
-async def checked_version(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Refuse clients that are too old or too new."""
-    api_version_of(request)
-    return await handler(request)
-
-
-@web.middleware
 async def access_logged(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Count each request, and log it at the level debug, without its query, headers and body."""
     loop = asyncio.get_running_loop()
@@ -194,7 +184,3 @@ async def add_headers(request: web.Request, response: web.StreamResponse) -> Non
         # What the client has sent since may be input and no request; see `earlyinput`.
         response.force_close()
         response.headers["Connection"] = "close"
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

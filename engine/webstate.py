@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING
 
 from aiohttp import web
 
 from engine.shared import SharedState
-from proto.aliases import released_property
 from proto.objects import NodePort
 
 
@@ -47,15 +45,6 @@ class WebState:
     def warning(self) -> str:
         """The warning for `info`; "" if all is well."""
         return self.error and f"WARNING: this manager's HTTPS port is not open: {self.error}"
-
-    if not TYPE_CHECKING:  # Released attributes, which are in `shared` now.
-        throttle = released_property(__name__, "WebState.throttle")
-        oidc = released_property(__name__, "WebState.oidc")
-        registry_passwords = released_property(__name__, "WebState.registry_passwords")
-        registry_uploads = released_property(__name__, "WebState.registry_uploads")
-        conversions = released_property(__name__, "WebState.conversions")
-        provider_calls = released_property(__name__, "WebState.provider_calls")
-        listed_tags = released_property(__name__, "WebState.listed_tags")
 
 
 WEB: web.AppKey[WebState] = web.AppKey("web", WebState)

@@ -7,9 +7,7 @@ from __future__ import annotations
 
 import re
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING
 
-from proto.aliases import module_getattr
 from proto.errors import InvalidError
 from proto.text import quoted
 from proto.units.durations import (
@@ -130,7 +128,3 @@ def since_to_instant(text: str, now: float, name: str = "since") -> str:
     # A float would round the time of a line, which has nanoseconds.
     fraction = re.search(r"[.,]([0-9]{1,9})", text)
     return f"{seconds:.0f}.{(fraction[1] if fraction else '').ljust(9, '0')}"
-
-
-if not TYPE_CHECKING:
-    __getattr__ = module_getattr(__name__)

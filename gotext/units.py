@@ -6,9 +6,7 @@ Sizes have binary units for resources ("512MiB") and decimal units for images ("
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
 
-from proto.aliases import module_getattr
 from proto.errors import InvalidError
 
 _RATIONAL = re.compile(r"[-+0-9./]{1,50}(?:[eE][-+]?[0-9]{1,2})?")
@@ -56,7 +54,3 @@ def binary_size(size: float) -> str:
     """Write a size in binary units: "512MiB", "7.675GiB"."""
     value, unit = _scaled(size, 1024.0, ("B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"))
     return _significant(value, 4) + unit
-
-
-if not TYPE_CHECKING:
-    __getattr__ = module_getattr(__name__)

@@ -6,7 +6,7 @@ import asyncio
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from grpc import aio
 
@@ -29,7 +29,6 @@ HOPS_MAX = 8
 """How many managers are asked for one call; then the caller has to wait and try again."""
 
 Reply = TypeVar("Reply")
-StubMethod = Callable[[aio.Channel], Callable[..., Awaitable[Any]]]
 
 
 class LeaderSearch:

@@ -516,21 +516,6 @@ def read_entries(route: NetlinkSocket, index: int) -> neighbours.Entries:
     return dict(entry for body in bodies if (entry := neighbours.parse_entry(body, index)))
 
 
-def forget_backends(backends: Collection[tuple[rt.IPAddress, int]]) -> None:
-    """Delete tracked UDP flows that were translated to one of these addresses, by asked port.
-
-    Raises:
-        OSError: the kernel refused.
-    """
-    _forget(
-        conntrack.list_translated(),
-        lambda entry: (
-            entry.protocol == socket.IPPROTO_UDP
-            and (entry.answer_address, entry.asked_port) in backends
-        ),
-    )
-
-
 def forget_connections(addresses: Collection[rt.IPAddress], *, are_gone: bool = True) -> None:
     """Delete the tracked connections that were translated to one of the addresses.
 

@@ -432,7 +432,7 @@ class BridgeNetwork(NodeNetwork):
         self, live: frozenset[ContainerID], avoided: tuple[ipaddress.IPv4Network, ...]
     ) -> tuple[diff.Plan, ipaddress.IPv4Interface]:
         assert self._nft is not None
-        refuse_same_mark(self._instance, self._nft)
+        refuse_same_mark(self._instance)
         links.prepare_directory(self._run)
         self._table = _read_table(self._instance, self._nft)
         with _CHOOSING_POOL:

@@ -340,11 +340,6 @@ def rename(index: int, name: str) -> Message:
     return Message(RTM_NEWLINK, 0, body)
 
 
-def delete_link(name: str) -> Message:
-    """Delete the named link, and with a veth its other end."""
-    return Message(RTM_DELLINK, 0, _ifinfo() + attribute(_IFLA_IFNAME, _text(name)))
-
-
 def mark_for_deletion(name: str) -> Message:
     """Put the named link into the group that `delete_marked` deletes."""
     return set_group(name, DELETED_GROUP)

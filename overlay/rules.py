@@ -271,17 +271,6 @@ def relayed(ports: Mapping[Key, PublishedPort]) -> dict[int, tuple[str, int] | N
     }
 
 
-def begun_udp_ports(
-    current: Mapping[Key, PublishedPort], wanted: Mapping[Key, PublishedPort]
-) -> frozenset[int]:
-    """List the UDP ports that have backends now and led nowhere of ours before."""
-    return frozenset(
-        port.published_port
-        for key, port in wanted.items()
-        if port.protocol == "udp" and port.backends and is_wider(port, current.get(key))
-    )
-
-
 def delete_table(instance: Instance) -> str:
     """Write the transaction that removes everything; it succeeds without a table too."""
     return f"add table ip {instance.table}\ndelete table ip {instance.table}\n"

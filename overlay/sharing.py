@@ -22,7 +22,7 @@ from proto.errors import ConflictError
 from proto.objects import are_addresses_apart
 
 
-def refuse_same_mark(own: Instance, nft: Nft) -> None:  # noqa: ARG001 -- a released signature
+def refuse_same_mark(own: Instance) -> None:
     """Refuse to begin beside a daemon whose packets have the same marks: one in 128 does.
 
     Raises:

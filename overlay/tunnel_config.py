@@ -62,20 +62,6 @@ def tunnel_peers(
     return tuple(sorted(found))
 
 
-def is_said_by(dump: str, private_key: str, port: int, peers: Iterable[TunnelPeer]) -> bool:
-    """Tell whether a device has this configuration already, and asks no peer for answers.
-
-    Args:
-        dump: what `wg show LINK dump` prints: a line for the device with its private key first and
-            its port third, and one for each peer with key, another key, endpoint and inner address,
-            and at the end how often it is asked for an answer.
-        private_key: the wanted key.
-        port: the wanted port.
-        peers: the wanted peers.
-    """
-    return list_changes(dump, private_key, port, peers) == []
-
-
 def list_changes(
     dump: str,
     private_key: str,

@@ -141,11 +141,6 @@ def holder_of(own: Instance, port: int, listing: str) -> Instance | None:
     return holders[0] if holders else None
 
 
-def used_ports(listing: str) -> frozenset[int]:
-    """Read which UDP ports packets between nodes use, of any swarm on this node, from the same."""
-    return frozenset(port for _, used in _ports(listing) for port in (used, *tunnel_ports(used)))
-
-
 def ports_in(chains: Iterable[str]) -> frozenset[int]:
     """Read the same as `used_ports` from the names of all chains."""
     texts = (name.removeprefix(_PORT) for name in chains if name.startswith(_PORT))

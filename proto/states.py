@@ -15,7 +15,6 @@ MEMORY_LIMIT_REACHED = "its memory limit was reached"
 """How the error of a task ends that the kernel has killed for memory."""
 NODE_OUT_OF_MEMORY = "its node ran out of memory"
 """The same, if the task had not reached a limit of its own."""
-OOM_CAUSES = (MEMORY_LIMIT_REACHED, NODE_OUT_OF_MEMORY)
 NOT_MONITORED = "while it was not monitored"
 """Ends the error of a task that a starting daemon has found dead, as after a power failure."""
 GIVEN_WAY = "stopped before its replacement started, to free its port or its capacity on the node"
@@ -86,8 +85,6 @@ TRANSITIONS: dict[Actor, frozenset[tuple[TaskState, TaskState]]] = {
 }
 
 DESIRED_STATES = (_S.READY, _S.RUNNING, _S.COMPLETE, _S.SHUTDOWN, _S.REMOVE)
-
-REAPABLE_STATES = frozenset({_S.NEW, _S.PENDING, _S.REJECTED, *_ENDS, _S.ORPHANED})
 
 
 def is_transition(actor: Actor, old: TaskState, new: TaskState) -> bool:

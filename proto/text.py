@@ -12,9 +12,6 @@ from __future__ import annotations
 import codecs
 from collections.abc import Iterable
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING
-
-from proto.aliases import module_getattr
 
 CUT_MARK = "…"
 """The last character of a text that was shortened."""
@@ -155,7 +152,3 @@ def _shown(character: str) -> str:
 def time_of_day(wall: float) -> str:
     """Write seconds since the epoch as the time of day, for "since 12:34:56 UTC" in messages."""
     return datetime.fromtimestamp(wall, UTC).strftime("%H:%M:%S UTC")
-
-
-if not TYPE_CHECKING:
-    __getattr__ = module_getattr(__name__)

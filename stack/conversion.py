@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from gotext.units import parse_nano_cpus
 from proto.containers.hostaccess import ALLOWABLE
-from proto.deployments.stacks import IMAGE_LABEL as IMAGE_LABEL  # noqa: PLC0414 -- exported
+from proto.deployments.stacks import IMAGE_LABEL
 from proto.errors import InvalidError
 from proto.images.references import parse_reference, with_tag
 from proto.names import NAMESPACE_LABEL
@@ -29,8 +29,7 @@ from stack.duplicates import duplicated, file_target
 from stack.hostaccess import host_labels
 from stack.keys import CHOICE_KEYS
 from stack.loading import Manifest
-from stack.names import DEFAULT_NETWORK as DEFAULT_NETWORK  # noqa: PLC0414 -- exported
-from stack.names import undefined, undefined_names
+from stack.names import DEFAULT_NETWORK, undefined, undefined_names
 from stack.order import ROLLBACK, UPDATE, choose_orders
 from stack.ports import label_ports
 from stack.references import is_variable_secret, name_variable_secret

@@ -17,13 +17,10 @@ import yaml
 from proto.errors import InvalidError
 from proto.marks import override
 from proto.text import printable, quoted
-from stack.report import CHARACTERS_PER_VALUE, TOO_MANY, LimitError, Report
-from stack.report import VALUES_MAX as VALUES_MAX  # noqa: PLC0414 -- exported
+from stack.report import CHARACTERS_PER_VALUE, TOO_MANY, VALUES_MAX, LimitError, Report
 
 Path = tuple[str | int, ...]
 
-ALIASED_MAX = VALUES_MAX
-"""Values from aliases count like any others."""
 
 DEPTH_MAX = 100
 """How deeply the values of a document may be nested after all aliases are expanded."""

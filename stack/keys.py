@@ -20,7 +20,6 @@ from stack.compose.tmpfs import parse_tmpfs
 from stack.containerkeys import CONTAINER_KEYS, RESERVED_DEVICE, device
 from stack.dependencies import CONDITIONS
 from stack.mounts import ignored_options, is_relative, parse_volume
-from stack.portkeys import PORTS_MAX as PORTS_MAX  # noqa: PLC0414 -- exported
 from stack.portkeys import ports
 from stack.reading import (
     Reader,

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from proto.errors import InvalidError
 from stack.document import Path
 from stack.reading import Spot
 
@@ -77,26 +76,6 @@ def minor_of(version: Any, spot: Spot) -> int:
 def minor_needed(paths: Iterable[Path]) -> int:
     """Return the minor number of the first version that has all these keys."""
     return max((_SINCE.get(_pattern(path), 0) for path in paths if len(path) in _DEPTHS), default=0)
-
-
-def check_keys(paths: Iterable[Path], minor: int, spot: Spot) -> None:
-    """Refuse keys that do not exist in a file's version.
-
-    Raises:
-        InvalidError: there is such a key. The message names the first one, and the version that
-            introduced it.
-    """
-    if minor == LATEST:
-        return
-    for path in paths:
-        if len(path) in _DEPTHS:
-            since = _SINCE.get(_pattern(path), 0)
-            if since > minor:
-                raise InvalidError(
-                    Spot(spot.positions, path)
-                    .wrong(f"needs version 3.{since}, but this file has version 3.{minor}")
-                    .message
-                )
 
 
 def _pattern(path: Path) -> Path:

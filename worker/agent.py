@@ -59,8 +59,8 @@ from worker.execution.db import WorkerDB
 from worker.execution.listening import PortWatcher
 from worker.execution.metering import Measure, UsageMeter, unknown
 from worker.execution.reporter import Reporter
-from worker.execution.runner import Images, Runner
-from worker.execution.taskimages import FetchStored
+from worker.execution.runner import Runner
+from worker.execution.taskimages import FetchStored, Images
 from worker.execution.waits import NO_TASK, SHOWN_SECONDS
 from worker.images.api import Image, ImageConfig
 from worker.network.following import NetworkFollower

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from cli.output.convergence import ServiceSnapshot, may_complete
-from proto.deployments.outcomes import FAILURES_MAX as FAILURES_MAX  # noqa: PLC0414 -- released
+from proto.deployments.outcomes import FAILURES_MAX
 
 _FAILED = frozenset({"failed", "rejected"})
 _WANTED = frozenset({"ready", "running", "complete"})

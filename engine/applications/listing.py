@@ -26,14 +26,15 @@ from engine.routes.waits import read_shown_reason
 from manager.access.places import collection_of_service
 from manager.alerts.messages import format_time
 from manager.control.admission import knows_stack
-from manager.orchestrator.plan import is_wanted
 from manager.orchestrator.waits.listing import list_waits
 from manager.proxy.table import proxy_settings
+from manager.store.taskslots import is_wanted
 from proto.ids import NodeID
 from proto.names import NAMESPACE_LABEL
 from proto.objects import Alert, BackupSet, ReplicatedMode, Service, StackSource, WaitKind
+from proto.routing.outcomes import RATE_SECONDS
 from proto.routing.proxywire import WireRoute
-from proto.routing.traffic import RATE_SECONDS, Traffic
+from proto.routing.traffic import Traffic
 from proto.services.applicationwire import (
     WireApplication,
     WireApplicationService,

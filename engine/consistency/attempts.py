@@ -10,12 +10,10 @@ changes nothing.
 from __future__ import annotations
 
 from enum import Enum, auto
-from typing import TYPE_CHECKING
 
 import msgspec
 
 from engine.interfaces.peers import Quorum
-from proto.aliases import module_getattr
 from proto.ids import NodeID
 from proto.sessions.managers import ManagerPeer
 
@@ -134,7 +132,3 @@ def in_doubt(sentence: str) -> str:
     return (
         f"{sentence}; the change may or may not have been applied: check, and retry if it was not"
     )
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

@@ -31,11 +31,6 @@ def node_spec_of(value: Any) -> NodeSpec:
     return decoded(value, NodeSpec)
 
 
-def node_spec_to_json(spec: NodeSpec) -> Json:
-    """Convert the spec of a node to JSON."""
-    return to_json(spec)
-
-
 def node_to_json(node: Node, cluster: Cluster | None = None) -> Json:
     """Convert a node to JSON. As in the Engine, `Spec.Role` is the role that the node shall have.
 

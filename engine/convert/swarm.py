@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import msgspec
 
 from engine.convert.common import Json, compact, meta
-from engine.convert.wire import decoded_fields
 from engine.schema.exceptions import SIGNING_CERTIFICATE, SIGNING_KEY, Given
 from engine.schema.write import to_json
 from proto.errors import InvalidError
@@ -15,20 +14,6 @@ from proto.objects import Cluster, ClusterSpec
 
 if TYPE_CHECKING:
     from manager.authority.rootchange import NewRoot
-
-
-def cluster_spec_of(value: Any, base: ClusterSpec) -> ClusterSpec:
-    """Read the cluster's spec from decoded JSON.
-
-    Args:
-        value: the decoded JSON.
-        base: the values for members that are absent or 0. As in the Engine, these are the defaults
-            when a cluster is created, and the present spec when it is updated.
-
-    Raises:
-        InvalidError: a member has a wrong type.
-    """
-    return cluster_spec_from(decoded_fields(value, ClusterSpec), base)
 
 
 def cluster_spec_from(given: Given, base: ClusterSpec) -> ClusterSpec:

@@ -16,7 +16,6 @@ import contextlib
 import ssl
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
@@ -46,7 +45,6 @@ from pki.identity import (
     check_manager,
     client_renewal_hint,
 )
-from proto.aliases import module_getattr
 from proto.clock import Clock
 from proto.errors import (
     DeniedError,
@@ -390,7 +388,3 @@ def _check_now(request: web.Request, identity: CertificateIdentity) -> None:
     if node is not None and node.id != identity.node_id:
         node = None  # `node` also finds names, but a certificate contains an ID.
     check_caller(identity, control.cluster.get(), node, request.app[CLOCK].wall())
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

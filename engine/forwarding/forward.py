@@ -61,7 +61,6 @@ FORWARDED_BY = "Swarm-Forwarded-By"
 OBJECT_ID = "Swarm-Object-Id"
 REPEAT = "Swarm-Repeat"
 SELF = "self"
-JOIN_PREFIX = "/join/"
 
 _REVIEWED = ("service.create", "service.update", "stack.deploy", "stack.rollback")
 _SENT_HEADERS = ("Content-Type", "User-Agent", "X-Registry-Auth", *SIGNATURE_HEADERS)

@@ -67,7 +67,7 @@ async def prunes_own(request: web.Request) -> bool:
     return standalone_of(request) is not None and not backend_of(request).is_manager
 
 
-async def concerns_this_node(request: web.Request, path: str = "") -> bool:  # noqa: ARG001 -- released
+async def concerns_this_node(request: web.Request) -> bool:
     """Tell whether this node serves a request itself although its route is the leader's."""
     is_local = declared(request).is_local
     return is_local is not None and await is_local(request)

@@ -9,7 +9,6 @@ daemon's own socket has no such limit, since it is the way to recover a cluster.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
 
 from aiohttp import web
 
@@ -19,7 +18,6 @@ from engine.gate.call import CALL
 from engine.gate.route import NODE_PARAMETER
 from engine.interfaces.backend import CoreBackend
 from engine.interfaces.peers import Peers
-from proto.aliases import module_getattr
 from proto.errors import LockedError, UnavailableError
 
 RECHECK_SECONDS = 1.0
@@ -29,12 +27,6 @@ STREAM_SECONDS_MAX = 3.0
 """How long open requests go on after the manager knows that it has lost the majority."""
 
 _RETRY_SECONDS = 0.02
-
-
-def route_of(request: web.Request) -> str:
-    """Return the pattern of a request's route without the API version; "" if it has none."""
-    route = request[CALL].route
-    return "" if route is None else route.pattern
 
 
 def may_be_stale(request: web.Request) -> bool:
@@ -85,7 +77,3 @@ async def _pass_barrier(backend: CoreBackend) -> None:
             await asyncio.sleep(_RETRY_SECONDS)
         else:
             return
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

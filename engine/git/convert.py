@@ -142,7 +142,6 @@ def _list_warnings(source: StackSource) -> list[str]:
 def convert_source(
     view: View,
     source: StackSource,
-    failed: frozenset[int] = frozenset(),  # noqa: ARG001 -- released; the view tells it now
 ) -> WireSource:
     """Describe what a stack follows, without its drift and its webhook's secret."""
     live = find_live(view, source.id)

@@ -14,7 +14,6 @@ import socket
 import weakref
 from collections.abc import Callable
 from http import HTTPStatus
-from typing import TYPE_CHECKING
 
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
@@ -26,7 +25,6 @@ from engine.gate.route import Audience
 from engine.interfaces.principal import PRINCIPAL_HEADER, Principal
 from engine.requests import container_backend_of
 from engine.transport.serverlog import SERVER_LOGGER
-from proto.aliases import module_getattr
 from proto.errors import DeniedError, NotFoundError, UnavailableError
 
 SHUTDOWN_SECONDS_MAX = 1.0
@@ -140,7 +138,3 @@ async def _close_afterwards(_request: web.Request, response: web.StreamResponse)
     response.force_close()
     if response.status != HTTPStatus.SWITCHING_PROTOCOLS:
         response.headers["Connection"] = "close"
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

@@ -25,10 +25,10 @@ from proto.ids import ServiceID
 from proto.levels import PROXY_PORTS_LEVEL
 from proto.names import task_name
 from proto.objects import ProxySettings, Service, Task, ownership_of
-from proto.routing.outcomes import Counts, RouteTask
+from proto.routing.outcomes import RATE_SECONDS, Counts, RouteTask
 from proto.routing.proxywire import WireRoute, WireRouteTask, WireTraffic
 from proto.routing.routes import Route, option_words
-from proto.routing.traffic import RATE_SECONDS, Traffic
+from proto.routing.traffic import Traffic
 from proto.services.causes import read_closed_ports
 
 _DISABLED = "the proxy is not enabled: an administrator can run swarm proxy enable"

@@ -29,9 +29,8 @@ from engine.shared import SHARED
 from manager.control.registry.access import readable_collections
 from manager.store.repositories import referrers
 from proto.errors import InvalidError
-from proto.images.oci import apply_schema
+from proto.images.oci import OCI_INDEX, apply_schema
 from worker.images.blobs.verify import MANIFEST_BYTES_MAX
-from worker.images.manifests import OCI_INDEX
 
 REFERRERS_READ_MAX = 1_000
 """How many manifests one request for referrers reads."""

@@ -10,14 +10,9 @@ from http import HTTPStatus
 
 from aiohttp import web
 
-from engine.remote.client import WHOLE_BYTES_MAX, NodeResponse, send_request
+from engine.remote.client import NodeResponse
 from engine.requests import STREAMS
 from proto.errors import UnavailableError
-
-__all__ = ["WHOLE_BYTES_MAX", "NodeResponse", "exchanged", "passed_back"]
-
-exchanged = send_request
-"""The released name of `send_request`."""
 
 _PIECE_BYTES = 1 << 16
 _PASSED_HEADERS = ("content-type", "x-docker-container-path-stat")

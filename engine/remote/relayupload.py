@@ -15,13 +15,6 @@ ANSWER_BYTES_MAX = 1 << 20
 _MEDIA_TYPE = re.compile(r"[\w.+-]+/[\w.+-]+")
 
 
-def status_in(answer: bytes) -> int:
-    """Return the status at the start of a node's response; 502 if there is none."""
-    from engine.remote.messages import parse_status  # noqa: PLC0415 -- loads h11
-
-    return parse_status(answer)
-
-
 async def put(
     connection: NodeConnection,
     path: str,

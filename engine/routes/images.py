@@ -283,7 +283,6 @@ async def remove(request: web.Request) -> web.StreamResponse:
     deleted = await images.remove(
         request.match_info["name"],
         force=flag(request, "force"),
-        prune=not flag(request, "noprune"),
         in_use=_visible_uses(request),
         in_hidden_use=image_backend_of(request).images_in_use(),
     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from aiohttp import web
 
@@ -32,7 +32,6 @@ from engine.requests import (
 )
 from engine.routes.hidden_nodes import outline_nodes
 from manager.allocator.collisions import with_collisions
-from proto.aliases import module_getattr
 from proto.errors import NotFoundError, SequenceConflictError
 from proto.objects import Node, NodeSpec
 
@@ -182,7 +181,3 @@ ROUTES = (
         audited_query=("force",),
     ),
 )
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

@@ -7,8 +7,6 @@ create or change them are "not served" (501, in `middleware.py`).
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from aiohttp import web
 
 from engine.gate.route import Route
@@ -16,7 +14,6 @@ from engine.gate.targets import (
     whole,
 )
 from engine.requests import json_response
-from proto.aliases import module_getattr
 from proto.errors import NotFoundError
 
 
@@ -36,7 +33,3 @@ ROUTES = (
     Route("GET", "/plugins", no_plugins, "plugin.list", whole("plugin")),
     Route("GET", "/{kind:plugins}/{name:.+}/json", no_object, "plugin.inspect", whole("plugin")),
 )
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

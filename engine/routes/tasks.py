@@ -17,8 +17,8 @@ from engine.gate.route import Consistency, Route
 from engine.gate.targets import (
     in_path,
     listed,
+    task_resource,
 )
-from engine.gate.targets import task_resource as task_resource  # noqa: PLC0414 -- exported
 from engine.gate.visibility import visibility_of
 from engine.listing.filters import (
     TASK_FILTERS,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from functools import cache, partial
-from typing import TYPE_CHECKING
 
 from manager.access.rights import Rights
 from manager.scanning.convert import dismissals_for
@@ -11,7 +10,6 @@ from manager.scanning.running import is_scannable
 from manager.scanning.subjects import Subject
 from manager.store import View
 from manager.store.repositories import subject_of_tag
-from proto.aliases import module_getattr
 
 LIST = "vuln.list"
 
@@ -30,7 +28,3 @@ def image_subjects(view: View, rights: Rights, now: float) -> list[Subject]:
         and not subject_of_tag(tag.tag)
         and is_scannable(view, view.images.get(tag.digest))
     ]
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

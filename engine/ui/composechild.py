@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 import msgspec
 
-from engine.convert.compose import MEMORY_BYTES_MAX as MEMORY_BYTES_MAX  # noqa: PLC0414 -- exported
 from engine.convert.compose import StackMemory, WireCompose
 from engine.ui.pasted import converted
 

@@ -22,11 +22,11 @@ from engine.fairness.admission import take_turn
 from engine.gate.nodes import node_resource
 from engine.gate.policy import Resource
 from engine.gate.rights import rights_of
-from engine.gate.targets import resource_of
+from engine.gate.targets import resource_of, task_resource
 from engine.gate.visibility import visibility_of
 from engine.requests import BACKEND, CLOCK, PEERS, STREAMS, backend_of
 from engine.routes.nodes import hidden_nodes
-from engine.routes.tasks import task_explainer, task_resource
+from engine.routes.tasks import task_explainer
 from engine.transport.frames import JSON_LINES_TYPE, json_line
 from engine.ui.rows import reservations_of, service_row, task_row
 from gotext.timestamps import parse_moment

@@ -172,29 +172,6 @@ def check_volumes(view: View, collection: str) -> None:
             )
 
 
-def check_containers(
-    view: View,
-    collection: str,
-    usage: Usage,
-    *,
-    former: Usage = Usage(),  # noqa: B008 -- immutable
-    others: Iterable[tuple[str, Usage]] = (),
-) -> None:
-    """Reject a standalone container that raises a usage above its quota.
-
-    Args:
-        view: the state of the cluster.
-        collection: the container's collection.
-        usage: what the container will use; `former` is what it has used until now.
-        former: see `usage`.
-        others: the collection and usage of each other container of this node.
-
-    Raises:
-        DeniedError: the message names the quota.
-    """
-    check_allowances(allowances_of(view, collection), collection, usage, former, others)
-
-
 def allowances_of(view: View, collection: str = "") -> tuple[Allowance, ...]:
     """Return the quotas that apply to a collection; without one, all quotas."""
     every = ((row.id, row.quota) for row in view.collections if row.quota != Quota())

@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 from manager.control.service_changes import is_up_to_date
 from manager.dispatcher.mesh import is_known_serving
-from manager.orchestrator.plan import Slot, is_wanted, number_of, slot_of
 from manager.proxy.reach import obstacle
 from manager.proxy.table import claims_of, proxy_settings
 from manager.store import View
+from manager.store.taskslots import Slot, is_wanted, number_of, slot_of
 from proto.ids import NodeID, ServiceID
 from proto.objects import (
     Node,

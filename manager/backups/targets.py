@@ -141,40 +141,6 @@ def _check_credentials(location: Location, target: BackupTarget) -> None:
         raise InvalidError("an sftp:// target needs --ssh-key, a private key without a passphrase")
 
 
-def configure_rclone(target: BackupTarget) -> tuple[dict[str, str], dict[str, str]]:
-    """Return the variables for the remote `target`, and those that name files with a content."""
-    location, bucket, files = parse_location(target.url), target.bucket, {}
-    if location.kind == S3:
-        options = {
-            "TYPE": "s3",
-            "PROVIDER": "Other" if bucket.endpoint else "AWS",
-            "ENV_AUTH": "false",
-            "ACCESS_KEY_ID": bucket.access_key,
-            "SECRET_ACCESS_KEY": bucket.secret_key,
-            "ENDPOINT": bucket.endpoint,
-            "REGION": bucket.region,
-            "FORCE_PATH_STYLE": str(not bucket.is_virtual_hosted).lower(),
-            "NO_CHECK_BUCKET": "true",
-        }
-        files = {"RCLONE_CA_CERT": bucket.ca_pem} if bucket.ca_pem else {}
-    elif location.kind == SFTP:
-        options = {
-            "TYPE": "sftp",
-            "HOST": f"[{location.host}]" if ":" in location.host else location.host,
-            "PORT": str(location.port),
-            "USER": location.user,
-            "SHELL_TYPE": "none",
-            "DISABLE_HASHCHECK": "true",
-        }
-        files = {
-            "RCLONE_CONFIG_TARGET_KEY_FILE": f"{target.ssh_key}\n",
-            "RCLONE_CONFIG_TARGET_KNOWN_HOSTS_FILE": f"{target.host_keys}\n",
-        }
-    else:
-        options = {"TYPE": "local"}
-    return {f"RCLONE_CONFIG_TARGET_{key}": text for key, text in options.items()}, files
-
-
 def explain_error(text: str) -> str:
     """Reduce an error of rclone to its cause, and say what to do about the common ones."""
     known = (explanation for part, explanation in _EXPLANATIONS.items() if part in text)

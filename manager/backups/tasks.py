@@ -95,16 +95,6 @@ def follow_tasks(tx: Transaction, job_id: str) -> None:
             tx.update(replace(job, interruption=interruption))
 
 
-def find_replay(view: View, job: BackupJob, source: BackupSet) -> tuple[str, Service, str]:
-    """Return the command that reads a dump, the service in which it runs, and the volume's path.
-
-    Raises:
-        PreconditionError: no service of the command's collection mounts the volume.
-    """
-    row, runner = choose_replay(view, job, source)
-    return row.restore_command, runner.service, find_replay_path(row, runner)
-
-
 def choose_replay(view: View, job: BackupJob, source: BackupSet) -> tuple[BackupSet, Runner]:
     """Return the set whose command reads a dump, and its service; raises as `find_replay`."""
     same_name = view.table(BackupSet).find("volume", (job.node_id, job.name))

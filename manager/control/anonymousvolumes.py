@@ -122,22 +122,6 @@ def bind_adopted(tx: Transaction, service: Service) -> None:
         tx.update(replace(service, previous_spec=None, previous_spec_version=0))
 
 
-def check_left_data(
-    view: View, service: Service, spec: ServiceSpec | None, *, is_rollback: bool = False
-) -> list[str]:
-    """Return warnings about the named anonymous volumes that a new spec, or a removal, gives up.
-
-    Raises:
-        PreconditionError: another mount would take the place of one that has data.
-    """
-    if spec and not is_rollback:
-        check_switch(view, service, spec)
-    judged = list(judge_left_data(view, service, spec, is_rollback=is_rollback))
-    for text in (text for text, is_replaced in judged if is_replaced):
-        raise PreconditionError(text)
-    return [f"service {service.spec.name}: {text}" for text, _ in judged]
-
-
 def judge_left_data(
     view: View, service: Service, spec: ServiceSpec | None, *, is_rollback: bool
 ) -> Iterator[tuple[str, bool]]:

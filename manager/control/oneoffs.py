@@ -9,9 +9,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from manager.store import Transaction, View
-from manager.store.completion import find_one_offs as find_one_offs  # noqa: PLC0414 -- exported
-from manager.store.completion import has_completed
-from manager.store.completion import is_server as is_server  # noqa: PLC0414 -- its released path
+from manager.store.completion import has_completed, is_server
 from proto.objects import RestartCondition, Service, ServiceSpec, UpdateCause, is_job
 from proto.services.causes import read_update_cause
 from proto.services.dependencies import runs_once

@@ -112,13 +112,6 @@ def refuse_conflicts(view: View, spec: ServiceSpec, former: ServiceSpec | None) 
                 )
 
 
-def warn_of_opened_routes(spec: ServiceSpec, former: ServiceSpec | None) -> list[str]:
-    """Name the routes that lose a restriction: a new text of a route replaces all its options."""
-    from proto.routing.protections import list_opened  # noqa: PLC0415 -- rarely needed
-
-    return [message for _, message in list_opened([former] if former else [], [spec])]
-
-
 def routes_using(view: View, file: File) -> Iterator[tuple[Service, Route]]:
     """Yield the routes whose options name a secret or config, with their services."""
     for service in view.services.find("routed", True):

@@ -28,14 +28,13 @@ import msgspec
 
 from manager.allocator.endpoints import allocate_endpoint, with_network_ids
 from manager.control.file_references import with_file_ids
-from manager.control.registry_auth import AuthSource as AuthSource  # noqa: PLC0414 -- exported
+from manager.control.registry_auth import AuthSource
 from manager.store import View
 from manager.store.completion import has_completed
 from manager.store.history import lasting_contents, present_version
 from manager.store.volume_places import inherit_data
 from proto.errors import NotImplementedYetError, PreconditionError
 from proto.ids import ServiceID
-from proto.images.references import registry_of
 from proto.objects import (
     GlobalJobMode,
     GlobalMode,
@@ -273,11 +272,6 @@ def _stored_auth(service: Service, spec: ServiceSpec, source: AuthSource) -> Reg
             raise _no_previous_spec(service)
         auth, former = service.previous_registry_auth, service.previous_spec
     return auth if may_share_auth(former.task, spec.task) else None
-
-
-def has_same_registry(one: ServiceSpec, other: ServiceSpec) -> bool:
-    """Tell whether the images of two specs are in the same registry."""
-    return registry_of(one.task.container.image) == registry_of(other.task.container.image)
 
 
 def _no_previous_spec(service: Service) -> PreconditionError:

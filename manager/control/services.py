@@ -24,6 +24,7 @@ from manager.control.images.pinning import pinned, source_notes
 from manager.control.oneoffs import skip_needless_run
 from manager.control.placement import explain_service
 from manager.control.references import find_service
+from manager.control.registry_auth import AuthSource
 from manager.control.submission import (
     Creation,
     Rollback,
@@ -321,12 +322,6 @@ class ServiceControl:
         """Submit a `Creation`, and return only the service's ID."""
         return (await self.submit(Creation(spec, service_id, registry_auth), review=review)).id
 
-    def warn_of_creation(self, service_id: ServiceID) -> list[str]:
-        """Say which existing data a new service gets, and which it starts without."""
-        view = self._store.view()
-        service = view.services.get(service_id)
-        return [] if service is None else _warn_of_data(view, service)
-
     async def update(
         self,
         ref: str,
@@ -334,7 +329,7 @@ class ServiceControl:
         spec: ServiceSpec,
         *,
         rollback: Literal["", "previous"] | bool = "",
-        registry_auth: RegistryAuth | changes.AuthSource | None = changes.AuthSource.SPEC,
+        registry_auth: RegistryAuth | AuthSource | None = AuthSource.SPEC,
         review: Review | None = None,
     ) -> list[str]:
         """Make an `Update` or a `Rollback`, and return only the warnings of `write_update`."""
@@ -349,13 +344,6 @@ class ServiceControl:
         """Return the versions of a service's spec that are kept; see `kept_versions`."""
         view = self._store.view()
         return kept_versions(view, find_service(view, ref))
-
-    async def return_to(
-        self, ref: str, version: int, number: int, review: Review | None = None
-    ) -> list[str]:
-        """Make a `Rollback` to a kept version; the result is that of `update`."""
-        write = self._prepare(Rollback(ref, version, number), review)
-        return (await self._store.update(write)).warnings
 
     async def order(self, ref: str, version: int, order: UpdateOrder) -> None:
         """Pause, resume or cancel the update or the rollback of a service.

@@ -218,11 +218,6 @@ def _find_split(view: View, peers: list[Service]) -> str:
     )
 
 
-def warn_of_anonymous(view: View, former: Service, service: Service | None) -> list[str]:
-    """Name the anonymous volumes whose data an update leaves behind, or a removal deletes."""
-    return [text for _, text in list_anonymous_losses(view, former, service)]
-
-
 def list_anonymous_losses(
     view: View, former: Service, service: Service | None
 ) -> list[tuple[str, str]]:

@@ -20,7 +20,7 @@ import heapq
 import random
 from collections.abc import Callable, Iterable
 from collections.abc import Set as AbstractSet
-from typing import TYPE_CHECKING, assert_never
+from typing import assert_never
 
 import msgspec
 
@@ -108,7 +108,6 @@ from manager.store.tables import View
 from manager.store.watch import Change, Resync
 from nodeport.allowance import Allowance, Rate
 from nodeport.claims import checked_attachments, checked_instance
-from proto.aliases import module_getattr
 from proto.errors import (
     DeniedError,
     DuplicateNodeError,
@@ -1251,7 +1250,3 @@ def _is_other_program(older: Registration, newer: Registration) -> bool:
 def _take(allowance: Allowance, session: Session, count: int, now: float) -> float:
     """Return how many seconds a node has to wait until it may have `count` things stored."""
     return 0.0 if session.is_local else allowance.take(session.node_id, now, count)
-
-
-if not TYPE_CHECKING:
-    __getattr__ = module_getattr(__name__)

@@ -13,8 +13,12 @@ import msgspec
 
 from manager.git.results import shorten_list
 from manager.store import Transaction, View
-from manager.store.sources import DEPLOYMENTS_KEPT as DEPLOYMENTS_KEPT  # noqa: PLC0414 -- exported
-from manager.store.sources import add_deployment, cancel_deployment, get_source, list_deployments
+from manager.store.sources import (
+    add_deployment,
+    cancel_deployment,
+    get_source,
+    list_deployments,
+)
 from proto.deployments.gitwire import (
     FAILED,
     FOLLOW,

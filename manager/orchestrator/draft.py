@@ -26,20 +26,12 @@ from manager.orchestrator.large.quiet import (
     partition_of_job,
 )
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.plan import (
-    NO_NODE,
-    ServicePlan,
-    ServiceState,
-    Slot,
-    is_over,
-    is_wanted,
-    number_of,
-    slot_of,
-)
+from manager.orchestrator.plan import ServicePlan, ServiceState, is_over
 from manager.orchestrator.rules import ModeRules
 from manager.orchestrator.times import Times
 from manager.store.replicated import VolumePin
 from manager.store.stops import stop_task
+from manager.store.taskslots import NO_NODE, Slot, is_wanted, number_of, slot_of
 from proto.errors import InvariantViolationError
 from proto.ids import NodeID, TaskID, new_id
 from proto.levels import SERVING_LEVEL, VOLUMES_LEVEL

@@ -15,7 +15,7 @@ from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.placement.homes import await_former_writers, remember_homes
 from manager.orchestrator.placement.pins import find_former_pins
 from manager.orchestrator.placement.scheduling import AddressSource, no_addresses, place_tasks
-from manager.orchestrator.plan import ServicePlan, ServiceState, is_wanted
+from manager.orchestrator.plan import ServicePlan, ServiceState
 from manager.orchestrator.reconcile import reconcile
 from manager.orchestrator.recovery.returns import Window
 from manager.orchestrator.replacing.moving import move
@@ -24,6 +24,7 @@ from manager.orchestrator.waits.dependencies import HEARD_SECONDS
 from manager.orchestrator.waits.gates import find_gate
 from manager.store import View
 from manager.store.replicated import VolumePin
+from manager.store.taskslots import is_wanted
 from manager.store.volume_places import has_volumes
 from proto.ids import TaskID
 from proto.levels import VOLUMES_LEVEL

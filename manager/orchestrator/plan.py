@@ -10,11 +10,6 @@ from collections.abc import Collection, Mapping
 
 import msgspec
 
-from manager.store.taskslots import NO_NODE as NO_NODE  # noqa: PLC0414 -- exported
-from manager.store.taskslots import Slot as Slot  # noqa: PLC0414 -- exported
-from manager.store.taskslots import is_wanted as is_wanted  # noqa: PLC0414 -- exported
-from manager.store.taskslots import number_of as number_of  # noqa: PLC0414 -- exported
-from manager.store.taskslots import slot_of as slot_of  # noqa: PLC0414 -- exported
 from proto.objects import Service, ServiceSpec, Task
 from proto.states import TaskState
 

@@ -30,7 +30,7 @@ from manager.orchestrator.jobs.scheduled import has_due_run, write_runs
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.passes import step
 from manager.orchestrator.placement.pins import foresee_pin
-from manager.orchestrator.plan import ServicePlan, is_wanted, slot_of
+from manager.orchestrator.plan import ServicePlan
 from manager.orchestrator.replacing.serving import is_preflight
 from manager.orchestrator.storing import history_limit_of, split, state_of, write
 from manager.orchestrator.waits.dependencies import (
@@ -41,6 +41,7 @@ from manager.orchestrator.waits.dependencies import (
 )
 from manager.store.occupancy import most_important_first, needs_in, residents_in
 from manager.store.tables import View
+from manager.store.taskslots import is_wanted, slot_of
 from manager.store.transaction import Transaction
 from manager.store.volume_places import note_volume_use
 from proto.ids import NodeID, ServiceID, TaskID

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Mapping
 from functools import partial
 
 import msgspec
 
 from cli.commands.stacks.files import LoadedStack
-from cli.commands.stacks.plan import report_plan, stack_path
+from cli.commands.stacks.objects import stack_path
+from cli.commands.stacks.plan import report_plan
 from cli.commands.stacks.preflight import check_before_build
 from cli.commands.stacks.request import (
     ALWAYS,
@@ -26,26 +26,11 @@ from node.git.images import build_changed, find_missing_inputs
 from node.git.loading import Notes, read_commit
 from proto.deployments.gitwire import CommitJob, CommitResult
 from proto.deployments.projects import VOLUME
-from stack.builds import ServiceBuild
 from stack.conversion import Body, Conversion
 from stack.deployment import objects_of
 from stack.hostaccess import allowable
 from stack.report import LoadError
 from stack.warnings import warnings_of
-
-
-def load_commit(
-    console: Console, job: CommitJob, warnings: list[str] | None = None
-) -> tuple[LoadedStack, Mapping[str, ServiceBuild]]:
-    """Return the stack of a checkout and its builds, all of whose files are inside the checkout.
-
-    Raises:
-        SwarmError: a file is invalid, missing or outside, or a variable has lost its value.
-    """
-    loaded, builds = read_commit(console, job, Notes([] if warnings is None else warnings))
-    if loaded.problems:
-        raise LoadError(list(loaded.problems), loaded.manifest)
-    return loaded, builds
 
 
 def _drop_seeds(objects: Body, loaded: LoadedStack) -> Body:

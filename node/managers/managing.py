@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import random
 from collections.abc import Awaitable, Callable
-from functools import partial
 from typing import TYPE_CHECKING, Protocol
 
 import structlog
@@ -80,8 +79,6 @@ class Managing:
         clock: Clock,
         rng: random.Random,
         files: Files | None,
-        keep_images: Callable[[Manager], Awaitable[None]] | None = None,
-        run_loop: Callable[[Manager, str], Awaitable[None]] | None = None,
         services: Services | None = None,
     ) -> None:
         """Begin without a manager.
@@ -98,13 +95,9 @@ class Managing:
             clock: the time, for the log and the manager.
             rng: for the log and the manager.
             files: the disk.
-            keep_images: a released alternative to `services`, for the images.
-            run_loop: the same for the other controllers.
             services: for the manager's controllers, which do not run without them.
         """
         self._config = config
-        self._keep_images = keep_images
-        self._run_loop = run_loop
         self._services = services
         self._certificate = certificate
         self._link = link
@@ -290,13 +283,6 @@ class Managing:
         if self._services is not None:
             shared = context.Context(manager, self._services, self._clock)
             runner.start_controllers(table.CONTROLLERS, shared, self._supervisor)
-        if self._keep_images is not None:
-            self._supervisor.start("image store", partial(self._keep_images, manager))
-        if self._run_loop is not None:
-            from node.released.managerloops import LOOPS  # noqa: PLC0415 -- never in the daemon
-
-            for module in LOOPS:
-                self._supervisor.start(module, partial(self._run_loop, manager, module))
 
     async def _watch(self, manager: Manager) -> None:
         await manager.store.broken.wait()

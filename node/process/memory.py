@@ -5,9 +5,7 @@ from __future__ import annotations
 import asyncio
 import ctypes
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-from proto.aliases import module_getattr
 from proto.system.linux import trim_heap
 
 # The number of the setting in glibc's malloc.h.
@@ -51,7 +49,3 @@ async def give_back_for_ever() -> None:
 def give_back() -> None:
     """Return freed pages to the kernel, so that a burst leaves the daemon no larger."""
     trim_heap()
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

@@ -12,12 +12,10 @@ import ipaddress
 import re
 import urllib.parse
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING
 
 import msgspec
 
 from proto.address import PORT_MAX
-from proto.aliases import module_getattr
 from proto.errors import InvalidError
 from proto.routing.forwardauth import parse_auth_address
 from proto.states import CLOSED_PORTS
@@ -471,7 +469,3 @@ _OPTIONS: Mapping[str, tuple[str, Callable[[str, str], object]]] = {
     "protocol": ("protocol", functools.partial(_word, PROTOCOLS)),
     "internal": ("is_internal", _flag),
 }
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

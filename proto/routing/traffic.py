@@ -9,8 +9,7 @@ from collections import deque
 from typing import NamedTuple
 
 from proto.ids import ServiceID
-from proto.routing.outcomes import RATE_SECONDS as RATE_SECONDS  # noqa: PLC0414 -- exported
-from proto.routing.outcomes import Outcomes
+from proto.routing.outcomes import RATE_SECONDS, Outcomes
 from proto.routing.routefailures import RouteFailures
 
 REPORT_SECONDS = 1.0

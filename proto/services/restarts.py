@@ -14,11 +14,9 @@ conditions: swarmkit manager/orchestrator/restart.
 from __future__ import annotations
 
 import zlib
-from typing import TYPE_CHECKING
 
 import msgspec
 
-from proto.aliases import module_getattr
 from proto.backoff import compute_pause
 from proto.objects import NANOSECONDS, Attempts, FailureCause, RestartCondition, RestartPolicy, Task
 from proto.services.causes import read_failure_cause
@@ -146,7 +144,3 @@ def _is_quick_failure(task: Task) -> bool:
     if status.state not in (TaskState.FAILED, TaskState.REJECTED):
         return False
     return not status.running_at or status.timestamp - status.running_at < STABLE_SECONDS
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

@@ -7,11 +7,9 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
 
 import msgspec
 
-from proto.aliases import module_getattr
 from proto.containers.archives import parse_archives
 from proto.errors import ImageVolumesError
 from proto.images.storenames import STORE_LABEL
@@ -87,7 +85,3 @@ def parse_adoptions(labels: Mapping[str, str]) -> dict[str, str]:
     """Return the anonymous volume that each name of a mount takes over."""
     pairs = (item.partition("=") for item in labels.get(ADOPTS_LABEL, "").split(","))
     return {new: old for new, _, old in pairs if old}
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

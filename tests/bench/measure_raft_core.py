@@ -15,8 +15,8 @@ import random
 import time
 
 from raft.core import Core, CoreConfig, Member, Membership, RaftID, bootstrap, decode, encode
-from raft.sim.run import run_seed
-from raft.sim.scenarios import SCENARIOS
+from tests.sim.raft.run import run_seed
+from tests.sim.raft.scenarios import SCENARIOS
 
 ENTRY = bytes(range(200))
 SECONDS = 1.5

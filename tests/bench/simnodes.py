@@ -4,7 +4,7 @@ A manager is the real one, with its log on the disk, its node port with TLS, all
 Engine API. Only the daemon around it is missing, whose firewall would let some 250 connections in
 from one address.
 A worker is a real agent with a certificate and a connection of its own, many to a process; its
-containers are those of `worker.runtime.sim`. It takes several times the processor time that its
+containers are those of `tests.support.simruntime`. It takes several times the CPU time that its
 manager does, so for the largest clusters there is `LightAgent`.
 
     Process      -- a child of the measuring program, which it gives orders as lines of JSON
@@ -634,8 +634,8 @@ class SimNode:
         from proto.clock import SystemClock
         from proto.objects import NodeDescription, Platform, Resources
         from proto.sessions.managers import ManagerPeer
+        from tests.support.simruntime import SimNetwork, SimRuntime
         from worker.agent import Agent
-        from worker.runtime.sim import SimNetwork, SimRuntime
 
         name, clock = sim_id(number), SystemClock()
         rng = random.Random(f"{number}/{cluster['generation']}")

@@ -9,10 +9,12 @@ import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 
-from engine.convert.node import node_spec_of, node_spec_to_json
+from engine.convert.node import node_spec_of
 from engine.convert.service import service_spec_of, service_spec_to_json
-from engine.convert.swarm import cluster_spec_of, cluster_spec_to_json
+from engine.convert.swarm import cluster_spec_from, cluster_spec_to_json
+from engine.convert.wire import decoded_fields
 from engine.listing.filters import SERVICE_FILTERS, parse_filters
+from engine.schema.write import to_json
 from gotext.timestamps import parse_moment, rfc3339_fixed, rfc3339_nano
 from proto.errors import SwarmError
 from proto.ids import ConfigID, SecretID
@@ -308,13 +310,14 @@ def test_a_service_comes_back_as_it_was_sent(
 @given(NODE)
 def test_a_node_comes_back_from_its_json(spec: NodeSpec) -> None:
     """`docker node update` sends back what it read."""
-    assert spec == node_spec_of(_through_json(node_spec_to_json(spec)))
+    assert spec == node_spec_of(_through_json(to_json(spec)))
 
 
 @given(CLUSTER)
 def test_a_cluster_comes_back_from_its_json_if_its_base_is_its_own(spec: ClusterSpec) -> None:
     """What is empty is left as it was, so the base is the spec itself."""
-    assert spec == cluster_spec_of(_through_json(cluster_spec_to_json(spec)), spec)
+    fields = decoded_fields(_through_json(cluster_spec_to_json(spec)), ClusterSpec)
+    assert spec == cluster_spec_from(fields, spec)
 
 
 def test_the_strategies_name_every_field() -> None:

@@ -14,12 +14,12 @@ import structlog
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from disk.simulated import SimFiles
 from proto.errors import ResourceExhaustedError, SwarmError, UnavailableError
 from raft.entry import LogEntry
 from raft.keys import Kek, KeyRing
 from raft.listener import NullListener
 from raft.node import RaftNode, Settings
+from tests.support.simdisk import SimFiles
 
 KEYS, LOG = Path("/node/keys"), Path("/node/log")
 

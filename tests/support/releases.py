@@ -5,8 +5,8 @@ import subprocess
 import pytest
 
 from tests.support.packages import PACKAGES, ROOT
-from tools.released import RELEASES
 
+RELEASES = ("dd60347", "7c2bdb07", "69c3d727", "de41b6a1", "fa885199", "de48d22e")
 LAST_RELEASE = RELEASES[-1]
 LAST_RELEASE_LEVEL = 20
 """Its feature level, which may still be the present one."""

@@ -41,8 +41,8 @@ _STATUS_TEXT = r"(?:update_status|task\.status|\bstatus)\.(?:message|err)\b"
     ],
 )
 def test_only_the_owners_do_it(pattern, owners):
-    """The definitions of stored objects and the released names do not count."""
-    exempt = ("proto/objects/", "proto/levels.py", "proto/moved.py", "node/released/")
+    """The definitions of stored objects do not count."""
+    exempt = ("proto/objects/", "proto/levels.py")
     paths = tracked(*(f"{p}/*.py" for p in ("manager", "engine", "proto", "scheduler", "worker")))
     names = (path.relative_to(ROOT).as_posix() for path in paths)
     found = {

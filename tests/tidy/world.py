@@ -13,7 +13,7 @@ OUTSIDE = {
         engine/build/job.py engine/build/main.py worker/build/
         manager/controllers/certificates/acmeclient.py manager/controllers/certificates/dns01.py
         manager/controllers/certificates/program.py manager/controllers/storage/s3child.py
-        node/install/ node/process/shutdown.py node/standin/program.py raft/sim/
+        node/install/ node/process/shutdown.py node/standin/program.py
         worker/backups/pump.py
     """,
     "the data plane, which `node.main` creates and passes to the node": """
@@ -21,7 +21,6 @@ OUTSIDE = {
         worker/keptlogs/ worker/runtime/
     """,
     "the client of volume plugins, which are programs of the machine": "worker/volume/plugins.py",
-    "released names that the product does not use": "node/released/",
 }
 """What is not the control plane."""
 

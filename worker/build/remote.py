@@ -16,12 +16,10 @@ from collections.abc import Awaitable, Callable
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from pathlib import Path
-from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 import aiohttp
 
-from proto.aliases import module_getattr
 from proto.errors import InvalidError, ResourceExhaustedError
 from proto.text import printable, quoted
 from worker.build.dockerfile.sources import is_url
@@ -179,7 +177,3 @@ def _remove_metadata(tree: Path) -> None:
     for parent, _, files in os.walk(tree):
         if ".git" in files:  # of a submodule
             Path(parent, ".git").unlink()
-
-
-if not TYPE_CHECKING:
-    __getattr__ = module_getattr(__name__)

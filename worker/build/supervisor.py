@@ -20,9 +20,6 @@ from worker.standalone.containers import StandaloneContainers
 if TYPE_CHECKING:
     from worker.build.host.child import BuilderChild
 
-PROGRAM = "engine.build.main"
-"""The released default of `program`; the daemon passes a name that mypy checks."""
-
 
 class BuildSupervisor:
     """The daemon's handle on its builder process.
@@ -44,7 +41,7 @@ class BuildSupervisor:
         images: ImageStore,
         standalone: StandaloneContainers | None,
         *,
-        program: str = PROGRAM,
+        program: str,
     ) -> None:
         """Begin without a process. A node without `standalone` cannot build."""
         self.settings = settings

@@ -42,8 +42,7 @@ from worker.api import Assignment
 from worker.execution.apisockets import ApiSockets
 from worker.execution.contents import FileContents
 from worker.execution.listening import PortWatcher, until_listening
-from worker.execution.taskimages import FetchStored, TaskImages
-from worker.execution.taskimages import Images as Images  # noqa: PLC0414 -- exported
+from worker.execution.taskimages import FetchStored, Images, TaskImages
 from worker.execution.waits import NO_TASK, SHOWN_SECONDS, Waits
 from worker.images.api import Image, ImageConfig
 from worker.network.following import NetworkFollower

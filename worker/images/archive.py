@@ -17,7 +17,7 @@ import msgspec
 
 from proto.errors import InvalidError
 from proto.images import references
-from proto.images.oci import Descriptor
+from proto.images.oci import Descriptor, Manifest
 from proto.json_text import JsonError, decode_json
 from proto.text import quoted
 from worker.images import manifests
@@ -233,7 +233,7 @@ def _oci_images(contents: ArchiveContents, platform: ImagePlatform) -> list[Load
 
 def _oci_image(
     contents: ArchiveContents,
-    manifest: manifests.Manifest,
+    manifest: Manifest,
     data: bytes,
     names: tuple[references.Reference, ...],
 ) -> Loadable:

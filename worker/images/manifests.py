@@ -12,24 +12,21 @@ import msgspec
 
 from proto.errors import InvalidError, NotFoundError
 from proto.images import oci
+from proto.images.oci import (
+    DOCKER_CONFIG,
+    DOCKER_MANIFEST,
+    OCI_CONFIG,
+    OCI_INDEX,
+    OCI_MANIFEST,
+    Descriptor,
+    Manifest,
+    PlatformField,
+)
 from proto.images.references import is_digest
 from proto.json_text import JsonError
 from proto.text import quoted
 from worker.images.config import ImagePlatform
 from worker.images.gojson import decode_like_go
-
-# The model is also available under these released names.
-OCI_MANIFEST = oci.OCI_MANIFEST
-OCI_INDEX = oci.OCI_INDEX
-OCI_CONFIG = oci.OCI_CONFIG
-OCI_LAYER = oci.OCI_LAYER
-DOCKER_MANIFEST = oci.DOCKER_MANIFEST
-DOCKER_LIST = oci.DOCKER_LIST
-DOCKER_CONFIG = oci.DOCKER_CONFIG
-DOCKER_LAYER_GZIP = oci.DOCKER_LAYER_GZIP
-Descriptor = oci.Descriptor
-Manifest = oci.Manifest
-PlatformField = oci.PlatformField
 
 # Docker accepts the last three, which some old registries and tools wrote.
 _CONFIG_TYPES = frozenset(
@@ -41,23 +38,6 @@ _SCHEMA = oci.define_manifest_schema(
     oci.define_descriptor_schema("media_type", "digest", "size", "platform", "annotations", "urls"),
     *("schema_version", "media_type", "config", "layers", "manifests"),
 )
-
-
-class WrittenManifest(msgspec.Struct, rename="camel", kw_only=True):
-    """A released form of `Manifest`, which the daemon does not use."""
-
-    schema_version: int = 2
-    media_type: str
-    config: Descriptor
-    layers: list[Descriptor]
-
-
-class WrittenIndex(msgspec.Struct, rename="camel", kw_only=True):
-    """A released form of `Manifest` for an index, which the daemon does not use."""
-
-    schema_version: int = 2
-    media_type: str = OCI_INDEX
-    manifests: list[Descriptor]
 
 
 class ImageManifest(msgspec.Struct, frozen=True, kw_only=True):

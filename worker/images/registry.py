@@ -15,7 +15,7 @@ import msgspec
 from disk import jobthread
 from proto.errors import CorruptError, InvalidError, NotFoundError
 from proto.ids import ImageID
-from proto.images.oci import Descriptor
+from proto.images.oci import DOCKER_CONFIG, DOCKER_LAYER_GZIP, Descriptor
 from proto.images.references import Reference, hex_of, parse_reference
 from proto.objects import RegistryAuth
 from worker.images import manifests
@@ -199,11 +199,9 @@ async def _with_manifest(
     for diff_id in dict.fromkeys(record.diff_ids):
         await _compress(content, diff_id, scratch, progress)
     layers = [content.state.layers[diff_id] for diff_id in record.diff_ids]
-    blobs = tuple(
-        Blob(layer.blob, layer.blob_bytes, manifests.DOCKER_LAYER_GZIP) for layer in layers
-    )
+    blobs = tuple(Blob(layer.blob, layer.blob_bytes, DOCKER_LAYER_GZIP) for layer in layers)
     data = manifests.docker_manifest(
-        Descriptor(media_type=manifests.DOCKER_CONFIG, digest=image_id, size=record.config_bytes),
+        Descriptor(media_type=DOCKER_CONFIG, digest=image_id, size=record.config_bytes),
         [
             Descriptor(media_type=blob.media_type, digest=blob.digest, size=blob.size)
             for blob in blobs

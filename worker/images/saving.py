@@ -15,7 +15,7 @@ import msgspec
 
 from proto.errors import CorruptError
 from proto.ids import ImageID
-from proto.images.oci import Descriptor
+from proto.images.oci import OCI_CONFIG, OCI_LAYER, OCI_MANIFEST, Descriptor
 from proto.images.references import Reference
 from worker.images import manifests
 from worker.images.compression import Hashing, decompressed
@@ -66,7 +66,7 @@ def archive(
                 yield from _layer(disk, diff_id, layer, stop, image.created)
         manifest = _manifest_of(image)
         descriptor = Descriptor(
-            media_type=manifests.OCI_MANIFEST,
+            media_type=OCI_MANIFEST,
             digest=digest_of(manifest),
             size=len(manifest),
         )
@@ -101,10 +101,10 @@ def _layer(
 
 def _manifest_of(image: Saved) -> bytes:
     layers = [
-        Descriptor(media_type=manifests.OCI_LAYER, digest=diff_id, size=layer.tar_bytes)
+        Descriptor(media_type=OCI_LAYER, digest=diff_id, size=layer.tar_bytes)
         for diff_id, layer in image.layers
     ]
-    config = Descriptor(media_type=manifests.OCI_CONFIG, digest=image.id, size=image.config_bytes)
+    config = Descriptor(media_type=OCI_CONFIG, digest=image.id, size=image.config_bytes)
     return manifests.oci_manifest(config, layers)
 
 

@@ -39,8 +39,7 @@ from proto.images.references import Reference
 from proto.objects import RegistryAuth
 from proto.system import linux
 from worker.images.clusterroots import cluster_roots
-from worker.images.registriesconf import LOOKUP_ENVIRONMENT, mirrors_of
-from worker.images.registriesconf import REGISTRIES_VARIABLE as REGISTRIES_VARIABLE  # noqa: PLC0414 -- exported
+from worker.images.registriesconf import LOOKUP_ENVIRONMENT, REGISTRIES_VARIABLE, mirrors_of
 from worker.images.work import sentence_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -197,17 +196,6 @@ class Registry:
             f"docker://{reference.full()}",
             f"oci:{layout}:image",
             bytes_max=bytes_max,
-        )
-
-    async def push(self, source: Path, on_line: Callable[[str], None]) -> None:
-        """Push the image in a directory of skopeo's form `dir:`; the daemon does not use this."""
-        await self._run(
-            "copy",
-            "--preserve-digests",
-            *self._unverified("--dest-tls-verify"),
-            f"dir:{source}",
-            f"docker://{self._reference.full()}",
-            on_line=on_line,
         )
 
     async def _inspect(self, *arguments: str | Reference) -> bytes:

@@ -193,12 +193,6 @@ async def open_repository(
         await repository.close()
 
 
-async def rules_for_confined_push(domain: str) -> RegistryRules | None:
-    """Return the rules for `distribution.upload`. A released name that the daemon does not use."""
-    del domain
-    return await jobthread.begin(hostconfig.read_rules)
-
-
 async def _confine_skopeo(domain: str, rules: RegistryRules) -> None:
     """Check what can be checked before skopeo runs for a caller without `host.access`."""
     if rules.credential_helpers:

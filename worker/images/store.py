@@ -532,7 +532,6 @@ class ImageStore:
         ref: str,
         *,
         force: bool = False,
-        prune: bool = True,
         in_use: Uses = (),
         in_hidden_use: Uses = (),
     ) -> list[Deletion]:
@@ -544,8 +543,6 @@ class ImageStore:
             ref: a name or an ID; see above.
             force: whether to remove an image that has several names, or stopped containers. The
                 layers are kept for such containers.
-            prune: has no effect. In Docker it is about unnamed parent images, which do not exist
-                here.
             in_use: the images that containers use. If it is a mapping, errors name the containers.
             in_hidden_use: those of containers that the caller may not see. They only keep layers.
 
@@ -553,7 +550,6 @@ class ImageStore:
             NotFoundError: the image does not exist.
             ConflictError: Docker's rules forbid the removal.
         """
-        del prune
 
         def decide(state: StoreState) -> removal.Removal:
             found = self.find(ref, for_use=False)

@@ -16,7 +16,7 @@ import msgspec
 
 from overlay.ipam import NETWORK_PREFIX_MAX, AddressPools, choose_pool
 from overlay.names import free_mac, mac_of, refuse_taken_mac, uncommon_mac
-from overlay.parents import MODES, OPTION_PARENT, gateways_of, parent_link, refuse_shared
+from overlay.parents import MODES, OPTION_PARENT, parent_link, refuse_shared
 from overlay.rtnetlink import Interface
 from proto.errors import ConflictError, InvalidError, ResourceExhaustedError
 from proto.ids import ContainerID, NetworkID, NodeID
@@ -178,11 +178,6 @@ def with_main_mac(spec: StandaloneSpec) -> StandaloneSpec:
     main, settings = next(iter(endpoints.items()))
     endpoints[main] = {**(settings if isinstance(settings, dict) else {}), "MacAddress": mac}
     return msgspec.structs.replace(spec, endpoints=endpoints, mac_address="")
-
-
-def bridge_request(spec: StandaloneSpec) -> PlaceRequest:
-    """Return what a user has said about the network `bridge`."""
-    return place_request(BRIDGE_NAME, endpoints_of(spec).get(BRIDGE_NAME))
 
 
 def main_mac(spec: StandaloneSpec) -> str:
@@ -488,32 +483,6 @@ def placed(
         mac=uncommon_mac(first, request.mac or free_mac(first, macs)),
         gateway_priority=request.gateway_priority,
     )
-
-
-def preferred_way_out(
-    places: Sequence[JoinedNetwork], networks: Mapping[NetworkID, Network], bridge: int | None
-) -> NetworkID | None:
-    """Return the network outside by which a container's user has it leave the node.
-
-    None stands for the usual way: by a bridge if there is one, or else by the first network. All
-    networks with a bridge have the same way out.
-
-    Args:
-        places: the container's.
-        networks: the node's networks.
-        bridge: the priority of the network `bridge`; None if the container is not on it.
-    """
-    ways = [] if bridge is None else [(bridge, False, NetworkID(""))]
-    for place in places:
-        network = seen_as(networks[place.network_id])
-        is_outside = network.parent is not None
-        if not network.is_internal and (not is_outside or gateways_of(network)):
-            ways.append((place.gateway_priority, is_outside, network.id))
-    if not any(priority for priority, _, _ in ways):
-        return None
-    highest = max(priority for priority, _, _ in ways)
-    best = [(is_outside, network_id) for one, is_outside, network_id in ways if one == highest]
-    return best[0][1] if all(is_outside for is_outside, _ in best) else None
 
 
 def _free_address(

@@ -13,6 +13,7 @@ from typing import Literal
 
 import msgspec
 
+from gotext.logtag import tag_fields
 from proto.containers.signals import parse_signal
 from proto.errors import InvalidError
 from proto.ids import ContainerID, ImageID
@@ -22,7 +23,7 @@ from proto.validation import texts
 from resolver.rules import ADDRESS as RESOLVER_ADDRESS
 from worker.options.gpus import gpu_variables
 from worker.options.limits import cgroup_limits
-from worker.options.logs import log_of, tag_fields
+from worker.options.logs import log_of
 from worker.runtime.api import (
     UMASK_DEFAULT,
     ContainerConfig,

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from gotext import template
-from gotext.logtag import tag_fields as tag_fields  # noqa: PLC0414 -- exported
 from proto.containers.logdrivers import log_settings_of
 from proto.objects import Driver
 from worker.runtime.api import JsonLogLimits, LogConfig, LogOrigin

@@ -19,7 +19,6 @@ from typing_extensions import override
 
 from proto.containers.logtargets import LogTarget
 from proto.ids import ContainerID
-from proto.names import SECRETS_DIRECTORY as SECRETS_DIRECTORY  # noqa: PLC0414 -- exported
 from proto.objects import Mount
 from proto.sessions.logs import LogOptions, LogRecord
 

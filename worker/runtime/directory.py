@@ -26,11 +26,9 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 
-from proto.aliases import module_getattr
 from proto.ids import ContainerID
 from worker.runtime import memoryfiles, procfs
 from worker.runtime.api import ContainerConfig, ContainerState, ExitStatus
@@ -268,7 +266,3 @@ def _is_monitored(record: ProcessRecord, boot_id: str) -> bool:
         record.boot_id == boot_id
         and procfs.start_time(record.monitor_pid) == record.monitor_started
     )
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

@@ -27,6 +27,7 @@ from proto.errors import reason_of
 from proto.ids import ContainerID
 from worker.runtime import syscalls
 from worker.runtime.directory import ContainerDirectory
+from worker.runtime.logpaths import paths
 from worker.runtime.logroom import (
     LogUse,
     cut_threshold_bytes,
@@ -35,7 +36,6 @@ from worker.runtime.logroom import (
     log_to_shorten,
     seconds_until_short,
 )
-from worker.runtime.logs import paths
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -20,11 +20,7 @@ from proto.clock import Clock
 from proto.sessions.logs import LogOptions, LogRecord
 from proto.system.pacing import Pace
 from worker.runtime import logfile
-from worker.runtime.logpaths import GAP_NOTE
-from worker.runtime.logpaths import begin_of_data as begin_of_data  # noqa: PLC0414 -- exported
-from worker.runtime.logpaths import older_numbers as older_numbers  # noqa: PLC0414 -- exported
-from worker.runtime.logpaths import open_all as open_all  # noqa: PLC0414 -- exported
-from worker.runtime.logpaths import paths as paths  # noqa: PLC0414 -- exported
+from worker.runtime.logpaths import GAP_NOTE, begin_of_data, open_all
 from worker.runtime.watching import Watches
 
 _BLOCK_BYTES = 1 << 16

@@ -23,15 +23,10 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from proto.errors import RuntimeFailedError
+from proto.names import SECRETS_DIRECTORY
 from worker.files.owners import owner_on_node
 from worker.runtime import syscalls
-from worker.runtime.api import (
-    SECRETS_DIRECTORY,
-    ContainerArchive,
-    ContainerFile,
-    ContainerMount,
-    ContainerVariables,
-)
+from worker.runtime.api import ContainerArchive, ContainerFile, ContainerMount, ContainerVariables
 
 if TYPE_CHECKING:
     from worker.runtime.secretvalues import SecretValues

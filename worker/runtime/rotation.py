@@ -31,6 +31,7 @@ from proto.ids import ContainerID
 from worker.runtime.api import LogConfig
 from worker.runtime.conmon import CONTROL_REOPEN_LOG
 from worker.runtime.directory import ContainerDirectory
+from worker.runtime.logpaths import older_numbers
 from worker.runtime.logroom import (
     PAUSE_SECONDS_MAX,
     PAUSE_SECONDS_MIN,
@@ -38,7 +39,6 @@ from worker.runtime.logroom import (
     room_of,
     seconds_until_full,
 )
-from worker.runtime.logs import older_numbers
 from worker.runtime.watching import Watches
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

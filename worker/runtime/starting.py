@@ -11,12 +11,10 @@ Source: OCI runtime-spec, runtime.md ("State", "Start"); crun(1); runc-start(8),
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
 
 import msgspec
 import structlog
 
-from proto.aliases import module_getattr
 from proto.errors import RuntimeFailedError, reason_of
 from worker.runtime import conmon, procfs, spawn
 from worker.runtime.api import ContainerConfig
@@ -109,7 +107,3 @@ async def _run_with_grace(
         await asyncio.wait([task])
         timer.cancel()
         raise
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

@@ -13,11 +13,11 @@ from proto.clock import Clock
 from proto.errors import ConflictError, RuntimeFailedError, SwarmError
 from proto.ids import ContainerID
 from proto.objects import Mount
-from worker.options.health import Health, HealthMonitor, with_result
+from worker.options.health import Health, HealthMonitor, HealthResult, with_result
 from worker.runtime.api import ConsoleRuntime, ContainerConsole
 from worker.standalone.planning import planned_mounts
 from worker.standalone.record import Record
-from worker.task.summary import UP, ContainerSummary, HealthResult, NetworkMembership, StateWord
+from worker.task.summary import UP, ContainerSummary, NetworkMembership, StateWord
 
 UNWANTED_SECONDS_MAX = 2.0
 """How long the runtime may go on starting a container that is to be removed by force."""

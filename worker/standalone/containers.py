@@ -38,7 +38,7 @@ from proto.objects import Driver, Mount, NodePort, StandaloneSpec
 from proto.sessions.logs import LogOptions, LogRecord
 from proto.system.paths import is_directory
 from proto.system.waiting import closing
-from worker.execution.runner import Images
+from worker.execution.taskimages import Images
 from worker.files.packing import pack_layer
 from worker.network.addressing import (
     PlaceRequest,

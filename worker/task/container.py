@@ -20,6 +20,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from gotext import template
+from gotext.logtag import tag_fields
 from gotext.placeholders import task_fields
 from proto.containers.hostaccess import Device, HostAccess, host_access_of
 from proto.containers.logdrivers import with_default_format
@@ -65,7 +66,7 @@ from worker.options.config import (
 )
 from worker.options.health import merged
 from worker.options.limits import cgroup_limits
-from worker.options.logs import log_of, tag_fields
+from worker.options.logs import log_of
 from worker.options.mounts import (
     ANONYMOUS_LABEL,
     PlannedMount,

@@ -6,7 +6,6 @@ from collections.abc import Iterable
 
 from proto.errors import InvalidError
 from proto.objects import DriverRequest, GenericResource
-from worker.options.gpus import gpu_variables
 from worker.runtime.api import DeviceMapping
 
 _DEVICES = "/dev/"
@@ -35,12 +34,6 @@ def resource_devices(resources: Iterable[GenericResource]) -> tuple[DeviceMappin
         for one in resources
         if one.is_named and one.value.startswith(_DEVICES)
     )
-
-
-def gpu_settings(resources: Iterable[GenericResource]) -> tuple[tuple[str, ...], bool]:
-    """Return the result of `gpu_requests`, with the requests as variables for NVIDIA's hook."""
-    requests, has_devices = gpu_requests(resources)
-    return gpu_variables(requests), has_devices
 
 
 def gpu_requests(resources: Iterable[GenericResource]) -> tuple[tuple[DriverRequest, ...], bool]:

@@ -23,7 +23,7 @@ from proto.objects import (
 from proto.services.causes import is_out_of_memory
 from proto.services.choices import PUBLISH_ADDRESS
 from worker.images.api import ImageConfig
-from worker.options.health import HealthResult as HealthResult  # noqa: PLC0414 -- exported
+from worker.options.health import HealthResult
 from worker.task.container import (
     INTERNAL_LABEL_PREFIX,
     NodeFacts,

@@ -545,11 +545,6 @@ class VolumeStore:
         assert owner
         return [volume for volume in self.all() if volume.owner == owner]
 
-    def remove_owned(self, owner: ContainerID) -> None:
-        """Delete the anonymous volumes of a container, without the trash."""
-        for volume in self.owned_by(owner):
-            self.remove(volume.name)
-
     def has_rests(self) -> bool:
         """Tell whether `sweep` has something to remove."""
         return any(not path_exists(rest / RECORD) or _is_rest(rest) for rest in self._directories())

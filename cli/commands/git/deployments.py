@@ -9,11 +9,9 @@ from typing import Any
 from cli.commands import common
 from cli.commands.images.repo import ago
 from cli.commands.stacks.evidence import read_last_lines
-from cli.commands.stacks.objects import checked_name, stack_filter
-from cli.commands.stacks.plan import stack_path
+from cli.commands.stacks.objects import checked_name, stack_filter, stack_path
 from cli.connection.transport import quoted
-from cli.formats.deployment import describe_aftermath, describe_failure, is_open
-from cli.formats.deployment import describe_result as describe_result  # noqa: PLC0414 -- released
+from cli.formats.deployment import describe_aftermath, describe_failure, describe_result, is_open
 from cli.output.views import Listing, Row
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec

@@ -6,8 +6,7 @@ from typing import Any
 
 from cli.collectionflag import with_collection
 from cli.commands import common
-from cli.commands.stacks.objects import checked_name
-from cli.commands.stacks.plan import stack_path
+from cli.commands.stacks.objects import checked_name, stack_path
 from cli.consent import with_consent
 from cli.errors import CommandError, DaemonError
 from cli.files.contentfile import STDIN, given_text

@@ -7,13 +7,13 @@ from typing import Any
 
 from cli.collectionflag import with_collection
 from cli.commands import common
-from cli.commands.git.deployments import describe_result, format_notes, print_log
+from cli.commands.git.deployments import format_notes, print_log
 from cli.commands.images.repo import ago
-from cli.commands.stacks.objects import checked_name
-from cli.commands.stacks.plan import stack_path
+from cli.commands.stacks.objects import checked_name, stack_path
 from cli.commands.stacks.stack import ON_FAILURE
 from cli.errors import CommandError
 from cli.files.contentfile import given_text
+from cli.formats.deployment import describe_result
 from cli.formats.stack import difference_lines
 from cli.output.views import Listing, inspect
 from cli.parsing.flags import Flag, Flags, unsigned

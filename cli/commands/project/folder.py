@@ -7,7 +7,8 @@ from typing import NamedTuple
 
 from cli.commands.stacks.files import LoadedStack, NoFilesError, load_stack, name_project
 from cli.commands.stacks.folder import find_origin, name_folder
-from cli.commands.stacks.plan import fetch_project, stack_path
+from cli.commands.stacks.objects import stack_path
+from cli.commands.stacks.plan import fetch_project
 from cli.errors import CommandError
 from cli.parsing.flags import Flags
 from cli.program import Console

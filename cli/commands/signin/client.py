@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Mapping
 from pathlib import Path
 from shutil import rmtree
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from cli.commands import common
 from cli.connection.contexts import (
@@ -28,7 +28,6 @@ from gotext.durations import parse_instant
 from proto.access.csr import new_key_and_csr
 from proto.access.signin import env_script
 from proto.address import MANAGER_PORT, join_port
-from proto.aliases import module_getattr
 from proto.errors import InvalidError
 from proto.units.durations import parse_seconds
 
@@ -236,7 +235,3 @@ CREATE = Spec(
 )
 LIST = Spec(_list, (common.FORMAT, common.QUIET_IDS), "[OPTIONS]")
 REVOKE = Spec(_revoke, (), "CLIENT [CLIENT...]", least=1, most=None)
-
-
-if not TYPE_CHECKING:
-    __getattr__ = module_getattr(__name__)

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli.commands.stacks.files import LoadedStack, check, config, load_stack, with_builds
 from cli.commands.stacks.inputs import Inputs
-from cli.commands.stacks.objects import checked_name
+from cli.commands.stacks.objects import checked_name, stack_path
 from cli.commands.stacks.plan import (
     CHANGES_EXIT_CODE,
     await_if_asked,
@@ -17,7 +17,6 @@ from cli.commands.stacks.plan import (
     report_dry_run,
     report_plan,
     send_plan,
-    stack_path,
 )
 from cli.commands.stacks.project import with_project
 from cli.commands.stacks.request import (
@@ -25,7 +24,6 @@ from cli.commands.stacks.request import (
     CHANGED,
     KEPT_VERSION_WARNING,
     NEVER,
-    SECTIONS,
     deployment_request,
     is_about_build,
     unresolved_warning,
@@ -38,6 +36,7 @@ from cli.program import Console
 from proto.deployments.outcomes import LEVEL_PROBLEM, OnFailure
 from proto.levels import OUTCOMES_LEVEL
 from stack.conversion import Body, Conversion
+from stack.deployment import SECTIONS
 from stack.hostaccess import allowable
 from stack.warnings import warnings_of
 

@@ -7,7 +7,7 @@ from http import HTTPStatus
 from typing import Any
 
 from cli.commands import common
-from cli.commands.stacks.objects import stack_path as stack_path  # noqa: PLC0414 -- released
+from cli.commands.stacks.objects import stack_path
 from cli.consent import post_change
 from cli.errors import CommandError, DaemonError, DeclinedError
 from cli.formats.stack import applied_lines, plan_lines

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli.commands.services.create import registry_headers
 from cli.commands.stacks.files import LoadedStack, find_substitutions
-from cli.commands.stacks.plan import stack_path
+from cli.commands.stacks.objects import stack_path
 from cli.errors import DaemonError
 from cli.files.contentfile import read_content
 from cli.parsing.flags import Flags

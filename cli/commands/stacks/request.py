@@ -17,7 +17,6 @@ from proto.errors import InvalidError
 from proto.images.storenames import store_name
 from proto.levels import PROJECTS_LEVEL
 from stack.conversion import Body, Conversion
-from stack.deployment import SECTIONS as SECTIONS  # noqa: PLC0414 -- exported
 from stack.deployment import check_size, objects_of
 from stack.stored import describe_lacking, describe_overridden
 

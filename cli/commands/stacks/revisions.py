@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from cli.commands import common
-from cli.commands.stacks.objects import checked_name
-from cli.commands.stacks.plan import report_plan, send_plan, stack_path
+from cli.commands.stacks.objects import checked_name, stack_path
+from cli.commands.stacks.plan import report_plan, send_plan
 from cli.commands.stacks.stack import DEPLOYING, WITH_REGISTRY_AUTH
 from cli.connection.transport import quoted
 from cli.consent import with_consent

@@ -15,7 +15,7 @@ from cli.commands.services.create import (
 from cli.commands.services.service import put_service
 from cli.commands.stacks.files import LoadedStack, file_contents
 from cli.commands.stacks.objects import remove_one, stack_filter
-from cli.commands.stacks.request import SECTIONS, is_resolved, unresolved_warning
+from cli.commands.stacks.request import is_resolved, unresolved_warning
 from cli.connection.transport import quoted
 from cli.errors import CommandError, DaemonError
 from cli.output.failures import update_began
@@ -23,8 +23,10 @@ from cli.parsing.flags import Flags
 from cli.program import Console
 from cli.specs.autoscale import keep_replicas
 from cli.specs.servicespec import at
+from proto.deployments.stacks import IMAGE_LABEL
 from proto.services.choices import has_swap
-from stack.conversion import IMAGE_LABEL, NODE_NETWORKS, Conversion, Wanted
+from stack.conversion import NODE_NETWORKS, Conversion, Wanted
+from stack.deployment import SECTIONS
 from stack.difference import changes_of, lines_of, restarts_tasks
 from stack.wording import reword_service_changes
 

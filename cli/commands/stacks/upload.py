@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from cli.commands.stacks.datafolder import DataWalk, Item, LocalSurveyor, stamp_file
-from cli.commands.stacks.plan import stack_path
+from cli.commands.stacks.objects import stack_path
 from cli.errors import CommandError, DaemonError
 from cli.output.convergence import Line
 from cli.output.progress import ProgressDisplay

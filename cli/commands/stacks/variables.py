@@ -7,7 +7,7 @@ from functools import cached_property
 from http import HTTPStatus
 from typing import Any
 
-from cli.commands.stacks.plan import stack_path
+from cli.commands.stacks.objects import stack_path
 from cli.errors import DaemonError
 from cli.program import Console
 from proto.marks import override

@@ -44,7 +44,7 @@ from manager.control.stacks.projects import find_stranded_volumes, judge_project
 from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.specs import SpecChecks, merged_spec, with_files
 from manager.store import Transaction, View
-from manager.store.completion import find_final_failure
+from manager.store.completion import find_final_failure, find_one_offs, is_server
 from manager.store.privileges import refuse_disallowed
 from manager.store.replicated import find_volume
 from manager.store.retiring import find_revivable, retire_service
@@ -201,7 +201,7 @@ class _Application:
     def _put_services(self, omitted: list[Service]) -> None:
         services = self._deployment.services
         specs = (*(row.spec for row in omitted), *(wanted.spec for wanted in services))
-        self._one_offs = oneoffs.find_one_offs(self._stack, specs)
+        self._one_offs = find_one_offs(self._stack, specs)
         for wanted in sorted(services, key=_has_dynamic_port):
             self._attempt("service", wanted.spec.name, self._put_service, wanted)
         # Only now is it known which of the services that await them have changed.
@@ -425,7 +425,7 @@ class _Application:
 
     def _plan_run(self, service: Service) -> Service:
         service = self._mark_one_off(service)
-        skips = self._deployment.skips_one_offs and not oneoffs.is_server(self._tx, service)
+        skips = self._deployment.skips_one_offs and not is_server(self._tx, service)
         return oneoffs.skip_run(service) if skips else service
 
     def _update_service(self, service: Service, spec: ServiceSpec, wanted: WantedService) -> None:

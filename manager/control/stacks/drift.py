@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from manager.control.oneoffs import is_server
 from manager.control.service_changes import is_paused_by_failure
 from manager.control.stacks.state import (
     StackState,
@@ -14,7 +13,7 @@ from manager.control.stacks.state import (
     with_network_names,
 )
 from manager.store import View
-from manager.store.completion import find_final_failure, has_completed, is_global_run_due
+from manager.store.completion import find_final_failure, has_completed, is_global_run_due, is_server
 from manager.store.history import has_served
 from manager.store.revisions import revisions_of
 from manager.store.sources import list_all_deployments

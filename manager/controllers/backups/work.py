@@ -24,7 +24,7 @@ from manager.controllers.backups.orders import TEXT_CHARACTERS_MAX, Assistance, 
 from manager.controllers.backups.repository import Repository, require_set
 from manager.controllers.backups.reserve import run_with_reserve
 from manager.controllers.backups.state import save_state
-from manager.controllers.backups.verification import SAMPLE_SHARE, Verification
+from manager.controllers.backups.verification import Verification
 from manager.controllers.context import Context
 from manager.store import Transaction
 from manager.store.replicated import find_volume
@@ -51,7 +51,6 @@ from worker.copying.messages import Inventory
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-VERIFIED_SHARE = f"{SAMPLE_SHARE:.0%}"
 HELPER_SECONDS_MAX = 600.0
 """How long the task for a restore command may take to become healthy."""
 DISCARD_SECONDS_MAX = 120.0

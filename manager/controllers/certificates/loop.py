@@ -27,7 +27,6 @@ from manager.reconciler.schedule import DONE, Result
 from manager.store import Store
 from manager.store.backups import is_isolated
 from manager.store.watch import Event, Resync
-from proto.aliases import module_getattr
 from proto.clock import Clock
 from proto.objects import Cluster, WebSettings
 from proto.routing.issuer import ACME
@@ -186,7 +185,3 @@ class CertificateKeeper:
 
         await store(await run_job(job, store))
         return DONE
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

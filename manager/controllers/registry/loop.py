@@ -14,7 +14,6 @@ from manager.controllers.registry.webhooks import call_webhook
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import DONE, IDLE, Result
 from manager.store import Store, Transaction
-from proto.aliases import module_getattr
 from proto.clock import Clock
 from proto.errors import SwarmError
 from proto.objects import Delivery
@@ -119,7 +118,3 @@ class _Deliverer:
             log.info("delivery_failed", repository=row.repository, target=target, error=error)
         await store.update(lambda tx: deliveries.record_attempt(tx, row, error))
         return DONE
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

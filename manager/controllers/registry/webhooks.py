@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import msgspec
 
 from gotext.timestamps import rfc3339
 from manager.control.registry.targets import check_allowed
 from manager.controllers.webhook import build_headers, call_url
 from manager.store import View
-from proto.aliases import module_getattr
 from proto.objects import Delivery
 
 
@@ -37,7 +34,3 @@ async def call_webhook(view: View, delivery: Delivery) -> None:
         ca_pem=settings.webhook_ca_pem,
         trust_advice="see swarm repo webhook allow --ca",
     )
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

@@ -6,7 +6,6 @@ Each pass looks only at the current state, so a new leader goes on where the old
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
 
 from manager.access.places import collection_exists
 from manager.controllers.context import Context, Services
@@ -15,7 +14,6 @@ from manager.reconciler.schedule import Result
 from manager.scanning.running import pushed_images, running_tasks
 from manager.scanning.state import database_of, is_update_due, tidy_reports
 from manager.store import Store, Transaction
-from proto.aliases import module_getattr
 from proto.clock import Clock
 from proto.objects import Dismissal, ScanReport, VulnDatabase
 from proto.system.waiting import until_first
@@ -86,7 +84,3 @@ async def _clean_up(store: Store, clock: Clock) -> Result:
     ]:
         await store.batch(stale, remove)
     return IDLE_SECONDS
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

@@ -18,7 +18,7 @@ from manager.controllers.images.files import StoredFiles
 from manager.controllers.images.publisher import replicate
 from manager.store.bucket import active_storage, generation_of
 from proto.errors import InvalidError, UnavailableError
-from proto.images.oci import Descriptor, Manifest
+from proto.images.oci import DOCKER_LIST, OCI_INDEX, Descriptor, Manifest
 from proto.images.references import Reference
 from proto.objects import ClusterImage, ImageBlob
 from proto.objects.images import DATA
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 _RECEIVED_MAX = 4096
 _PUBLIC = ""
-_INDEX_TYPES = frozenset({manifests.OCI_INDEX, manifests.DOCKER_LIST})
+_INDEX_TYPES = frozenset({OCI_INDEX, DOCKER_LIST})
 
 
 class Received:
@@ -115,7 +115,7 @@ class Fill:
                 return digest
             entry = manifests.choose_platform(manifest.manifests or (), platform, what)
             digest = manifests.checked_digest(entry, what)
-            if (entry.media_type or manifests.OCI_INDEX) not in _INDEX_TYPES:
+            if (entry.media_type or OCI_INDEX) not in _INDEX_TYPES:
                 return digest  # Whoever stores it reads it, so that it is requested once.
         raise InvalidError(f"the indexes of {what} are nested more than {INDEX_DEPTH_MAX} deep")
 

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from manager.controllers.context import Context
-from proto.aliases import module_getattr
 
 # ruff: noqa: PLC0415 -- A cluster that uses one of the two does not load the other.
 
@@ -23,7 +20,3 @@ async def keep_cache(context: Context) -> None:
 
     images = context.services.cluster_images()
     await CacheKeeper(context.manager, images.cache, images.copies, context.clock).run()
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

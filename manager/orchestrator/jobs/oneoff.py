@@ -6,17 +6,14 @@ earlier version and begins again. So only its restart policy decides when it has
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from msgspec.structs import replace
 
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.jobs.migrations import end_run
 from manager.orchestrator.modes import Mode
-from manager.orchestrator.plan import Slot, is_wanted, slot_of
 from manager.orchestrator.rollout import is_dirty
 from manager.orchestrator.updates.swap import swap
-from proto.aliases import module_getattr
+from manager.store.taskslots import Slot, is_wanted, slot_of
 from proto.objects import StopReason, UpdateCause, UpdateReport, UpdateState
 from proto.services.restarts import is_replaced
 from proto.services.updatereports import with_report
@@ -56,7 +53,3 @@ def _list_completed(draft: Draft) -> set[Slot]:
         if task.desired_state is TaskState.SHUTDOWN
         if not is_replaced(task, draft.policy_of(task))
     }
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

@@ -19,7 +19,8 @@ from typing import NamedTuple
 import msgspec
 
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.plan import NO_NODE, Slot, is_over, is_wanted, number_of, slot_of
+from manager.orchestrator.plan import is_over
+from manager.store.taskslots import NO_NODE, Slot, is_wanted, number_of, slot_of
 from proto.objects import (
     JobRun,
     JobSchedule,

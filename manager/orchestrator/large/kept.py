@@ -19,8 +19,9 @@ import msgspec
 
 from manager.orchestrator.large.quiet import Partition, Versions, partition
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.plan import ServiceState, Slot, slot_of
+from manager.orchestrator.plan import ServiceState
 from manager.orchestrator.rules import ModeRules
+from manager.store.taskslots import Slot, slot_of
 from proto.ids import NodeID, TaskID
 from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import Node, ReplicatedMode, Task

@@ -21,8 +21,9 @@ import msgspec
 
 from manager.orchestrator.jobs.runs import windows_of
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.plan import NO_NODE, ServiceState, Slot, has_had_node, is_over, slot_of
+from manager.orchestrator.plan import ServiceState, has_had_node, is_over
 from manager.orchestrator.rules import ModeRules
+from manager.store.taskslots import NO_NODE, Slot, slot_of
 from proto.ids import NodeID
 from proto.objects import Task
 from proto.states import TaskState

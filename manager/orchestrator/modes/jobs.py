@@ -21,8 +21,8 @@ from manager.orchestrator.jobs.migrations import end_run
 from manager.orchestrator.jobs.runs import Window, windows_of
 from manager.orchestrator.modes.globally import Global
 from manager.orchestrator.modes.replicated import Replicated
-from manager.orchestrator.plan import NO_NODE, Slot, is_wanted, slot_of
 from manager.orchestrator.replacing.slots import sort_slots, succeed
+from manager.store.taskslots import NO_NODE, Slot, is_wanted, slot_of
 from proto.objects import StopReason, Task
 from proto.states import TaskState
 

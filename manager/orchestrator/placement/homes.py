@@ -16,8 +16,7 @@ from manager.orchestrator.draft import Draft
 from manager.orchestrator.rollout import has_lone_volume, is_start_first
 from manager.orchestrator.waits.dependencies import HEARD_SECONDS
 from manager.store import View
-from manager.store.volume_homes import is_bound as is_bound  # noqa: PLC0414 -- exported
-from manager.store.volume_homes import is_released
+from manager.store.volume_homes import is_bound, is_released
 from proto.ids import NodeID
 from proto.levels import FEATURE_LEVEL
 from proto.objects import (

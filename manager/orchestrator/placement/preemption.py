@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.plan import is_wanted, slot_of
+from manager.store.taskslots import is_wanted, slot_of
 from proto.backoff import compute_pause
 from proto.ids import NodeID
 from proto.names import task_name

@@ -12,20 +12,15 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from operator import attrgetter
-from typing import TYPE_CHECKING
 
 import msgspec
 
 from manager.orchestrator.draft import PLACED_MAX, Draft
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.placement.homes import (
-    home_of,
-    is_bound,
-    stay,
-)
+from manager.orchestrator.placement.homes import home_of, stay
 from manager.orchestrator.placement.pins import avoid_closed_node, follow_owner
 from manager.orchestrator.placement.preemption import is_waiting_for_others, preempt
-from manager.orchestrator.plan import is_over, is_wanted, slot_of
+from manager.orchestrator.plan import is_over
 from manager.orchestrator.recovery.returns import Window, await_returns, select_waiting
 from manager.orchestrator.replacing.giving_way import give_way, is_awaiting_way
 from manager.orchestrator.replacing.handover import (
@@ -36,7 +31,8 @@ from manager.orchestrator.replacing.handover import (
 from manager.orchestrator.replacing.serving import find_predecessor, is_preflight
 from manager.orchestrator.waits.gates import find_task_wait, holds_placement
 from manager.store.replicated import PLUGIN
-from proto.aliases import module_getattr
+from manager.store.taskslots import is_wanted, slot_of
+from manager.store.volume_homes import is_bound
 from proto.errors import ConflictError, InvalidError, NotFoundError, ResourceExhaustedError
 from proto.ids import NodeID, ServiceID
 from proto.objects import (
@@ -388,7 +384,3 @@ def _rejections(
         for former in draft.former(slot_of(task))
         if former.status.state is TaskState.REJECTED and former.status.timestamp > since
     )
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

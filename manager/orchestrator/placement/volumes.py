@@ -12,10 +12,10 @@ from math import inf
 from msgspec.structs import replace
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.plan import is_wanted, slot_of
 from manager.orchestrator.waits.dependencies import HEARD_SECONDS
 from manager.store import View
 from manager.store.replicated import find_volume, list_local_names, list_migrations, list_mounted
+from manager.store.taskslots import is_wanted, slot_of
 from manager.store.volumes import rows
 from manager.store.volumes.legacy import forget_homes
 from manager.store.volumes.resolve import ServiceVolumes

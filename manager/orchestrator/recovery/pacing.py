@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.plan import is_wanted
 from manager.store import View
 from manager.store.occupancy import priority_in
+from manager.store.taskslots import is_wanted
 from manager.store.volume_homes import is_bound
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects import Task, spec_version_id

@@ -6,14 +6,11 @@ there only up to their share of its replicas.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import msgspec
 
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.plan import slot_of
-from proto.aliases import module_getattr
+from manager.store.taskslots import slot_of
 from proto.ids import NodeID, ServiceID
 from proto.objects import (
     Node,
@@ -119,7 +116,3 @@ def _is_left(draft: Draft, task: Task, window: Window) -> bool:
         return True
     former = draft.find_last_placed(task)
     return former is not None and (former.node_id in window.away or is_ended_by_itself(former))
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

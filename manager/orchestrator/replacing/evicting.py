@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.plan import is_wanted, slot_of
 from manager.orchestrator.replacing.moving import may_overlap
 from manager.orchestrator.replacing.procedure import find_later_attempt, replace_task
 from manager.orchestrator.replacing.table import Method, Phase
 from manager.orchestrator.rollout import is_dirty, is_start_first
-from proto.aliases import module_getattr
+from manager.store.taskslots import is_wanted, slot_of
 from proto.objects import Task
 
 
@@ -33,7 +30,3 @@ def _shares_files(draft: Draft) -> bool:
     mounts = draft.service.spec.task.container.mounts
     is_writing = any(mount.keeps_writes for mount in mounts)
     return is_writing and not is_start_first(draft.service)
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

@@ -9,13 +9,9 @@ since there may be enough in a moment, unless start-first is only the client's d
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import msgspec
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.placement.homes import is_bound
-from manager.orchestrator.plan import is_wanted, slot_of
 from manager.orchestrator.replacing.procedure import (
     Replacement,
     advance,
@@ -23,7 +19,8 @@ from manager.orchestrator.replacing.procedure import (
 from manager.orchestrator.replacing.serving import is_preflight
 from manager.orchestrator.replacing.table import Method, Phase
 from manager.orchestrator.rollout import overlaps_only_with_room
-from proto.aliases import module_getattr
+from manager.store.taskslots import is_wanted, slot_of
+from manager.store.volume_homes import is_bound
 from proto.objects import StopReason, Task
 from proto.services.causes import (
     read_stop_reason,
@@ -76,7 +73,3 @@ def give_way(draft: Draft, task: Task, group: TaskGroup, usage: Usage) -> None:
             # Only a tentative task has an old one that is worth the check before its stop.
             method = Method.START_FIRST if task.is_tentative else Method.STOP_FIRST
             advance(draft, Replacement(method, Phase.BLOCKED, old, task))
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

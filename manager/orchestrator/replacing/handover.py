@@ -11,7 +11,6 @@ from contextlib import contextmanager
 from msgspec.structs import replace
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.plan import is_wanted, number_of, slot_of
 from manager.orchestrator.replacing.giving_way import has_given_way
 from manager.orchestrator.replacing.procedure import (
     Replacement,
@@ -37,6 +36,7 @@ from manager.orchestrator.rollout import (
     keeps_versions,
 )
 from manager.store.replicated import has_only_own_drivers
+from manager.store.taskslots import is_wanted, number_of, slot_of
 from proto.objects import (
     NODE_NETWORKS,
     NetworkAddresses,

@@ -25,7 +25,6 @@ from itertools import chain
 import msgspec
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.plan import Slot, is_wanted, slot_of
 from manager.orchestrator.replacing.procedure import (
     Replacement,
     advance,
@@ -35,6 +34,7 @@ from manager.orchestrator.replacing.procedure import (
 from manager.orchestrator.replacing.table import Method, Phase
 from manager.orchestrator.rollout import config_of, has_lone_volume, is_active, is_dirty, is_paused
 from manager.proxy.overlap import may_serve_on
+from manager.store.taskslots import Slot, is_wanted, slot_of
 from manager.store.volume_homes import may_start_elsewhere_first
 from proto.objects import (
     NANOSECONDS,

@@ -10,7 +10,6 @@ from __future__ import annotations
 from typing import NamedTuple, assert_never
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.plan import NO_NODE, is_wanted, number_of, slot_of
 from manager.orchestrator.replacing.serving import (
     is_preflight,
     is_renewed,
@@ -26,6 +25,7 @@ from manager.orchestrator.rollout import (
     is_start_first,
     is_unanswered,
 )
+from manager.store.taskslots import NO_NODE, is_wanted, number_of, slot_of
 from proto.ids import NodeID
 from proto.objects import StopReason, Task, WaitKind
 from proto.services.causes import read_wait_kind

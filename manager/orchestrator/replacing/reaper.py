@@ -17,10 +17,11 @@ from collections.abc import Sequence
 
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.jobs.runs import Window, windows_of
-from manager.orchestrator.plan import is_over, is_wanted
+from manager.orchestrator.plan import is_over
 from manager.orchestrator.replacing.serving import find_incumbent
 from manager.orchestrator.rollout import is_active
 from manager.orchestrator.updates.verdict import is_failure
+from manager.store.taskslots import is_wanted
 from proto.objects import Task, is_job
 from proto.services.restarts import STABLE_SECONDS
 from proto.states import TaskState

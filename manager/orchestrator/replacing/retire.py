@@ -17,18 +17,15 @@ are
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.placement.pins import awaits_volume, must_leave
-from manager.orchestrator.plan import is_wanted, number_of, slot_of
 from manager.orchestrator.replacing.evicting import await_successor
 from manager.orchestrator.replacing.moving import may_leave_late
 from manager.orchestrator.replacing.procedure import (
     choose_eviction_reason,
 )
 from manager.orchestrator.rollout import is_dirty
-from proto.aliases import module_getattr
+from manager.store.taskslots import is_wanted, number_of, slot_of
 from proto.objects import (
     Node,
     NodeAvailability,
@@ -114,7 +111,3 @@ class _Constraints:
         if node.spec.availability is NodeAvailability.PAUSE:
             return False
         return not self._draft.rules.may_stay(spec, node)
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

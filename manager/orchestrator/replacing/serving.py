@@ -12,11 +12,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.plan import is_wanted, slot_of
 from manager.orchestrator.rollout import is_dirty, keeps_versions, runs_once
 from manager.orchestrator.waits.dependencies import is_paused_by_gate
 from manager.proxy.overlap import starts_first
 from manager.store.history import has_served
+from manager.store.taskslots import is_wanted, slot_of
 from proto.objects import Task, UpdateState
 from proto.services.causes import read_update_report, read_wait_kind
 from proto.services.restarts import has_crashed_again, is_ended_by_itself, is_replaced

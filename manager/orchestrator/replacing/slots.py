@@ -9,12 +9,9 @@ Each open slot is in one of three states:
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import msgspec
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.plan import Slot, is_wanted, slot_of
 from manager.orchestrator.replacing.giving_way import has_given_way
 from manager.orchestrator.replacing.procedure import Replacement, advance, replace_task
 from manager.orchestrator.replacing.serving import (
@@ -32,7 +29,7 @@ from manager.orchestrator.rollout import (
     runs_once,
 )
 from manager.orchestrator.waits.gates import holds_start
-from proto.aliases import module_getattr
+from manager.store.taskslots import Slot, is_wanted, slot_of
 from proto.objects import Task
 from proto.services.restarts import is_replaced
 from proto.services.waits import Blocks
@@ -139,7 +136,3 @@ def _is_awaited(draft: Draft, task: Task) -> bool:
         return False
     is_exclusive = runs_once(draft) or has_lone_volume(draft.service)
     return is_exclusive or task.node_id not in draft.nodes.departing
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

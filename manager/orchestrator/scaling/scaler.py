@@ -21,7 +21,7 @@ from proto.errors import InvalidError
 from proto.ids import ServiceID
 from proto.monitoring.usage import MEASURED_SECONDS, LatestUsage
 from proto.objects import ReplicatedMode, Service, ServiceSpec, Task
-from proto.routing.traffic import RATE_SECONDS
+from proto.routing.outcomes import RATE_SECONDS
 from proto.services.autoscaling import scaling_rule
 from proto.states import TaskState
 

@@ -8,12 +8,10 @@ rollback has no steps: nobody wants to try the former version on a few tasks.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.plan import Slot
 from manager.orchestrator.rollout import compute_monitored_until, present_step
 from manager.orchestrator.updates.status import (
     get_status,
@@ -21,7 +19,7 @@ from manager.orchestrator.updates.status import (
     put_status,
     read_report,
 )
-from proto.aliases import module_getattr
+from manager.store.taskslots import Slot
 from proto.objects import (
     Task,
     UpdateCause,
@@ -96,7 +94,3 @@ def _report_step(draft: Draft, tasks: str, until: float | None) -> None:
         detail += f", monitoring until {format_time(until)}"
         draft.wait(make_wait(WaitKind.MONITORING, Blocks.UPDATE, until=until))
     put_report(draft, UpdateReport(detail=detail, holdup=read_report(draft).holdup))
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

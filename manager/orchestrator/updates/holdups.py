@@ -16,12 +16,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from math import inf
-from typing import TYPE_CHECKING
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.plan import Slot, is_wanted, slot_of
 from manager.orchestrator.replacing.serving import is_preflight
-from proto.aliases import module_getattr
+from manager.store.taskslots import Slot, is_wanted, slot_of
 from proto.objects import NANOSECONDS, Task, WaitKind
 from proto.services.choices import DRAIN_TIMEOUT, UPDATE_TIMEOUT
 from proto.services.waits import Blocks, await_task, make_wait
@@ -136,7 +134,3 @@ def _describe_next_step(task: Task) -> str:
     if is_preflight(task):
         return "to start, once the previous task has stopped"
     return "to start and become healthy"
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

@@ -23,12 +23,10 @@ from collections.abc import Iterable, Iterator
 from itertools import chain, filterfalse
 from math import inf
 from operator import itemgetter
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.plan import Slot, is_wanted, slot_of
 from manager.orchestrator.replacing.handover import advance_pair, keep_only
 from manager.orchestrator.replacing.procedure import (
     Replacement,
@@ -71,7 +69,7 @@ from manager.orchestrator.updates.status import (
 )
 from manager.orchestrator.updates.verdict import list_failures, stop_if_failed
 from manager.orchestrator.waits.dependencies import is_paused_by_gate
-from proto.aliases import module_getattr
+from manager.store.taskslots import Slot, is_wanted, slot_of
 from proto.objects import (
     NANOSECONDS,
     Task,
@@ -388,7 +386,3 @@ def _complete(draft: Draft, newest: Iterable[Task], spare: list[Task]) -> None:
         set_state(draft, state, UpdateCause.LEFT_PENDING, detail)
     else:
         set_state(draft, state, UpdateCause.COMPLETED)
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

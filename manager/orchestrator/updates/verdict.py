@@ -11,7 +11,6 @@ from itertools import chain
 from msgspec.structs import replace
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.plan import slot_of
 from manager.orchestrator.replacing.serving import is_preflight
 from manager.orchestrator.rollout import (
     config_of,
@@ -21,6 +20,7 @@ from manager.orchestrator.rollout import (
 )
 from manager.orchestrator.updates.status import get_status, set_state
 from manager.store.history import has_served, is_revertible
+from manager.store.taskslots import slot_of
 from proto.objects import RestartCondition, Task, UpdateCause, UpdateState
 from proto.services.choices import UPDATE_TIMEOUT
 from proto.states import TaskState

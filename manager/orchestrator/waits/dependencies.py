@@ -31,11 +31,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from math import inf
-from typing import TYPE_CHECKING
 
 import msgspec
 
-from manager.orchestrator.plan import has_had_node, is_over, is_wanted
+from manager.orchestrator.plan import has_had_node, is_over
 from manager.store import View
 from manager.store.backups import find_awaited_volume, find_restored_nodes, is_isolated
 from manager.store.completion import (
@@ -46,8 +45,8 @@ from manager.store.completion import (
     list_present_versions,
 )
 from manager.store.replicated import has_only_own_drivers, is_up
+from manager.store.taskslots import is_wanted
 from proto.access.collections import ROOT
-from proto.aliases import module_getattr
 from proto.ids import NodeID, ServiceID
 from proto.levels import STAND_IN_LEVEL
 from proto.names import NAMESPACE_LABEL
@@ -563,7 +562,3 @@ def join_names(first: Wait | None, second: Wait | None) -> Wait | None:
     if first is None or second is None:
         return first or second
     return msgspec.structs.replace(first, names=first.names + second.names)
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

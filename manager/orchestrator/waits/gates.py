@@ -7,8 +7,9 @@ new version, since no new code may start before the migration has completed.
 from __future__ import annotations
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.plan import has_had_node, is_over, slot_of
+from manager.orchestrator.plan import has_had_node, is_over
 from manager.orchestrator.rollout import is_dirty, is_rollback
+from manager.store.taskslots import slot_of
 from proto.levels import STAND_IN_LEVEL
 from proto.objects import Task, UpdateCause, WaitKind
 from proto.services.causes import read_update_cause

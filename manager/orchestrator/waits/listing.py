@@ -16,7 +16,7 @@ from manager.orchestrator.draft import Draft, Waits
 from manager.orchestrator.modes import mode_of
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.passes import decide, read_context
-from manager.orchestrator.plan import is_over, is_wanted
+from manager.orchestrator.plan import is_over
 from manager.orchestrator.rollout import is_paused
 from manager.orchestrator.storing import history_limit_of, state_of
 from manager.orchestrator.waits.dependencies import (
@@ -28,6 +28,7 @@ from manager.orchestrator.waits.dependencies import (
 from manager.orchestrator.waits.gates import find_task_wait, holds_placement
 from manager.store import View
 from manager.store.replicated import find_pin
+from manager.store.taskslots import is_wanted
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects import Task, UpdateCause, WaitKind
 from proto.routing.outcomes import Outcome

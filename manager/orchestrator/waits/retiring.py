@@ -9,7 +9,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.plan import is_over, is_wanted, slot_of
+from manager.orchestrator.plan import is_over
 from manager.orchestrator.replacing.serving import is_preflight
 from manager.orchestrator.rollout import is_active, is_paused
 from manager.orchestrator.waits.dependencies import HEARD_SECONDS, find_update_wait
@@ -17,6 +17,7 @@ from manager.store import View
 from manager.store.completion import has_completed, list_present_versions
 from manager.store.history import has_served
 from manager.store.replicated import list_kept_names, list_migrations, list_mounted
+from manager.store.taskslots import is_wanted, slot_of
 from manager.store.volumes.holders import list_removed_holders
 from proto.ids import TaskID
 from proto.levels import STAND_IN_LEVEL

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from manager.store.replicated import is_up
 from manager.store.tables import View
 from manager.store.volumes import rows
 from proto.access.collections import is_within_any
-from proto.aliases import module_getattr
 from proto.objects import RetiringService, Service, ServiceSpec, Task, ownership_of
 from proto.states import TaskState
 from proto.volumes.databases import has_single_writer
@@ -90,7 +88,3 @@ def _list_shared(view: View, service: Service, since: float) -> set[str]:
     }
     containers = (spec.task.container for spec in specs.values() if spec)
     return {m.source for c in containers for m in c.mounts if not has_single_writer(c, m)}
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

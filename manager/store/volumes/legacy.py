@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import accumulate
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -19,7 +18,6 @@ from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volume_homes import follow_constraints, homing_for, is_bound, rank_use
 from manager.store.volumes import rows
-from proto.aliases import module_getattr
 from proto.ids import NodeID, TaskID
 from proto.levels import HOMING_LEVEL, LEFT_DATA_LEVEL, VOLUMES_LEVEL
 from proto.objects import (
@@ -245,7 +243,3 @@ def _bind_left(
         constraints=left.constraints,
     )
     return replace(row, bindings=(*others, binding))
-
-
-if not TYPE_CHECKING:  # Otherwise mypy would accept any name from this module.
-    __getattr__ = module_getattr(__name__)

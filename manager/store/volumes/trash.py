@@ -31,11 +31,6 @@ def list_trashed(view: View, name: str) -> list[TrashedVolume]:
     return sorted(rows, key=lambda row: (-row.removed_at, row.id))
 
 
-def find_trashed(view: View, name: str, created_at: float) -> TrashedVolume | None:
-    """Return the newest entry with a volume's identity, be it local or replicated."""
-    return next((r for r in list_trashed(view, name) if r.volume_created_at == created_at), None)
-
-
 def is_trashed(view: View, row: LocalVolume) -> bool:
     """Tell whether the trash of a volume's own node has it."""
     return any(

@@ -30,7 +30,7 @@ import pytest
 from hypothesis import Phase, settings
 from mutate import Mutant, marked, mutated
 
-from raft.sim.run import run_seed
+from tests.sim.raft.run import run_seed
 
 ROOT = Path(__file__).parents[3]
 SURVIVED = "survived"
@@ -326,7 +326,7 @@ def _fate_by_import(path: Path, code: CodeType, bench: Bench) -> str:
             != pytest.ExitCode.OK
         ):
             return BY_IMPORT
-        run = importlib.import_module("raft.sim.run").run_seed
+        run = importlib.import_module("tests.sim.raft.run").run_seed
         for seed in range(bench.seeds):
             if run(seed).failure:
                 return f"seed {seed}"

@@ -12,7 +12,6 @@ from cryptography.hazmat.primitives import serialization
 from msgspec.structs import replace
 
 from manager.backups.requestfilter import Access
-from manager.backups.targets import configure_rclone
 from manager.controllers.backups.backends import durability
 from manager.controllers.backups.rclone import Storage
 from proto.errors import ProviderError, RuntimeFailedError
@@ -112,7 +111,15 @@ async def test_plain_restic_and_rclone_read_what_was_written(minio, tmp_path):
         await save(restic, data)
     variables = {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
     variables |= {"PATH": os.environ["PATH"], "RESTIC_PASSWORD": PASSWORD, "HOME": str(tmp_path)}
-    variables |= configure_rclone(minio)[0]
+    variables |= {
+        "RCLONE_CONFIG_TARGET_TYPE": "s3",
+        "RCLONE_CONFIG_TARGET_PROVIDER": "Other",
+        "RCLONE_CONFIG_TARGET_ACCESS_KEY_ID": minio.bucket.access_key,
+        "RCLONE_CONFIG_TARGET_SECRET_ACCESS_KEY": minio.bucket.secret_key,
+        "RCLONE_CONFIG_TARGET_ENDPOINT": minio.bucket.endpoint,
+        "RCLONE_CONFIG_TARGET_REGION": minio.bucket.region,
+        "RCLONE_CONFIG_TARGET_NO_CHECK_BUCKET": "true",
+    }
     for url in (local.url, f"s3:{minio.bucket.endpoint}/locked/a+b", "rclone:target:locked/a+b"):
         command = ("restic", "-r", f"{url}/{REPOSITORY}", "--no-lock", "dump", "latest", "/dump")
         assert await asyncio.to_thread(subprocess.check_output, command, env=variables) == data

@@ -10,10 +10,10 @@ from typing import Any, NamedTuple
 from overlay.instance import Instance
 from proto.errors import NotFoundError
 from tests.sim.node import machine
+from tests.support.simruntime import SimScript
 from worker.runtime.api import ResourceUsage
 from worker.runtime.archives.delivering import deliver_files
 from worker.runtime.archives.unpacking import Owner
-from worker.runtime.sim import SimScript
 from worker.standalone.networks import _bridge_at
 
 from .kernel import do_nothing

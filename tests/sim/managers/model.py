@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from enum import Enum
 
-from raft.sim.linear import FOREVER, KeyState, Operation
+from tests.sim.raft.linear import FOREVER, KeyState, Operation
 
 SERVICE, LABEL = 0, 1
 UNKNOWN = 0

@@ -25,7 +25,7 @@ from proto.errors import (
 from proto.ids import NodeID, ServiceID
 from proto.objects import ContainerSpec, Node, Service, ServiceSpec, TaskSpec
 from raft.core import CoreConfig, RaftID
-from raft.sim.linear import UndecidedError, is_linearizable
+from tests.sim.raft.linear import UndecidedError, is_linearizable
 
 from .model import LABEL, SERVICE, Answer, Call, applied, told
 from .world import NAMES, KilledError, Manager, World

@@ -19,10 +19,10 @@ from overlay.api import Attachment, PublishedPort
 from proto.clock import Clock
 from proto.errors import NotFoundError, RuntimeFailedError
 from proto.ids import ContainerID, ImageID, NodeID
+from tests.support.simruntime import SimNetwork, SimRuntime, SimScript, _Container
 from worker.images.api import Image, ImageConfig, ProgressMessage
 from worker.network.networking import NOBODY
 from worker.runtime.api import ContainerConfig, ContainerFile, ContainerState
-from worker.runtime.sim import SimNetwork, SimRuntime, SimScript, _Container
 
 GOOD_IMAGES = ("web:1", "web:2", "web:3")
 FAR_IMAGE = "far:1"  # has to be pulled

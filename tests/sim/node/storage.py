@@ -8,8 +8,8 @@ from collections import deque
 from collections.abc import Callable
 
 from disk.jobthread import JobThread
-from disk.simulated import SimFiles
 from proto.errors import SwarmError
+from tests.support.simdisk import SimFiles
 from worker.agent import DATABASE_THREAD
 
 # A job that is under way when the daemon dies gets at most this many operations further.

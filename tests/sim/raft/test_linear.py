@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from raft.sim.linear import FOREVER, Operation, applied, is_linearizable
+from tests.sim.raft.linear import FOREVER, Operation, applied, is_linearizable
 
 
 def history(*rows):

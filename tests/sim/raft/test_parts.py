@@ -6,12 +6,12 @@ import pytest
 
 from proto.errors import CorruptError
 from raft.core import Entries, HardState, RaftID, Ready, Snapshot
-from raft.sim.checks import Failure
-from raft.sim.disk import Disk
-from raft.sim.filedisk import FileDisk
-from raft.sim.network import SimulatedNetwork, Weather
-from raft.sim.scenarios import SCENARIOS
-from raft.sim.stale import StaleReads
+from tests.sim.raft.checks import Failure
+from tests.sim.raft.filedisk import FileDisk
+from tests.sim.raft.modeldisk import Disk
+from tests.sim.raft.network import SimulatedNetwork, Weather
+from tests.sim.raft.scenarios import SCENARIOS
+from tests.sim.raft.stale import StaleReads
 
 
 def ready(first, terms, snapshot=None):

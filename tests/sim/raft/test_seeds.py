@@ -7,9 +7,9 @@ import sys
 import pytest
 
 from raft.core import Core, membership
-from raft.sim.bugs import BUGS, Bug
-from raft.sim.run import run_seed
-from raft.sim.scenarios import SCENARIOS, adaptive, scenario_of
+from tests.sim.raft.bugs import BUGS, Bug
+from tests.sim.raft.run import run_seed
+from tests.sim.raft.scenarios import SCENARIOS, adaptive, scenario_of
 from tests.support.repetitions import choose_seeds
 
 SEEDS = choose_seeds(120, 600)
@@ -32,7 +32,7 @@ def test_the_core_passes(portion):
     """Safety in all trouble, and progress after it."""
     for seed in SEEDS[portion::PORTIONS]:
         outcome = run_seed(seed)
-        assert outcome.failure == "", f"python -m raft.sim --start {seed} --seeds 1"
+        assert outcome.failure == "", f"python -m tests.sim.raft --start {seed} --seeds 1"
 
 
 @pytest.mark.repeated
@@ -96,7 +96,7 @@ def test_a_seed_does_not_depend_on_hashes():
     """Another order of sets and dictionaries of strings makes the same trace."""
     program = (
         "import hashlib\n"
-        "from raft.sim.run import run_seed\n"
+        "from tests.sim.raft.run import run_seed\n"
         "for seed in range(24):\n"
         "    trace = '\\n'.join(run_seed(seed, is_traced=True).trace)\n"
         "    print(seed, hashlib.sha256(trace.encode()).hexdigest())\n"

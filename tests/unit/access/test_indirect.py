@@ -3,6 +3,7 @@
 import pytest
 
 from manager.control.stacks.revisions import Origin
+from manager.control.submission import Rollback
 from manager.dispatcher.files import file_update
 from proto.errors import DeniedError, PreconditionError
 from proto.names import NAMESPACE_LABEL
@@ -82,7 +83,7 @@ async def test_an_earlier_version_gets_no_later_credentials(world):
     await world.as_("").services.update(
         "web", world.service().version, spec_of(image=OWN), registry_auth=AUTH
     )
-    await world.as_("alice").services.return_to("web", world.service().version, first)
+    await world.as_("alice").services.submit(Rollback("web", world.service().version, first))
     assert world.service().registry_auth is None
 
 

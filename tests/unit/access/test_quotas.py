@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.access.quotas import check_containers, usage_in, usage_of_tasks
+from manager.access.quotas import Usage, allowances_of, check_allowances, usage_in, usage_of_tasks
 from manager.control.access.collections import update_collection
 from manager.control.stacks.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
@@ -128,9 +128,11 @@ async def test_containers_count_with_the_services(world):
     await limit(world, tasks=3)
     await world.as_("alice").services.create(sized("web", 2))
     container = usage_of_tasks(1, 0, 0, 0)
-    check_containers(world.view, SHOP, container, others=[(BANK, container)])
+    check_allowances(allowances_of(world.view, SHOP), SHOP, container, Usage(), [(BANK, container)])
     with pytest.raises(DeniedError, match="quota exceeded"):
-        check_containers(world.view, SHOP, container, others=[(SHOP, container)])
+        check_allowances(
+            allowances_of(world.view, SHOP), SHOP, container, Usage(), [(SHOP, container)]
+        )
 
 
 async def test_a_team_cannot_lift_its_own_quota(world):

@@ -5,6 +5,7 @@ import pytest
 from manager.access.caller import Caller
 from manager.control.access.grants import remove_grant
 from manager.control.services import write_update
+from manager.control.submission import Rollback
 from proto.access.collections import COLLECTION_LABEL
 from proto.errors import (
     DeniedError,
@@ -138,7 +139,7 @@ async def test_host_access_is_checked_on_create_update_and_both_rollbacks(world)
     with denied:
         await world.roll_back("alice")
     with denied:
-        await world.as_("alice").services.return_to("web", world.service().version, first)
+        await world.as_("alice").services.submit(Rollback("web", world.service().version, first))
     await world.grant("alice", "full-control", SHOP)
     await world.roll_back("alice")
     assert world.service().spec.task.container.mounts == HOST_ROOT

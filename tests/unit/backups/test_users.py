@@ -28,7 +28,7 @@ def back_up_redeployed(story, set_id):
 def find_replaying(story, set_id):
     """Return the service in which a set's dump is restored."""
     job = BackupJob(id="job", kind="restore", node_id="new", name="db")
-    return tasks.find_replay(story.view, job, story.get(set_id))[1].id
+    return tasks.choose_replay(story.view, job, story.get(set_id))[1].service.id
 
 
 @pytest.mark.parametrize("source", ["db", "{{.Service.Name}}"])
@@ -87,4 +87,4 @@ def test_restore_command_can_be_corrected_without_a_running_task(story, situatio
     spec = spec_of("db", task={"ownership": Ownership(collection=SHOP)}, mounts=mounts)
     story.change(Service, "db", spec=spec)
     job = BackupJob(id="job", kind="restore", node_id="new", name="db")
-    assert tasks.find_replay(story.view, job, story.get(set_id))[0] == command
+    assert tasks.choose_replay(story.view, job, story.get(set_id))[0].restore_command == command

@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from cli.output.convergence import ServiceSnapshot
-from cli.output.failures import FAILURES_MAX, Failures, rollback_reason, update_began
+from cli.output.failures import Failures, rollback_reason, update_began
+from proto.deployments.outcomes import FAILURES_MAX
 
 
 def view(*tasks: tuple[str, str, int], **policy: Any) -> ServiceSnapshot:

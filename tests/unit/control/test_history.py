@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from manager.control import Control
+from manager.control.submission import Rollback
 from manager.store import Store
 from manager.store.history import unused_specs
 from proto.errors import PreconditionError, SequenceConflictError
@@ -34,7 +35,7 @@ async def change(control: Control, spec: ServiceSpec) -> int:
 
 async def go_to(control: Control, number: int) -> None:
     """Return the service `web` to a version."""
-    await control.services.return_to("web", control.services.get("web").version, number)
+    await control.services.submit(Rollback("web", control.services.get("web").version, number))
 
 
 def images(control: Control) -> list[str]:
@@ -139,4 +140,4 @@ async def test_ways_back_that_are_refused(control: Control, make_spec: Any):
         await go_to(control, service.spec_version)
     await change(control, make_spec("web", image="web:2"))
     with pytest.raises(SequenceConflictError):
-        await control.services.return_to("web", service.version, service.spec_version)
+        await control.services.submit(Rollback("web", service.version, service.spec_version))

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from manager.control import Control
+from manager.control.submission import Rollback
 from proto.containers.hostaccess import (
     DEVICES,
     GPUS,
@@ -63,7 +64,7 @@ async def test_a_stricter_policy_stops_changes_and_ways_back(control: Control, m
     with pytest.raises(PreconditionError, match="web requests privileged"):
         await control.services.update("web", version, make_spec("web"), rollback=True)
     with pytest.raises(PreconditionError, match="web requests privileged"):
-        await control.services.return_to("web", version, first.spec_version)
+        await control.services.submit(Rollback("web", version, first.spec_version))
 
 
 async def test_unknown_words_are_refused(control: Control):

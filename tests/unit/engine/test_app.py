@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import pytest
 
-from engine import middleware
+from engine.app import ROUTES
 from engine.server import make_app
 from manager.control import AuthSource
 from manager.control.submission import Rollback, ServiceResult
@@ -542,7 +542,7 @@ def test_every_read_is_known_as_the_clusters_or_the_nodes_own() -> None:
     ]
     served = {path.split("/")[1] for path in paths if not path.startswith(("/v{", "/{"))}
 
-    assert served - own == middleware.CLUSTER_READS
+    assert served - own == {r.pattern.split("/")[1] for r in ROUTES if r.consistency.is_linearized}
 
 
 @pytest.mark.parametrize("error", [UnavailableError, ResourceExhaustedError])

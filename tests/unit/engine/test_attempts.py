@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
-from engine.consistency import attempts
+from engine.app import ROUTES
 from engine.consistency.attempts import (
     LOST_SECONDS_MAX,
     AttemptHistory,
@@ -29,7 +31,6 @@ ME, OTHER = NodeID("me"), NodeID("other")
     [
         ("GET", "/nodes", {}, Kind.READ),
         ("HEAD", "/nodes/n1", {}, Kind.READ),
-        ("GET", "/nodes", {"consistency": "stale"}, None),
         ("GET", "/services", {}, None),
         ("GET", "/swarm", {}, None),
         ("GET", "/join/v1/root", {}, None),
@@ -55,7 +56,12 @@ def test_only_what_the_leader_has_to_do_goes_to_it(
     method: str, path: str, query: dict[str, str], kind: Kind | None
 ) -> None:
     """Writes of the cluster's objects, and reads of what only the leader sees."""
-    assert kind is attempts.kind_of(method, path, query)
+    for route in ROUTES:
+        pattern = re.sub(r"\{\w+(?::([^}]*))?\}", lambda m: f"({m[1] or '[^/]+'})", route.path)
+        if route.method == method.replace("HEAD", "GET") and re.fullmatch(pattern, path):
+            assert kind is (route.retry and route.retry_for(query))
+            return
+    pytest.fail("no such route")
 
 
 @pytest.mark.parametrize(

@@ -10,18 +10,14 @@ import msgspec
 import pytest
 from aiohttp import web
 
-from engine import middleware
 from engine.app import ROUTES, make_app
-from engine.consistency import attempts
 from engine.consistency.attempts import Kind
-from engine.forwarding import access, quorum
 from engine.gate.call import principal_of
 from engine.gate.entrances import SocketPeers
 from engine.gate.policy import Resource
 from engine.gate.route import JSON, UPLOAD, Body, Consistency, Place, Route
 from engine.gate.targets import DAEMON, in_path, listed
 from engine.interfaces.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of, voucher_in
-from engine.internode import relaylistener
 from engine.internode.relaylistener import RelayListener
 from engine.openapi import openapi_document
 from engine.pipeline import install_gate
@@ -219,28 +215,6 @@ def test_a_voucher_carries_any_name_and_rejects_what_it_cannot_read():
     for header in ("", "ü", "e30=", header_of(Voucher(Principal("token"), "m1"))):
         with pytest.raises(DeniedError):
             voucher_in(header)
-
-
-NEWER = (
-    *("/openapi/", "/stacks/", "/imagestore", "/access/", "/disk/", "/volumes/v1/trash"),
-    *("/signin/", "/tokens/", "/providers/", "/web/"),
-    *("/v2/", "/registry/", "/scans/", "/trust/", "/watch/", "/proxy/", "/alerts/"),
-    *("/backups/", "/git/", "/replication/"),
-)
-
-
-def test_released_names_of_path_lists_follow_the_table():
-    """Routes also unpack as the triples that they were."""
-    assert {"/join/v1/root", "/join/v1/certificate"} == access.JOIN_PATHS
-    assert len({path for path in quorum.STALE_ROUTES if not path.startswith(NEWER)}) == 26
-    assert quorum.RELAYED_STALE_ROUTE in quorum.STALE_ROUTES
-    added = {("GET", "/exec/v1/{id}/ws"), ("POST", "/containers/{name}/run")}
-    assert len(relaylistener.RELAYED - added) == 15
-    assert ("PUT", "/containers/{name}/archive") in relaylistener.RELAYED
-    assert "services" in middleware.CLUSTER_READS
-    assert attempts.kind_of("POST", "/services/rebalance", {}) is Kind.ONCE
-    assert ("GET", "/info") in [(method, path) for method, path, _ in ROUTES]
-    assert not hasattr(quorum, "ABSENT")
 
 
 def test_the_openapi_document_has_our_routes_and_resolves():

@@ -6,9 +6,11 @@ from types import SimpleNamespace
 import pytest
 
 from node.git.adapt import list_routes, write_compose_file
-from node.git.deploy import load_commit
+from node.git.deploy import read_commit
+from node.git.loading import Notes
 from proto.deployments.gitwire import CommitJob, ReviewFacts
 from proto.errors import SwarmError
+from stack.report import LoadError
 
 PRIVATE = "not-for-commits"
 WEB = "services: {web: {image: web, %s}}"
@@ -33,7 +35,10 @@ def load(tmp_path):
             else:
                 (root / name).write_text(content.replace("OUT", str(outside)))
         job = CommitJob(stack="app", collection="/", socket="", root=str(root), **settings)
-        return load_commit(SimpleNamespace(warn=print, line=print), job)[0].manifest["services"]
+        loaded, _ = read_commit(SimpleNamespace(warn=print, line=print), job, Notes([]))
+        if loaded.problems:
+            raise LoadError(list(loaded.problems), loaded.manifest)
+        return loaded.manifest["services"]
 
     return load_files
 

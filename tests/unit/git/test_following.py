@@ -5,10 +5,10 @@ import pytest
 
 from manager.control.stacks.revisions import Origin
 from manager.git import jobs, settings
-from manager.git.deployments import DEPLOYMENTS_KEPT, RETRIES_MAX
+from manager.git.deployments import RETRIES_MAX
 from manager.store.backups import KEYS_ID
 from manager.store.revisions import revisions_of
-from manager.store.sources import find_git_account
+from manager.store.sources import DEPLOYMENTS_KEPT, find_git_account
 from proto.errors import DeniedError, InvalidError, NameConflictError, PreconditionError
 from proto.objects import (
     BackupKeys,

@@ -12,9 +12,9 @@ from node.workloads.containers import Containers
 from node.workloads.resources import NodeResources
 from proto.clock import SystemClock
 from proto.objects import NodeDescription
+from tests.support.simruntime import SimNetwork, SimRuntime, SimScript
 from worker.images.store import ImageStore
 from worker.runtime.api import ContainerConfig
-from worker.runtime.sim import SimNetwork, SimRuntime, SimScript
 from worker.task.container import PREPARED_LABEL, prepared_label
 from worker.task.events import Prepared
 

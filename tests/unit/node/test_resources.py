@@ -12,10 +12,10 @@ from node.settings.config import DaemonConfig
 from node.workloads.resources import NodeResources
 from proto.clock import SystemClock
 from proto.objects import NodeDescription
+from tests.support.simruntime import SimNetwork, SimRuntime
 from worker.agent import Agent
 from worker.images.store import ImageStore
 from worker.runtime.api import ContainerConfig, ContainerMount
-from worker.runtime.sim import SimNetwork, SimRuntime
 from worker.task.container import PREPARED_LABEL, prepared_label
 from worker.task.events import Prepared
 

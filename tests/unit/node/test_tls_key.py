@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from disk.simulated import SimFiles
 from manager.authority.issue import issue_certificate
 from manager.authority.root import create_root
 from node.stored.tlskey import (
@@ -27,6 +26,7 @@ from proto.access.csr import new_key_and_csr
 from proto.errors import CorruptError, NotFoundError
 from proto.ids import ClusterID, NodeID
 from raft.keys import Kek, KeyRing
+from tests.support.simdisk import SimFiles
 
 RING, PLACE = Path("/state/raft"), Path("/state/certificates")
 KEYS = (b"1" * 32, b"2" * 32, b"3" * 32)

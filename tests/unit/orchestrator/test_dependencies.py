@@ -11,9 +11,9 @@ from manager.control.service_changes import updated
 from manager.control.services import ServiceControl, write_update
 from manager.control.update_orders import UpdateOrder, ordered
 from manager.orchestrator.loop import Orchestrator
-from manager.orchestrator.plan import is_wanted
 from manager.orchestrator.waits.dependencies import HeardNodes, find_start_wait
 from manager.store import Store
+from manager.store.taskslots import is_wanted
 from proto.ids import ClusterID, NodeID, ServiceID
 from proto.levels import LEFT_DATA_LEVEL
 from proto.names import NAMESPACE_LABEL

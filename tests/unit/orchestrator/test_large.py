@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from manager.orchestrator import draft, loop
 from manager.orchestrator.large import kept
-from manager.orchestrator.placement import scheduling as step
+from manager.orchestrator.passes import step
+from manager.orchestrator.placement import scheduling
 from manager.store import Store
 from proto.errors import ResourceExhaustedError
 from proto.objects import (
@@ -119,7 +120,7 @@ def test_another_number_of_nodes_rewrites_the_reason_of_the_first_tasks_only(
     make_world, monkeypatch
 ):
     """All have a reason, though."""
-    monkeypatch.setattr(step, "PLACED_MAX", 5)
+    monkeypatch.setattr(scheduling, "PLACED_MAX", 5)
     world = make_world(replicas=30, nodes=3)
     for number in range(3):
         world.drain(number)
@@ -160,7 +161,7 @@ async def test_many_services_that_wait_in_vain_get_no_pass_for_each_free_place(l
     def slow(state, **others):
         passes.append(state.service_id)
         monkeypatch.setattr(StandingClock, "moment", StandingClock.moment + 0.001)
-        return step.step(state, **others)
+        return step(state, **others)
 
     def join(name):
         return write(Node(id=name, status=NodeStatus(state=NodeState.READY)))
@@ -189,7 +190,7 @@ async def test_a_new_service_does_not_wait_until_all_others_are_checked(led, mon
 
     def noted(state, **others):
         passes.append(state.service_id)
-        return step.step(state, **others)
+        return step(state, **others)
 
     def both(tx):
         tx.update(replace(tx.cluster, spec=replace(tx.cluster.spec, labels={"a": "b"})))

@@ -12,8 +12,8 @@ from manager.dispatcher.descriptions import registration
 from manager.dispatcher.events import HeldNodes
 from manager.dispatcher.writes import mark_down
 from manager.orchestrator.loop import Orchestrator
-from manager.orchestrator.plan import is_wanted
 from manager.store import Store
+from manager.store.taskslots import is_wanted
 from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     Absence,

@@ -50,21 +50,6 @@ def test_port_given_twice_is_refused() -> None:
         rules.check_ports([port(80, "tcp", 80), port(80, "tcp", 81)])
 
 
-def test_udp_ports_that_begin_are_those_with_backends_and_unknown_before() -> None:
-    """TCP has no flow that outlives its reset; a changed port was translated already."""
-    wanted = rules.check_ports(
-        [
-            port(1, "udp", 1, "10.0.0.1"),
-            port(2, "tcp", 1, "10.0.0.1"),
-            port(3, "udp"),
-            port(4, "udp", 1, "10.0.0.1"),
-        ]
-    )
-    current = rules.check_ports([port(4, "udp", 1, "10.0.0.2"), port(5, "udp")])
-
-    assert rules.begun_udp_ports(current, wanted) == frozenset({1})
-
-
 def test_base_is_left_alone_when_the_kernel_has_it() -> None:
     """The marker names the text; a rule more or less in a base chain shows too."""
     base = rules.base(OWN, ipaddress.IPv4Network("172.18.0.0/16"))

@@ -6,7 +6,6 @@ from overlay.tunnel_config import (
     TunnelPeer,
     config_text,
     handshakes_of,
-    is_said_by,
     list_changes,
     tunnel_peers,
 )
@@ -54,12 +53,12 @@ def test_a_device_that_has_its_configuration_is_left_alone():
     device = "private\tpublic\t4790\toff\n"
     line = "key2\t(none)\t192.0.2.2:4790\t198.19.0.2/32\t{at}\t1\t2\t{asks}\n"
     dump = device + line.format(at=0, asks="off")
-    assert is_said_by(dump, "private", 4790, wanted)
-    assert not is_said_by(dump, "other", 4790, wanted)
-    assert not is_said_by(dump, "private", 4791, wanted)
-    assert not is_said_by(dump, "private", 4790, ())
-    assert not is_said_by(device + line.format(at=0, asks=5), "private", 4790, wanted)
-    assert not is_said_by("", "private", 4790, wanted)
+    assert list_changes(dump, "private", 4790, wanted) == []
+    assert list_changes(dump, "other", 4790, wanted) != []
+    assert list_changes(dump, "private", 4791, wanted) != []
+    assert list_changes(dump, "private", 4790, ()) != []
+    assert list_changes(device + line.format(at=0, asks=5), "private", 4790, wanted) != []
+    assert list_changes("", "private", 4790, wanted) != []
     assert handshakes_of(device + line.format(at=7, asks="off")) == {"key2": 7.0}
 
 

@@ -12,7 +12,6 @@ from pathlib import Path
 import pytest
 from structlog.testing import capture_logs
 
-from disk.simulated import SimFiles
 from pki.credentials import NodeCredentials
 from pki.identity import MANAGER_ROLE
 from pki.kek import Kek
@@ -26,6 +25,7 @@ from proto.errors import (
     ResourceExhaustedError,
     SwarmError,
 )
+from tests.support.simdisk import SimFiles
 
 PLACE = Path("/state/certificates")
 FIRST_KEK, SECOND_KEK = Kek(b"1" * 32), Kek(b"2" * 32)

@@ -9,7 +9,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from disk.simulated import SimFiles
 from pki import renewal
 from pki.credentials import NodeCredentials
 from pki.renewal import (
@@ -22,6 +21,7 @@ from pki.renewal import (
 from proto.access.csr import new_key_and_csr
 from proto.errors import DeniedError, UnavailableError
 from proto.objects import NodeAvailability
+from tests.support.simdisk import SimFiles
 
 PLACE = Path("/state/certificates")
 NOW = 1_800_000_000.0

@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 
 from disk.files import Files
-from disk.simulated import SimFiles
 from raft import format as layout
 from raft.core import Entries, HardState, RaftID, Snapshot
 from raft.entry import LogEntry
@@ -19,6 +18,7 @@ from raft.keys import KeyRing
 from raft.listener import NullListener
 from raft.node import RaftNode, Settings
 from raft.storage import Storage, Write
+from tests.support.simdisk import SimFiles
 
 KEYS = Path("/node/keys")
 LOG = Path("/node/log")

@@ -7,9 +7,9 @@ import random
 
 import pytest
 
-from disk.simulated import SimFiles
 from proto.errors import SwarmError
 from tests.support.repetitions import choose_seeds
+from tests.support.simdisk import SimFiles
 
 SEGMENT_BYTES = 1500
 

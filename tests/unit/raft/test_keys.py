@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pytest
 
-from disk.simulated import SimFiles
 from proto.errors import (
     ConflictError,
     CorruptError,
@@ -21,6 +20,7 @@ from proto.errors import (
     ResourceExhaustedError,
 )
 from raft.keys import KEK_NAME, RING_NAME, Kek, KeyRing, is_locked
+from tests.support.simdisk import SimFiles
 
 PLACE = Path("/node/keys")
 OLD = Kek(bytes(range(32)))

@@ -4,9 +4,9 @@ import asyncio
 import random
 from pathlib import Path
 
-from disk.simulated import SimFiles
 from raft.keys import KeyRing
 from raft.node import RaftNode
+from tests.support.simdisk import SimFiles
 
 DIRECTORY = Path("/node/raft")
 

@@ -34,7 +34,7 @@ from raft.core.messages import (
     VoteReply,
 )
 from raft.core.values import Entries, Snapshot
-from raft.sim.disk import Disk
+from tests.sim.raft.modeldisk import Disk
 
 ONE, TWO, THREE = RaftID(1), RaftID(2), RaftID(3)
 ELECTION_TICKS = 10

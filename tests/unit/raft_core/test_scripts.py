@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from raft.sim.script import Script
+from tests.sim.raft.script import Script
 
 FOLDER = Path(__file__).parents[2] / "golden" / "raft"
 SEPARATOR = "----"

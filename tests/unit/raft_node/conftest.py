@@ -14,10 +14,10 @@ import pytest
 import structlog
 
 from disk import jobthread
-from disk.simulated import SimFiles
 from proto.errors import NotLeaderError, ResourceExhaustedError, SwarmError, UnavailableError
 from raft.keys import KeyRing
 from raft.node import RaftNode, Settings
+from tests.support.simdisk import SimFiles
 
 HOME = Path("/manager")
 

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from disk.files import Files
-from disk.simulated import SimFiles
 from proto.errors import CorruptError
 from raft.core import Entries, HardState, Member, Membership, RaftID, Snapshot, encode_membership
 from raft.keys import KeyRing
 from raft.storage import RECORD_PART_BYTES, Storage, Write
+from tests.support.simdisk import SimFiles
 
 ME = RaftID(7)
 

@@ -9,12 +9,12 @@ import pytest
 from proto.containers.logdrivers import log_settings_of, with_default_format
 from proto.errors import InvalidError
 from proto.objects import Driver
-from worker.runtime import logs
 from worker.runtime.api import JsonLogLimits
 from worker.runtime.directory import ContainerDirectory
 from worker.runtime.jsonlog import copier, position
 from worker.runtime.jsonlog.copier import Copier
 from worker.runtime.jsonlog.lines import MESSAGE_BYTES_MAX, JsonLines
+from worker.runtime.logpaths import paths
 from worker.runtime.rotation import shift_files
 
 
@@ -46,7 +46,7 @@ def copy_all(directory, limits=None, *, has_ended=True):
 
 def copied(directory):
     """Return the texts in all JSON files, oldest first."""
-    files = logs.paths(directory.path, directory.json_log.name)
+    files = paths(directory.path, directory.json_log.name)
     return [json.loads(line)["log"] for file in files for line in file.read_bytes().splitlines()]
 
 

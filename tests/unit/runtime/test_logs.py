@@ -9,7 +9,8 @@ import pytest
 from proto.clock import SystemClock
 from proto.sessions.logs import LogOptions
 from proto.system.pacing import Pace
-from worker.runtime import logs, syscalls
+from worker.runtime import syscalls
+from worker.runtime.logpaths import open_all, paths
 from worker.runtime.logs import LogReader
 from worker.runtime.watching import Watches
 
@@ -76,7 +77,7 @@ def test_files_that_are_renamed_meanwhile_are_opened_as_they_are(tmp_path, monke
     """A rotation between the list and the opening leaves out no file, and doubles none."""
     for name, text in (("log.2", "1"), ("log.1", "2"), ("log", "3")):
         (tmp_path / name).write_text(text)
-    listed, calls = logs.paths, []
+    listed, calls = paths, []
 
     def rotate_after(directory):
         found = listed(directory)
@@ -86,8 +87,8 @@ def test_files_that_are_renamed_meanwhile_are_opened_as_they_are(tmp_path, monke
                 (tmp_path / old).rename(tmp_path / new)
         return found
 
-    monkeypatch.setattr(logs, "paths", rotate_after)
-    opened = logs.open_all(tmp_path)
+    monkeypatch.setattr("worker.runtime.logpaths.paths", rotate_after)
+    opened = open_all(tmp_path)
     try:
         assert [os.read(descriptor, 9) for descriptor in opened] == [b"1", b"2", b"3"]
     finally:

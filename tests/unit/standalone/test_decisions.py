@@ -11,14 +11,12 @@ import pytest
 from engine.terminals.detachkeys import DEFAULT_KEYS, KeyScanner, parse_keys
 from proto.errors import ConflictError, InvalidError, ResourceExhaustedError
 from proto.ids import ContainerID, ImageID, NetworkID
-from proto.objects import HostSettings, Network, NetworkSpec, StandaloneSpec, SubnetConfig
+from proto.objects import HostSettings, NetworkSpec, StandaloneSpec, SubnetConfig
 from worker.network.addressing import (
-    JoinedNetwork,
     PlaceRequest,
     new_network,
     place_requests,
     placed,
-    preferred_way_out,
     update_of,
 )
 from worker.standalone.record import Record
@@ -38,34 +36,6 @@ def ended(policy: Any, **fields: Any) -> Record:
         is_wanted=True,
     )
     return msgspec.structs.replace(record, **fields)
-
-
-def test_the_way_out_is_by_the_network_of_the_highest_priority() -> None:
-    """All networks with a bridge have one way out; without priorities it is theirs."""
-    parent = {"parent": "eth0"}
-    made: list[Network] = []
-    for name, driver in (("front", "bridge"), ("lan", "macvlan"), ("inner", "bridge")):
-        options = parent if name == "lan" else {}
-        spec = NetworkSpec(name=name, driver=driver, options=options, is_internal=name == "inner")
-        subnet = SubnetConfig(subnet=f"10.{len(made)}.0.0/24", gateway=f"10.{len(made)}.0.1")
-        spec = msgspec.structs.replace(spec, subnets=(subnet,))
-        made.append(new_network(spec, NetworkID(name), made, (), now=1.0))
-    networks = {one.id: one for one in made}
-
-    def chosen(bridge: int | None = None, **priorities: int) -> NetworkID | None:
-        places = [
-            JoinedNetwork(NetworkID(name), ("10.0.0.9/24",), gateway_priority=priority)
-            for name, priority in priorities.items()
-        ]
-        return preferred_way_out(places, networks, bridge)
-
-    assert chosen(front=0, lan=0) is None
-    assert chosen(front=0, lan=1) == "lan"
-    assert chosen(front=-1, lan=0) == "lan"
-    assert chosen(front=1, lan=1) is None
-    assert chosen(inner=2, lan=1) == "lan"
-    assert chosen(lan=1, bridge=2) is None
-    assert chosen(lan=1, bridge=0) == "lan"
 
 
 def test_who_is_started_again() -> None:

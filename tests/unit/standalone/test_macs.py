@@ -11,7 +11,6 @@ from proto.networking.macs import parse_mac
 from proto.objects import HostSettings, NetworkSpec, StandaloneSpec, SubnetConfig
 from worker.network.addressing import (
     PlaceRequest,
-    bridge_request,
     main_mac,
     new_network,
     place_requests,
@@ -49,7 +48,7 @@ def test_addresses_that_no_container_can_have(text: str, reason: str) -> None:
 def test_one_for_the_whole_container_is_that_on_its_first_network() -> None:
     """Older clients write it there; newer ones may write both, if they agree."""
     spec = with_main_mac(StandaloneSpec(mac_address=MAC))
-    assert (bridge_request(spec).mac, main_mac(spec), spec.mac_address) == (MAC, MAC, "")
+    assert (main_mac(spec), spec.mac_address) == (MAC, "")
     front = HostSettings(network_mode="front")
     aliases = {"front": {"Aliases": ["www"]}, "back": {}}
     spec = with_main_mac(StandaloneSpec(mac_address=MAC, host=front, endpoints=aliases))

@@ -10,6 +10,7 @@ from engine.trust import inspector
 from manager.control.access.collections import remove_collection
 from manager.control.stacks.request import Deployment
 from manager.control.stacks.revisions import Origin
+from manager.control.submission import Rollback
 from manager.scanning.sources import RemoteImage, StoredImage
 from manager.scanning.verdict import Verdict
 from manager.trust import policies
@@ -205,7 +206,9 @@ async def test_updates_rollbacks_and_moves_are_checked(outside, world):
     services = world.as_("").services
     with refused():
         await outside.run(
-            lambda review: services.return_to("web", world.service().version, first, review)
+            lambda review: services.submit(
+                Rollback("web", world.service().version, first), review=review
+            )
         )
     await outside.require(BANK, THEIRS)
     with refused("of collection /Shared/bank"):

@@ -33,6 +33,7 @@ from proto.objects import (
 from proto.sessions.assignments import FileContent, FileUpdate, Orders
 from proto.states import Actor, TaskState, check_transition
 from tests.sim.node.loop import VirtualLoop
+from tests.support.simruntime import SimNetwork, SimRuntime, SimScript
 from worker.agent import Agent
 from worker.api import (
     Assignment,
@@ -43,7 +44,6 @@ from worker.api import (
 )
 from worker.images.api import Image, ImageConfig, ProgressMessage
 from worker.runtime.api import ContainerConfig
-from worker.runtime.sim import SimNetwork, SimRuntime, SimScript
 
 NODE = NodeID("node1")
 

@@ -23,10 +23,10 @@ from proto.objects import (
 from proto.sessions.assignments import FileContent, registry_auth_id
 from proto.sessions.logs import LogOptions
 from proto.states import TaskState
+from tests.support.simruntime import SimScript
 from worker.api import Assignment
 from worker.execution.runner import PREPARATIONS_MAX
 from worker.runtime.api import ContainerConfig
-from worker.runtime.sim import SimScript
 from worker.task.events import PortsApplied
 from worker.volume.store import VolumeStore
 

@@ -4,8 +4,15 @@ import pytest
 
 from proto.errors import InvalidError
 from proto.objects import GenericResource
+from worker.options.gpus import gpu_variables
 from worker.runtime.api import DeviceMapping
-from worker.task.genericresources import gpu_settings, resource_devices, resource_variables
+from worker.task.genericresources import gpu_requests, resource_devices, resource_variables
+
+
+def gpu_settings(resources):
+    """Return the result of `gpu_requests`, with the requests as variables for NVIDIA's hook."""
+    requests, has_devices = gpu_requests(resources)
+    return gpu_variables(requests), has_devices
 
 
 def test_each_kind_has_a_variable_and_paths_of_devices_open_them():

@@ -8,8 +8,8 @@ from proto.objects import ContainerSpec, SecretReference, TaskStatus
 from proto.services.choices import FILE_SIGNAL
 from proto.sessions.assignments import FileContent
 from proto.states import TaskState
+from tests.support.simruntime import SimScript
 from worker.runtime.api import ContainerState, ExitStatus
-from worker.runtime.sim import SimScript
 from worker.task.events import (
     Assigned,
     Exited,

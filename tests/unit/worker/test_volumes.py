@@ -34,15 +34,13 @@ def test_volume_is_made_once_and_kept(store: VolumeStore, tmp_path: Path) -> Non
     assert (volume.labels, volume.created_at, volume.owner) == ({"a": "b"}, 5.0, "")
 
 
-def test_anonymous_volumes_go_with_their_container(store: VolumeStore) -> None:
-    """Only the container's own volumes are removed with it."""
+def test_anonymous_volumes_belong_to_their_container(store: VolumeStore) -> None:
+    """Only these are removed with it."""
     name = "f" * 64
     store.resolve(VolumeRequest(name=name, is_anonymous=True), C1, 1.0)
     store.resolve(VolumeRequest(name="named"), C1, 1.0)
-    store.remove_owned(C2)
-    assert len(store.all()) == 2
-    store.remove_owned(C1)
-    assert [volume.name for volume in store.all()] == ["named"]
+    assert list(store.owned_by(C2)) == []
+    assert [volume.name for volume in store.owned_by(C1)] == [name]
 
 
 def test_containers_that_need_a_new_volume_at_once(store: VolumeStore) -> None:

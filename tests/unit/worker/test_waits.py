@@ -28,6 +28,7 @@ from proto.objects import (
     SecretReference,
 )
 from proto.states import TaskState
+from tests.support.simruntime import SimNetwork
 from worker.agent import REGISTER_SECONDS_MAX
 from worker.api import Assignment
 from worker.execution.runner import PREPARATIONS_MAX
@@ -36,7 +37,6 @@ from worker.images.api import Image, ProgressMessage
 from worker.images.pulls import PULLS_MAX, SharedPulls
 from worker.network.networking import Networking
 from worker.runtime import threads
-from worker.runtime.sim import SimNetwork
 
 Assigned = Callable[..., Assignment]
 T1, T2 = TaskID("t1"), TaskID("t2")

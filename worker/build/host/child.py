@@ -19,7 +19,6 @@ from worker.build.host import cgroup
 from worker.build.host.service import HostService
 from worker.build.settings import BuilderSettings
 from worker.build.workdir import empty_temporary
-from worker.children import OOM_SCORE as OOM_SCORE  # noqa: PLC0414 -- exported
 from worker.children import (
     Program,
     kill_child,

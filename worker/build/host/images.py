@@ -18,7 +18,7 @@ from proto.access.collections import ROOT
 from proto.access.imageaccess import ImageAccess
 from proto.errors import NotFoundError
 from proto.images import references
-from proto.images.oci import Descriptor
+from proto.images.oci import OCI_CONFIG, OCI_LAYER, Descriptor
 from worker.build.messages import AddedImage, BaseImage, NewLayer
 from worker.images import holdings, manifests
 from worker.images import state as states
@@ -184,7 +184,7 @@ class BuildImages:
         blobs = tuple(self._blob_of(diff_id) for diff_id in parsed.diff_ids)
         await self.lease_layers(blob.digest for blob in blobs)
         manifest = manifests.oci_manifest(
-            Descriptor(media_type=manifests.OCI_CONFIG, digest=parsed.id, size=len(config)),
+            Descriptor(media_type=OCI_CONFIG, digest=parsed.id, size=len(config)),
             [Descriptor(**msgspec.structs.asdict(blob)) for blob in blobs],
         )
         digest = digest_of(manifest)
@@ -202,7 +202,7 @@ class BuildImages:
     def _blob_of(self, diff_id: str) -> states.Blob:
         layer = self._content.state.layers[diff_id]
         suffix = "" if layer.blob == diff_id else "+gzip" if layer.is_gzip else "+zstd"
-        return states.Blob(layer.blob, layer.blob_bytes, manifests.OCI_LAYER + suffix)
+        return states.Blob(layer.blob, layer.blob_bytes, OCI_LAYER + suffix)
 
 
 def _for_platform(store: ImageStore, image_id: str, platform: str) -> Image | None:

@@ -11,7 +11,7 @@ from weakref import WeakKeyDictionary
 from proto.errors import InvalidError
 from proto.ids import ImageID
 from proto.images.imagestore import Export
-from proto.images.oci import Descriptor
+from proto.images.oci import OCI_CONFIG, OCI_LAYER, OCI_MANIFEST, Descriptor
 from proto.images.references import Reference, hex_of
 from proto.objects import ClusterImage, ImageBlob
 from worker.images import manifests
@@ -40,19 +40,19 @@ _PROVEN_MAX = 1024
 
 def _layer_type(content: Content, diff_id: str, layer: LayerRecord) -> str:
     if layer.is_gzip:
-        return f"{manifests.OCI_LAYER}+gzip"
+        return f"{OCI_LAYER}+gzip"
     if layer.blob != diff_id:
         with content.disk.blob(layer.blob).open("rb") as file:
             if file.read(len(_ZSTD_MAGIC)) == _ZSTD_MAGIC:
-                return f"{manifests.OCI_LAYER}+zstd"
-    return manifests.OCI_LAYER
+                return f"{OCI_LAYER}+zstd"
+    return OCI_LAYER
 
 
 async def export(content: Content, image: Image) -> Export:
     """Describe an image by an OCI manifest of the blobs that this node has, as they are."""
     state = content.whole
     config_bytes = dict(state.records())[image.id].config_bytes
-    config = Descriptor(manifests.OCI_CONFIG, image.id, config_bytes)
+    config = Descriptor(OCI_CONFIG, image.id, config_bytes)
     records = [(diff_id, state.layers[diff_id]) for diff_id in image.diff_ids]
     layers = await content.in_thread(
         lambda _: [
@@ -66,7 +66,7 @@ async def export(content: Content, image: Image) -> Export:
     row = ClusterImage(
         id=blobs[0].digest,
         blobs=tuple(dict.fromkeys(blobs)),
-        media_type=manifests.OCI_MANIFEST,
+        media_type=OCI_MANIFEST,
         image_id=image.id,
         os=image.os,
         architecture=image.architecture,

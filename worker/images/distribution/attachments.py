@@ -15,9 +15,9 @@ from yarl import URL
 
 from disk import jobthread
 from proto.errors import DeniedError, InvalidError
+from proto.images.oci import DOCKER_LIST, DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST
 from proto.images.references import Reference, is_digest
 from proto.objects import RegistryAuth
-from worker.images import manifests
 from worker.images.config import digest_of
 from worker.images.distribution import hostconfig
 from worker.images.distribution.failures import Limits, RequestError
@@ -25,8 +25,8 @@ from worker.images.distribution.server import Server
 
 REFERRER_PAGES_MAX = 10
 _TYPES = (
-    *(manifests.OCI_MANIFEST, manifests.OCI_INDEX),
-    *(manifests.DOCKER_MANIFEST, manifests.DOCKER_LIST),
+    *(OCI_MANIFEST, OCI_INDEX),
+    *(DOCKER_MANIFEST, DOCKER_LIST),
 )
 _ACCEPT = {"Accept": ", ".join(_TYPES)}
 _MISSING = frozenset({HTTPStatus.NOT_FOUND})

@@ -19,7 +19,7 @@ import structlog
 from yarl import URL
 
 from proto.errors import InvalidError, NotFoundError
-from proto.images.oci import Descriptor
+from proto.images.oci import DOCKER_LIST, DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST, Descriptor
 from proto.images.references import Reference, is_digest
 from proto.json_text import JsonError, decode_json
 from proto.objects import RegistryAuth
@@ -40,8 +40,8 @@ FOREIGN_URLS_MAX = 8
 # An interrupted download that has advanced this far gets all its retries again.
 _ADVANCE_BYTES = 1024 * 1024
 _MANIFEST_TYPES = (
-    *(manifests.OCI_INDEX, manifests.DOCKER_LIST),
-    *(manifests.OCI_MANIFEST, manifests.DOCKER_MANIFEST),
+    *(OCI_INDEX, DOCKER_LIST),
+    *(OCI_MANIFEST, DOCKER_MANIFEST),
 )
 _ACCEPT = {"Accept": ", ".join(_MANIFEST_TYPES)}
 

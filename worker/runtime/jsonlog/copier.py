@@ -22,6 +22,7 @@ from worker.runtime.api import JsonLogLimits
 from worker.runtime.directory import ContainerDirectory
 from worker.runtime.jsonlog import position
 from worker.runtime.jsonlog.lines import JsonLines
+from worker.runtime.logpaths import begin_of_data, open_all
 from worker.runtime.rotation import shift_files
 
 # Far more than one of conmon's lines, which have 8 KiB of output at most.
@@ -131,7 +132,7 @@ class Copier:
     def _read(self) -> tuple[bytes, bool]:
         """Return the input at the position, and whether the position has moved to another file."""
         with contextlib.ExitStack() as stack:
-            files = logs.open_all(self._source.parent)
+            files = open_all(self._source.parent)
             for descriptor in files:
                 stack.callback(os.close, descriptor)
             index = next((i for i, file in enumerate(files) if self._is_current(file)), None)
@@ -170,6 +171,6 @@ class Copier:
         """Read at the position, or after the hole that `logguard` has made there."""
         offset, size = self._position.offset, os.fstat(descriptor).st_size
         if offset < size:
-            offset = logs.begin_of_data(descriptor, offset, size)
+            offset = begin_of_data(descriptor, offset, size)
         self._enter(descriptor, offset)
         return os.pread(descriptor, _BATCH_BYTES, offset)

@@ -6,8 +6,7 @@ import socket
 from collections.abc import Awaitable, Callable
 
 from manager.backups.requestfilter import RequestFilter
-from worker.backups.http2 import Exchange as Exchange  # noqa: PLC0414 -- a released name
-from worker.backups.http2 import serve_requests
+from worker.backups.http2 import Exchange, serve_requests
 
 
 async def serve_http2(

@@ -161,7 +161,7 @@ class SimFiles(Files):
         size = self._rng.choice((low, high, self._rng.randint(low, high)))
         content = bytearray(size)
         for start in range(0, size, SECTOR_BYTES):
-            source = node.seen if self._rng.random() < 0.5 else node.synced  # noqa: PLR2004 -- a coin
+            source = node.seen if self._rng.random() < 0.5 else node.synced
             piece = bytes(source[start : min(start + SECTOR_BYTES, size)])
             content[start : start + len(piece)] = piece
         return bytes(content)

@@ -9,12 +9,12 @@ from typing import Any, Protocol
 from proto.errors import CorruptError
 from raft.core import Accepted, Core, CoreConfig, Entries, RaftID, Ready, Role, Snapshot
 from raft.core.messages import Install, Message, Vote, VoteReply
-from raft.sim.checks import Failure, QuorumWatch, Truth
-from raft.sim.clients import Clients
-from raft.sim.disk import Content, Disk
-from raft.sim.linear import KeyState, Operation, changed
-from raft.sim.network import SimulatedNetwork
-from raft.sim.timeline import Timeline
+from tests.sim.raft.checks import Failure, QuorumWatch, Truth
+from tests.sim.raft.clients import Clients
+from tests.sim.raft.linear import KeyState, Operation, changed
+from tests.sim.raft.modeldisk import Content, Disk
+from tests.sim.raft.network import SimulatedNetwork
+from tests.sim.raft.timeline import Timeline
 
 BEFORE, TORN, AFTER = "before", "torn", "after"
 CRASH_POINTS = (BEFORE, TORN, AFTER)
@@ -43,7 +43,7 @@ class Operator(Protocol):
 
 
 class Surroundings(Timeline, Protocol):
-    """The group, as far as a host needs it; `raft.sim.group` describes the attributes."""
+    """The group, as far as a host needs it; `tests.sim.raft.group` describes the attributes."""
 
     rng: random.Random
     trace: list[str] | None
@@ -178,7 +178,7 @@ class SimulatedHost:
         will_rot = world.operator.may_rot(self)
         self.core = None
         for place in range(self._syncing):
-            if world.random() < 0.5:  # noqa: PLR2004 -- a coin
+            if world.random() < 0.5:
                 self.disk.tear(self._queue[place], world.rng)
                 break
             self.disk.store(self._queue[place])

@@ -1,4 +1,4 @@
-"""`python -m raft.sim --seeds N [--start S] [--bug NAME] [--trace LINES]`."""
+"""`python -m tests.sim.raft --seeds N [--start S] [--bug NAME] [--trace LINES]`."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ import gc
 import sys
 import time
 
-from raft.sim.bugs import BUGS
-from raft.sim.run import run_seed
+from tests.sim.raft.bugs import BUGS
+from tests.sim.raft.run import run_seed
 
 
 def main() -> int:
     """Run seeds; print each failure with its trace, and at the end a line of totals."""
-    parser = argparse.ArgumentParser(prog="python -m raft.sim", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.sim.raft", description=__doc__)
     parser.add_argument("--seeds", type=int, default=1000, help="how many seeds to run")
     parser.add_argument("--start", type=int, default=0, help="the first seed")
     parser.add_argument("--bug", choices=sorted(BUGS), default="", help="plant this bug")

@@ -12,9 +12,9 @@ from collections.abc import Sequence
 from typing import Protocol
 
 from raft.core import RaftID
-from raft.sim.checks import Failure
-from raft.sim.linear import FOREVER, KeyState, Operation, UndecidedError, is_linearizable
-from raft.sim.timeline import Timeline
+from tests.sim.raft.checks import Failure
+from tests.sim.raft.linear import FOREVER, KeyState, Operation, UndecidedError, is_linearizable
+from tests.sim.raft.timeline import Timeline
 
 REGISTER, LIST, QUEUE, DOUBTED, TRAFFIC = range(5)
 # The keys from which clients choose.

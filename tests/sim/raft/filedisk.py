@@ -1,7 +1,7 @@
 """A member's simulated disk with the real log and snapshot files, which can also be damaged.
 
 `FileDisk` has the interface of `Disk`, but stores everything by way of `raft.storage` in the
-simulated files of `disk.simulated`, which lose what was not synced when the power fails. In
+simulated files of `tests.support.simdisk`, which lose what was not synced when the power fails. In
 addition, stored bytes may be changed (they *rot*). The fields of `Disk` are kept as well: they are
 what must be stored. At the next start the files must either be refused as damaged, or have exactly
 this state, with or without what was being written when the power failed.
@@ -17,15 +17,15 @@ import msgspec
 from msgspec import structs
 from typing_extensions import override
 
-from disk.simulated import HOME, SECTOR_BYTES, SimFiles, expected_trouble
 from raft import format as layout
 from raft.core import Entries, HardState, RaftID, Ready, Snapshot
 from raft.keys import KeyRing
 from raft.segments import SYNCED_NAME, segment_path
-from raft.sim.checks import Failure
-from raft.sim.disk import Content, Disk
 from raft.snapshot import SnapshotWriter
 from raft.storage import WAL_NAME, Storage, Write
+from tests.sim.raft.checks import Failure
+from tests.sim.raft.modeldisk import Content, Disk
+from tests.support.simdisk import HOME, SECTOR_BYTES, SimFiles, expected_trouble
 
 # Segments are small, so that there are several.
 SEGMENT_BYTES = 2000

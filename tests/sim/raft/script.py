@@ -58,7 +58,7 @@ from raft.core.messages import (
     Vote,
     VoteReply,
 )
-from raft.sim.disk import Disk
+from tests.sim.raft.modeldisk import Disk
 
 _ROUNDS_MAX = 200
 _CHANGES: dict[str, Callable[[RaftID], Change]] = {

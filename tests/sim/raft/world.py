@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from raft.core import Core
-from raft.sim.checks import Failure
-from raft.sim.filedisk import FileDisk
-from raft.sim.group import SimulatedGroup
-from raft.sim.host import SimulatedHost
-from raft.sim.linear import Operation
-from raft.sim.network import Weather
-from raft.sim.repairs import Repairs
-from raft.sim.scenarios import Scenario
-from raft.sim.stale import StaleReads
+from tests.sim.raft.checks import Failure
+from tests.sim.raft.filedisk import FileDisk
+from tests.sim.raft.group import SimulatedGroup
+from tests.sim.raft.host import SimulatedHost
+from tests.sim.raft.linear import Operation
+from tests.sim.raft.network import Weather
+from tests.sim.raft.repairs import Repairs
+from tests.sim.raft.scenarios import Scenario
+from tests.sim.raft.stale import StaleReads
 
 
 class World(SimulatedGroup):

@@ -22,7 +22,7 @@ from raft.core import Core, Entries, Membership, RaftID, Snapshot, decode_member
 from raft.core.messages import AppendReply, HeartbeatReply, Message, Vote, VoteReply
 from raft.core.quorum import majority
 from raft.core.values import Role
-from raft.sim.disk import Disk
+from tests.sim.raft.modeldisk import Disk
 
 
 class Failure(AssertionError):  # noqa: N818 -- the outcome of a run, not an error of the simulator

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from raft.sim.group import SimulatedGroup
-from raft.sim.host import SimulatedHost
+from tests.sim.raft.group import SimulatedGroup
+from tests.sim.raft.host import SimulatedHost
 
 # How often the disturbed clock is the leader's, and the largest factor of its speed.
 _LEADER_CLOCK = 0.4

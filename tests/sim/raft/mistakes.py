@@ -1,4 +1,4 @@
-"""More planted bugs, like those in `raft.sim.bugs`: mistakes that a careless change could make.
+"""More planted bugs, like those in `bugs`: mistakes that a careless change could make.
 
 Most of them were written without a scenario in mind that would find them.
 """

@@ -7,8 +7,8 @@ arrive late, when there is already newer data to read.
 from __future__ import annotations
 
 from raft.core import NOBODY
-from raft.sim.faults import Faults
-from raft.sim.host import SimulatedHost
+from tests.sim.raft.faults import Faults
+from tests.sim.raft.host import SimulatedHost
 
 # The fraction of answers to the leader that is late; with the others it can go on to lead.
 _ANSWERS_LATE = 0.8

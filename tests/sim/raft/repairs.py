@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from proto.errors import CorruptError
 from raft.core import AddLearner, Change, Core, Promote, RaftID, RemoveMember
-from raft.sim.group import SimulatedGroup
-from raft.sim.host import SimulatedHost
+from tests.sim.raft.group import SimulatedGroup
+from tests.sim.raft.host import SimulatedHost
 
 
 class Repairs:

@@ -10,7 +10,7 @@ import random
 from collections.abc import Callable
 
 from raft.core import Entries, HardState, Ready, Snapshot
-from raft.sim.linear import KeyState
+from tests.sim.raft.linear import KeyState
 
 Content = dict[int, KeyState]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from raft.sim.network import Weather
+from tests.sim.raft.network import Weather
 
 
 class Scenario(msgspec.Struct, frozen=True, kw_only=True):

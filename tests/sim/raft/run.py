@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import msgspec
 
-from raft.sim.bugs import BUGS, Bug
-from raft.sim.checks import Failure
-from raft.sim.scenarios import Scenario, scenario_of
-from raft.sim.world import World
+from tests.sim.raft.bugs import BUGS, Bug
+from tests.sim.raft.checks import Failure
+from tests.sim.raft.scenarios import Scenario, scenario_of
+from tests.sim.raft.world import World
 
 STEPS_MAX = 40_000
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raft.core import AddLearner, Change, Core, Demote, Promote, RaftID, Readdress, RemoveMember
-from raft.sim.checks import Failure
-from raft.sim.group import SimulatedGroup
-from raft.sim.host import BEFORE, CRASH_POINTS, INSTALLING, REPLACING, SimulatedHost
-from raft.sim.interruptions import Interruptions
-from raft.sim.scenarios import WILD
+from tests.sim.raft.checks import Failure
+from tests.sim.raft.group import SimulatedGroup
+from tests.sim.raft.host import BEFORE, CRASH_POINTS, INSTALLING, REPLACING, SimulatedHost
+from tests.sim.raft.interruptions import Interruptions
+from tests.sim.raft.scenarios import WILD
 
 
 class Faults(Interruptions):
@@ -174,7 +174,7 @@ class Faults(Interruptions):
                     self._world.network.cut(number, host.id)
 
     def _one_or_leader(self) -> SimulatedHost | None:
-        return self._leader() if self._world.random() < 0.5 else self._one()  # noqa: PLR2004 -- a coin
+        return self._leader() if self._world.random() < 0.5 else self._one()
 
     def glimpse(self) -> None:
         """Drop the leader's messages for an election time-out, let one pass, then cut it off."""
@@ -200,7 +200,7 @@ class Faults(Interruptions):
 
     def split(self) -> None:
         """Cut the connections between two random groups of hosts."""
-        some = [number for number in self._world.hosts if self._world.random() < 0.5]  # noqa: PLR2004 -- a coin
+        some = [number for number in self._world.hosts if self._world.random() < 0.5]
         others = [number for number in self._world.hosts if number not in some]
         self._world.network.split(some, others)
 
@@ -427,7 +427,7 @@ class Faults(Interruptions):
             term = leader.core.term
             others = [number for number in world.hosts if number != leader.id]
             follower = world.hosts[others[int(world.random() * len(others))]]
-            if turn == 0 and len(others) > 2:  # noqa: PLR2004 -- two must be left
+            if turn == 0 and len(others) > 2:
                 self._left.add(follower.id)
                 leader.core.propose_change(RemoveMember(follower.id))
                 leader.work()

@@ -2,7 +2,7 @@
 
 Events are tuples of a time, a number, a function and its argument, in a heap; one event is one
 step. All randomness comes from one generator, and nothing depends on the order of sets or on
-hashes, so that a seed always gives the same run. `raft.sim.world` adds faults and repairs.
+hashes, so that a seed always gives the same run. `tests.sim.raft.world` adds faults and repairs.
 """
 
 from __future__ import annotations
@@ -14,14 +14,14 @@ from typing import Any
 
 from raft.core import Core, CoreConfig, Member, Membership, RaftID, Role, Snapshot, bootstrap
 from raft.core.messages import Message, TimeoutNow
-from raft.sim.checks import Failure, Truth
-from raft.sim.clients import Clients
-from raft.sim.disk import Content, Disk
-from raft.sim.filedisk import FileDisk
-from raft.sim.host import Operator, SimulatedHost
-from raft.sim.linear import Operation
-from raft.sim.network import SimulatedNetwork
-from raft.sim.scenarios import Scenario
+from tests.sim.raft.checks import Failure, Truth
+from tests.sim.raft.clients import Clients
+from tests.sim.raft.filedisk import FileDisk
+from tests.sim.raft.host import Operator, SimulatedHost
+from tests.sim.raft.linear import Operation
+from tests.sim.raft.modeldisk import Content, Disk
+from tests.sim.raft.network import SimulatedNetwork
+from tests.sim.raft.scenarios import Scenario
 
 # The unit of time is a tenth of a tick.
 TICK_TIME = 10.0
@@ -62,7 +62,7 @@ class SimulatedGroup:
         is_traced: bool = False,
     ) -> None:
         """Build the hosts, which are switched off."""
-        self.rng = random.Random(seed)  # noqa: S311 -- a simulation repeats
+        self.rng = random.Random(seed)
         self.random = self.rng.random
         self.scenario = scenario
         self.core_class = core_class

@@ -1,7 +1,7 @@
 """Planted bugs, with which tests show that the simulator finds mistakes.
 
 Each bug is a subclass that overrides one small method, so that the product's code needs no switch
-for it. A run has at most one bug. `raft.sim.mistakes` has more of them.
+for it. A run has at most one bug. `tests.sim.raft.mistakes` has more of them.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from raft.core.log import Log
 from raft.core.messages import AppendReply, Heartbeat, Message, PreVote, Vote, VoteReply
 from raft.core.state import Asked
 from raft.core.values import Role
-from raft.sim.filedisk import FileDisk
-from raft.sim.mistakes import MISTAKES
+from tests.sim.raft.filedisk import FileDisk
+from tests.sim.raft.mistakes import MISTAKES
 
 
 class _TruncatingLog(Log):

@@ -1,1 +1,0 @@
-"""Equivalents of released names that the product no longer uses; see `proto.moved`."""

@@ -1,1 +1,0 @@
-"""A deterministic simulator of Raft groups under faults; see `README.md`."""
