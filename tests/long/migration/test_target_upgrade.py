@@ -16,7 +16,7 @@ from tests.long.migration.test_upgrade import has_risen, using
 from tests.support.releases import extract_release, list_release_parameters
 
 
-@pytest.mark.parametrize("commit", list_release_parameters())
+@pytest.mark.parametrize("commit", list_release_parameters("fa885199"))
 def test_private_key_opens_a_target_that_the_release_has_left(commit, make_cluster, tmp_path):
     """The way back needs no key."""
     make_web_archive(tmp_path / "web.tar")

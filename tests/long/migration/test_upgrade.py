@@ -112,13 +112,15 @@ def create(cluster, name, *options):
 
 
 @pytest.fixture(scope="module")
-def install(cluster, eventually):
+def install(cluster, former, eventually):
     """Restart the daemon of a host with some version, and wait until it has a session."""
 
     def restart(name, code, *, works=True):
         host = cluster.host(name)
         if host.daemon is not None:
             cluster.lab.kill_daemon(name, "TERM")
+        if code == former:
+            host.exec(*host._daemon_command(["--prepare-downgrade"]))
         sessions = host.log.read_text().count("session_opened")
         with using(code):
             cluster.lab.start(name)

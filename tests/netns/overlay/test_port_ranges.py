@@ -104,7 +104,7 @@ def test_ranges_answer_on_every_node_without_a_rule_or_socket_for_each_port(tmp_
                 rules = [
                     await asyncio.to_thread(h.sh, "nft -t list ruleset") for h in cluster.hosts
                 ]
-                return "chain relay" in rules[1] and all(
+                return "chain sw_relay" in rules[1] and all(
                     "swarm_mesh_ranges" in text and "mesh_relay" in text for text in rules
                 )
 
