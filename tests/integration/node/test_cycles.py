@@ -1,8 +1,8 @@
 """Many containers come and go, and nothing grows."""
 
-import contextlib
 import re
 import subprocess
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -145,9 +145,10 @@ def test_nothing_grows(idle_node, eventually):
         return said + ([f"memory: {memory} -> {kib} KiB"] if kib > memory + GROWN_KIB_MAX else [])
 
     # Threads that wait for work, and idle connections, end a moment later.
-    with contextlib.suppress(AssertionError):
-        eventually(lambda: not grown())
-    found = grown()
+    # The daemon's periodic work opens files for a moment, so one look without growth is enough.
+    deadline = time.monotonic() + 90
+    while (found := grown()) and time.monotonic() < deadline:
+        time.sleep(0.05)
     assert not found, "\n".join(
         ["after all containers were removed there is more than before:", *found]
     )
