@@ -1,6 +1,8 @@
 """What holds for every test."""
 
+import contextlib
 import gc
+import glob
 import os
 import shutil
 import signal
@@ -20,8 +22,9 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 # By default Python looks for cycles after every 700 new objects, among millions that stay.
 gc.set_threshold(50_000, 10, 10)
 
-# The file in which `make release-check` counts tests. A nested pytest does not add to it.
+# Where a suite counts tests, and keeps the logs of failed ones. A nested pytest adds to neither.
 OUTCOMES = os.environ.pop("SWARM_TEST_OUTCOMES", "")
+LOGS = os.environ.pop("SWARM_TEST_LOGS", "")
 
 
 def record_outcome(report):
@@ -48,12 +51,13 @@ def pytest_collection_finish():
 def pytest_runtest_makereport(item):
     """Keep the logs of all daemons when a test fails, if SWARM_TEST_LOGS names a directory."""
     report = yield
-    folder = os.environ.get("SWARM_TEST_LOGS")
-    if folder and report.failed:
-        kept = Path(folder) / "".join(c if c.isalnum() else "_" for c in item.nodeid)[-120:]
-        labs, alone = Path("/var/lib/swarm-lab"), Path(tempfile.gettempdir())
-        for log in (*labs.glob("*/*/*.log"), *alone.glob("swt-*/*.log")):
+    if LOGS and report.failed:
+        kept = Path(LOGS) / "".join(c if c.isalnum() else "_" for c in item.nodeid)[-120:]
+        # The labs of parallel tests may be removed meanwhile, which `Path.glob` would not survive.
+        patterns = ("/var/lib/swarm-lab/*/*/*.log", f"{tempfile.gettempdir()}/swt-*/*.log")
+        for log in (Path(name) for text in patterns for name in glob.glob(text)):  # noqa: PTH207
             target = kept / log.parent.parent.name / log.parent.name / log.name
             target.parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(log, target)
+            with contextlib.suppress(FileNotFoundError):
+                shutil.copy(log, target)
     return report

@@ -150,7 +150,7 @@ class Bench:
     def basis(self, path: Path) -> str:
         """Hash a module, and what tests it."""
         digest = hashlib.sha256(path.read_bytes())
-        for file in [*self.tests, *sorted(map(str, (ROOT / "raft" / "sim").glob("*.py")))]:
+        for file in [*self.tests, *sorted(map(str, (ROOT / "tests/sim/raft").glob("*.py")))]:
             digest.update(Path(file).read_bytes())
         digest.update(str(self.seeds).encode())
         return digest.hexdigest()[:16]
