@@ -172,7 +172,8 @@ def lanes_of(suite):
     heavy, light = (real_parts(groups, *IN_CI) for groups in list_groups())
     heavy, light = iter([*heavy, *SAMPLES]), iter(light)
     files = (str(path.relative_to(ROOT)) for path in (ROOT / "tests/sim").rglob("test_*.py"))
-    sims = {"stories": [_STORIES], "sim": [*sorted({*files} - {_STORIES}), RAFT_GROUPS]}
+    others = [*sorted({*files} - {_STORIES}), RAFT_GROUPS]
+    sims = {"stories": [_STORIES]} | split_group("sim", others, 3)
     sims["property"] = ["tests/property"]
     parts = [pytest_part(name, *IN_CI, *paths, only_computes=True) for name, paths in sims.items()]
     computing = iter([*parts, *list_computing_parts()])
