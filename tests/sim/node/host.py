@@ -451,6 +451,8 @@ def installed(host: Host) -> Iterator[None]:
             mock.patch.object(agent_module, "WorkerDB", database),
             # SQLite would wait in real time for a lock that is not released in virtual time.
             mock.patch.object(db_module, "BUSY_SECONDS", 0.0),
+            # This clock never jumps, and the poll for that would hide other turns of an idle hour.
+            mock.patch("proto.system.waiting._CLOCK_POLL_SECONDS", 86_400.0),
         ):
             yield
     finally:

@@ -33,7 +33,7 @@ TRAP_SECONDS_MAX = 15.0
 IDLE_SECONDS = 3600.0
 UPDATE_HOURS_MAX = 12
 # Turns of the loop in an idle hour; each health check of a task takes a few more.
-IDLE_TURNS_MAX = 40
+IDLE_TURNS_MAX = 80
 TURNS_PER_CHECK = 12
 CHECKS_PER_HOUR = IDLE_SECONDS / 5.0
 TRACE_LINES = 30
