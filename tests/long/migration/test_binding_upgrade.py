@@ -14,7 +14,7 @@ from tests.integration.backups.conftest import (
 )
 from tests.integration.backups.test_bindings import list_volumes
 from tests.integration.replication.conftest import OPTIONS, run_in_task, wait_for_copies
-from tests.long.migration.test_upgrade import PRESENT, has_risen, using
+from tests.long.migration.test_upgrade import PRESENT, has_risen, prepare_downgrade, using
 from tests.support.packages import PACKAGES, ROOT
 
 RELEASE = "de41b6a1"
@@ -52,6 +52,8 @@ def upgrade(cluster, name, code=PRESENT):
     log = cluster.host(name).log
     sessions = log.read_text().count("session_opened")
     cluster.lab.kill_daemon(name, "TERM")
+    if code != PRESENT:
+        prepare_downgrade(cluster.host(name))
     with using(code):
         cluster.lab.start(name)
     wait_for(lambda: log.read_text().count("session_opened") > sessions, f"{name} is back")

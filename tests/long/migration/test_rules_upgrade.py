@@ -7,7 +7,7 @@ import pytest
 
 from lab.lab import Lab
 from tests.integration.proxy.conftest import ProxyCluster
-from tests.long.migration.test_upgrade import PRESENT, using
+from tests.long.migration.test_upgrade import PRESENT, prepare_downgrade, using
 from tests.support.labnames import own_name
 from tests.support.releases import extract_release
 from tests.support.rulenames import list_unprefixed
@@ -125,7 +125,7 @@ def test_connections_survive_the_upgrade_from_0_4_and_the_way_back(
         host = cluster.host(node)
         cluster.lab.kill_daemon(node, "TERM")
         if code is release:
-            host.exec(*host._daemon_command(["--prepare-downgrade"]))
+            prepare_downgrade(host)
         sessions = host.log.read_text().count("session_opened")
         with using(code):
             cluster.lab.start(node)

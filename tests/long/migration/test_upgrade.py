@@ -105,6 +105,11 @@ def cluster(make_cluster, commit, former, rootfs):
     return cluster
 
 
+def prepare_downgrade(host):
+    """Do what the package does before a release starts again; the daemon is stopped."""
+    host.exec(*host._daemon_command(["--prepare-downgrade"]))
+
+
 def create(cluster, name, *options):
     """Create a service with a network and a secret, and wait until it runs."""
     uses = ("--network", "back", "--secret", "password", "--init", "bb:1", "sleep", "10000")
@@ -120,7 +125,7 @@ def install(cluster, former, eventually):
         if host.daemon is not None:
             cluster.lab.kill_daemon(name, "TERM")
         if code == former:
-            host.exec(*host._daemon_command(["--prepare-downgrade"]))
+            prepare_downgrade(host)
         sessions = host.log.read_text().count("session_opened")
         with using(code):
             cluster.lab.start(name)

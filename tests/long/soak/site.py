@@ -7,7 +7,7 @@ from tests.integration.alerts.conftest import add_channel
 from tests.integration.backups.conftest import set_directory_target
 from tests.long.failovers.database import Control, Database
 from tests.long.failovers.trial import MAX_LOSS_SECONDS, OPTIONS
-from tests.long.migration.test_upgrade import using
+from tests.long.migration.test_upgrade import prepare_downgrade, using
 from tests.long.soak.orders import PROGRAM, Orders
 from tests.support import needs
 from tests.support.alertreceiver import URL, run_receiver
@@ -53,6 +53,7 @@ class Site:
     def _start_release(self, node):
         code = extract_release(LAST_RELEASE, self._directory / "release")
         self.cluster.lab.kill_daemon(node, "TERM")
+        prepare_downgrade(self.cluster.host(node))
         with using(code):
             self.cluster.lab.start(node)
 
