@@ -52,7 +52,8 @@ def format_replacement(listing: str, old_table: str, new_table: str, rename: Ren
     """
     names = {name: rename(name) for name in _OBJECT.findall(listing) if rename(name) != name}
     outdated = set(names.values())
-    body = listing.partition("\n")[2]
+    # nftables marks the ports in a set for `ct original proto-dst` so, and cannot read that.
+    body = listing.partition("\n")[2].replace(" [invalid type]", "")
     body = _OBJECT.sub(lambda found: "" if found[1] in outdated else found[0], body)
     body = _NAME.sub(lambda found: found[1] + names.get(found[2], found[2]), body)
     tables = dict.fromkeys((old_table, new_table))

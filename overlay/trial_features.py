@@ -1,9 +1,14 @@
-"""The rules of features that a node can do without, for `trial`. Only `swarm doctor` tries them."""
+"""The rules of features that a node can do without, for `trial`. Only `swarm doctor` tries them.
+
+Each list has several elements, since nftables treats a set of one as a plain value.
+"""
 
 from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
 
 from overlay import firewall_rules, isolation_rules, underlay_rules
 from overlay.bridges import rules as bridge_rules
@@ -32,31 +37,39 @@ def list_optional(instance: Instance) -> Iterator[RuleTrial]:
     )
     yield from_text("limits on the manager's ports", firewall_rules.table_text(instance, protected))
 
-    proxy = proxy_rules.chains(instance, PEER, port, ProxyAccess(), has_tunnel=False)
+    access = ProxyAccess(listening=(80, 443))
+    proxy = proxy_rules.chains(instance, PEER, port, access, has_tunnel=False)
     yield _from_chains("the HTTPS proxy", proxy_rules.table(instance), proxy)
 
     subnets = (BridgeSubnet(gateway=GATEWAY),)
     bridge = Bridge(network_id=NetworkID("trial"), network="trial", name="br-0", subnets=subnets)
-    yield from_text("bridge networks", bridge_rules.table_text(instance, [bridge]))
+    subnets = (BridgeSubnet(gateway=ipaddress.IPv4Interface("172.19.0.1/16")),)
+    second = replace(bridge, name="br-1", subnets=subnets, trusted=("eth0", "eth1"))
+    yield from_text("bridge networks", bridge_rules.table_text(instance, [bridge, second]))
 
     span = PortRange(protocol="tcp", first=100, last=199, target=200, backends=BACKENDS)
-    yield RuleTrial("port ranges", lambda nft: range_rules.ensure(instance, nft, [span]))
-    ranges = range_rules.mesh_chains(instance, {("tcp", span.numbers): ROUTE})
+    spans = [span, replace(span, first=300, last=399)]
+    yield RuleTrial("port ranges", lambda nft: range_rules.ensure(instance, nft, spans))
+    ranges = range_rules.mesh_chains(instance, {("tcp", span.numbers): ROUTE for span in spans})
     yield _from_chains("port ranges", range_rules.mesh_table(instance), ranges)
 
-    kept = kept_chains([Listener(port=22)])
+    kept = kept_chains([Listener(port=22), Listener(port=25), Listener(port=53, address=address)])
     yield _from_chains("ports that programs use", Table("inet", "swarm_kept"), kept)
     marks = return_path.chains(instance, [GATEWAY.network])
     table = Table("ip", instance.table, only=(marks[0].name,))
     yield _from_chains("clients in a bridge's subnet", table, marks)
     if has_ipv6():
-        relays = [relay_chain("sw_relay", [span.numbers], 1), *ipv4_only.fallback_chains([span], 1)]
+        relay = relay_chain("sw_relay", [span.numbers for span in spans], 1)
+        relays = [relay, *ipv4_only.fallback_chains(spans, 1)]
         yield _from_chains("relays from IPv6", ipv4_only.fallback_table(instance.table), relays)
 
     # All of these need the bridge family, which some kernels lack.
     purpose = "the isolation of containers"
-    owner = Owner(ContainerID("0" * 64), ipaddress.IPv4Interface(f"{BACKENDS[0]}/16"))
-    zones = zone_chains([[owner]], GATEWAY, is_open=True)
+    owners = [
+        Owner(ContainerID(str(i) * 64), ipaddress.IPv4Interface(f"{backend}/16"))
+        for i, backend in enumerate(BACKENDS)
+    ]
+    zones = zone_chains([owners], GATEWAY, is_open=True)
     yield _from_chains(purpose, Table("bridge", "swarm_zones"), zones)
     sources = underlay_rules.sources_text(instance, {"sw0": BACKENDS[0]})
     yield from_text(purpose, isolation_rules.table_text(instance), sources)

@@ -46,7 +46,9 @@ def cluster(release, rootfs):
             cluster.docker(node, "import", str(rootfs), "bb:1")
         cluster.enable()
         cluster.swarm("m1", "network", "create", "-d", "overlay", "back")
-        create(cluster, "web", "w1", "--publish=8080:80", "--route=web.test:80")
+        # nftables lists a set of two ports in another form than one port.
+        published = ("--publish=8080:80", "--publish=8070:80")
+        create(cluster, "web", "w1", *published, "--route=web.test:80")
         create(cluster, "client", "m1")
         cluster.docker("w1", "network", "create", "own")
         cluster.docker("w1", "run", "-d", "--network=own", "-p", "9070-9090:70-90", *SERVER)

@@ -47,7 +47,7 @@ def test_every_name_has_the_prefix_and_survives_a_conversion(on_node):
         nft = await write_all_rules(lab)
         assert list_unprefixed(lab.sh(f"{nft} -j list ruleset")) == []
         lab.sh("ip link add swmesh type bridge")
-        lab.sh(f"{nft} list ruleset | nft -f -")
+        lab.sh(rf"{nft} list ruleset | sed 's/ \[invalid type]//g' | nft -f -")
         directories = [lab.folder / "all"]
         other = "nft list table ip swarm-other"
         lab.sh("nft add table ip swarm-other; nft add chain ip swarm-other input")
