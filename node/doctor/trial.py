@@ -21,7 +21,7 @@ _RULES_REMEDY = (
     "Upgrade Swarm if the error is one of syntax. Otherwise install nftables, and boot your "
     "distribution's standard kernel."
 )
-_RUNTIME_REMEDY = "Install a version that works, or another runtime, and restart swarmd."
+_RUNTIME_REMEDY = "Install a version that works. To use another runtime, restart swarmd."
 
 
 class HostTrial:

@@ -35,6 +35,7 @@ _PREFIXES = (
 _NOT_FOUND = re.compile(
     r"executable file `.*` not found|cannot find ``|exec: .*not found in \$path"
 )
+EXITED = "conmon exited before the container was created"
 CONTROL_REOPEN_LOG = b"2 0 0\n"
 CONTROL_RESIZE = b"1 %d %d\n"
 
@@ -144,8 +145,7 @@ def _pid_of(line: bytes, config: ContainerConfig, redact: Callable[[str], str] =
         report = msgspec.json.decode(line.decode(errors="replace"), type=_Report)
     except msgspec.DecodeError:
         raise RuntimeFailedError(
-            "conmon exited before the container was created"
-            + (f": {line.decode(errors='replace')}" if line else "")
+            EXITED + (f": {line.decode(errors='replace')}" if line else "")
         ) from None
     if report.data > 0:
         return report.data

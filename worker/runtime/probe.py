@@ -26,6 +26,7 @@ from proto.clock import Clock
 from proto.errors import RuntimeFailedError, reason_of
 from proto.ids import ContainerID
 from proto.system.nesting import lacks_nesting
+from proto.text import printable
 from worker.diskspace import full_disk
 from worker.files import tree
 from worker.runtime import conmon, spawn
@@ -89,7 +90,8 @@ async def probe(
             if refusal is None:
                 return binaries, _found(binaries, reasons)
             full = full_disk(place)
-            reasons.append(f"{binaries.version} failed: {full or refusal}")
+            culprit = await _version(monitor) if refusal == conmon.EXITED else binaries.version
+            reasons.append(f"{culprit} failed: {full or refusal}")
             if not full:
                 break
         else:
@@ -129,9 +131,12 @@ async def _version(path: str) -> str:
             )
     except TimeoutError:
         return Path(path).name  # The test will show what is wrong with the program.
-    # "crun version 1.8.1"
-    first = finished.output.decode(errors="replace").partition("\n")[0].strip()
-    return first.replace(" version", "") or Path(path).name
+    # "crun version 1.8.1", or the error of a program that cannot run.
+    first = printable(finished.output.decode(errors="replace").partition("\n")[0].strip())
+    name = Path(path).name
+    if first.startswith(f"{name} version "):
+        return first.replace(" version", "")
+    return f"{name} ({first})" if first else name
 
 
 async def _try(

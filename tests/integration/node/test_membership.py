@@ -20,17 +20,17 @@ def test_a_broken_runtime_keeps_the_node_out_of_a_swarm(idle_node):
     host = idle_node.host
     name = idle_node.docker("info", "--format", "{{.DefaultRuntime}}").stdout.strip()
     broken, installed = host.root / "broken", shutil.which(name)
-    answers = 'case "$1" in --version) echo "crun version 99";; *) echo no luck >&2; exit 1;; esac'
+    answers = f'case $1 in --version) echo {name} version 99;; *) echo no luck >&2; exit 1;; esac'
     broken.write_text(f"#!/bin/sh\n{answers}\n")
     broken.chmod(0o755)
     host.exec("mount", "--bind", str(broken), installed)
     try:
         for command in (("init",), ("join", "--token", "SWMTKN-1-a-b", "127.0.0.1:1")):
             done = idle_node.docker("swarm", *command, check=False)
-            assert re.search("crun 99 failed: .*no luck", done.stderr), done.stderr
+            assert re.search(f"{name} 99 failed: .*no luck", done.stderr), done.stderr
             assert "Swarm: inactive" in idle_node.docker("info").stdout
         done = host.exec("swarm", "doctor", "--node", check=False)
-        assert (done.returncode, "crun 99 failed" in done.stdout) == (2, True), done.stdout
+        assert (done.returncode, f"{name} 99 failed" in done.stdout) == (2, True), done.stdout
     finally:
         host.exec("umount", installed)
     idle_node.init()

@@ -156,6 +156,17 @@ async def test_a_runtime_that_hangs_in_its_trial_is_passed_over(
             await probe.probe(tmp_path / "state", candidates=("crun",), cgroup_parent="/trial")
 
 
+async def test_a_broken_monitor_is_named_with_its_own_error(tmp_path, monkeypatch):
+    """The runtime is not at fault."""
+    from worker.runtime import probe  # noqa: PLC0415 -- needs the machine's cgroups
+
+    (program := tmp_path / "conmon").write_text("#!/bin/sh\necho 'no libglib' >&2; exit 127\n")
+    program.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    with pytest.raises(RuntimeFailedError, match=r"containers: conmon \(no libglib\) failed"):
+        await probe.probe(tmp_path / "state", candidates=("crun",), cgroup_parent="/trial")
+
+
 def test_this_interpreter_is_a_process() -> None:
     """The lookup works for what does run."""
     child = subprocess.Popen([sys.executable, "-c", "import time; time.sleep(60)"])
