@@ -154,7 +154,8 @@ def run_oldest(checkout, suites, minutes, clock=time.monotonic):
             passes.append(checkout.run(suite))  # noqa: PERF401 -- each run takes from the time
     results = checkout.read_results()
     print(f"\n{format_table(sort_by_last_pass(suites, results), results)}\n")
-    print(f"{sum(passes)} of the {len(passes)} suites that fitted into the time have passed.")
+    if passes:
+        print(f"{sum(passes)} of the {len(passes)} suites that fitted into the time have passed.")
     return all(passes)
 
 
