@@ -20,7 +20,7 @@ def test_a_broken_runtime_keeps_the_node_out_of_a_swarm(idle_node):
     host = idle_node.host
     name = idle_node.docker("info", "--format", "{{.DefaultRuntime}}").stdout.strip()
     broken, installed = host.root / "broken", shutil.which(name)
-    answers = f'case $1 in --version) echo {name} version 99;; *) echo no luck >&2; exit 1;; esac'
+    answers = f"case $1 in --version) echo {name} version 99;; *) echo no luck >&2; exit 1;; esac"
     broken.write_text(f"#!/bin/sh\n{answers}\n")
     broken.chmod(0o755)
     host.exec("mount", "--bind", str(broken), installed)
