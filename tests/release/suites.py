@@ -133,7 +133,7 @@ REQUIRED = (
 
 OTHERS = (
     # More of CI's tests.
-    Suite("test-long", 25, ("tools/test long",)),
+    Suite("test-long", 30, ("tools/test long",)),
     Suite("repetitions", 15, ("SWARM_REPETITIONS=1 tools/test repeated",)),
     Suite("ui-test", 25, ("make ui-test",)),
     Suite(
@@ -238,6 +238,6 @@ OTHERS = (
         ("SWARM_POWER_CUTS=4 make vm-test K=test_replication.py",),
         programs=CONDA,
     ),
-    Suite("vm-reserves", 25, ("make vm-test K=test_reserves.py",), programs=CONDA),
+    Suite("vm-reserves", 20, ("make vm-test K=test_reserves.py",), programs=CONDA),
 )
 SUITES = (*REQUIRED, *OTHERS)
