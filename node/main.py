@@ -57,15 +57,15 @@ from node.settings.options import (
     read_options,
     reloaded,
 )
-from overlay import ipam
 from overlay.bridges.subnets import BridgeSubnets, KeptSubnet
-from overlay.firewall import HostFirewall
-from overlay.links import has_link_kind, occupied_networks
-from overlay.macvlan import ParentLinks
+from overlay.gwbridge import ipam
+from overlay.gwbridge.links import has_link_kind, occupied_networks
+from overlay.hostfirewall.manager_ports import HostFirewall
+from overlay.macvlan.devices import ParentLinks
 from overlay.networks import OverlayNetworks
 from overlay.node import BridgeNetwork
 from overlay.renaming import add_prefix, remove_prefix, rename_rules
-from overlay.tunnel import Tunnel
+from overlay.wireguard.tunnel import Tunnel
 from pki.identity import Credentials
 from proto.address import split_port
 from proto.clock import Clock

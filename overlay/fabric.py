@@ -15,33 +15,33 @@ from typing import TYPE_CHECKING
 
 import structlog
 
-from overlay import forwarding, names, segment
+from overlay import names
 from overlay.api import Attachment, Outlook
-from overlay.deserted import Tracker, deserted
 from overlay.instance import Instance
-from overlay.macvlan import ParentLinks, disconnect, is_connected
-from overlay.members import ConnectedContainer, KernelNetwork, NetworkMembers, client_of
-from overlay.mesh import Mesh
-from overlay.neighbours import OVERHEAD_BYTES
-from overlay.nft import Nft
-from overlay.offers import NOTHING, Offer, offer_of, seen_by
-from overlay.placerecords import PlaceRecords
-from overlay.ports import shadows
+from overlay.kernel.neighbours import OVERHEAD_BYTES
+from overlay.kernel.nft import Nft
+from overlay.kernel.rtnetlink import IPAddress
+from overlay.loadbalancer.backends import NOTHING, Offer, offer_of, seen_by
+from overlay.loadbalancer.stale_connections import Tracker, deserted
+from overlay.macvlan.devices import ParentLinks, disconnect, is_connected
+from overlay.macvlan.records import PlaceRecords
+from overlay.ports.mesh import Mesh
 from overlay.proxy.path import ProxyPath
-from overlay.removal import Removals
-from overlay.rtnetlink import IPAddress
 from overlay.rulewatch import RuleWatch
 from overlay.state import NetworkState, StateChanges
-from overlay.tunnel import Tunnel
-from overlay.tunnel_config import OVERHEAD_BYTES as TUNNEL_BYTES
-from overlay.tunnel_config import tunnel_peers
-from overlay.underlay import Underlay
+from overlay.vxlan import forwarding, masquerading, segment
+from overlay.vxlan.members import ConnectedContainer, KernelNetwork, NetworkMembers, client_of
+from overlay.vxlan.removal import Removals
+from overlay.vxlan.underlay import Underlay
+from overlay.wireguard.tunnel import Tunnel
+from overlay.wireguard.tunnel_config import OVERHEAD_BYTES as TUNNEL_BYTES
+from overlay.wireguard.tunnel_config import tunnel_peers
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.ids import ContainerID, NetworkID, NodeID
 from proto.networking.networks import NetworkUpdate, OverlayNetwork, tunnel_ends
 
 if TYPE_CHECKING:
-    from overlay.inspection import NetworkInspection
+    from overlay.vxlan.inspection import NetworkInspection
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -299,7 +299,7 @@ class Fabric:
 
     def inspect(self, network_ids: Iterable[NetworkID]) -> dict[NetworkID, NetworkInspection]:
         """Compare networks of this node with the kernel, and change nothing."""
-        from overlay.inspection import KnownNetwork, inspect_network, inspect_node  # noqa: PLC0415 -- late
+        from overlay.vxlan.inspection import KnownNetwork, inspect_network, inspect_node  # noqa: PLC0415 -- late
 
         found = {}
         common = inspect_node(self._instance, self._nft, self._home, self.state, self._node_id)
@@ -552,7 +552,7 @@ class Fabric:
         if self.state.version == 0:
             return
         confined: dict[str, str] = {}
-        hidden: set[shadows.Element] = set()
+        hidden: set[masquerading.Element] = set()
         for container_id, member in self.members.items():
             if member.node_rules is None:
                 member.node_rules = self._members.node_rules(member)

@@ -14,7 +14,7 @@ from collections.abc import Iterable
 
 import msgspec
 
-from overlay.rtnetlink import BRIDGE_GROUP
+from overlay.kernel.rtnetlink import BRIDGE_GROUP
 from proto.errors import InvalidError
 from proto.objects import DATA_PATH_PORT
 

@@ -16,7 +16,7 @@ from functools import lru_cache
 import msgspec
 
 from overlay.instance import Instance
-from overlay.rtnetlink import Interface, IPAddress
+from overlay.kernel.rtnetlink import Interface, IPAddress
 from proto.errors import ConflictError, InvalidError
 from proto.ids import ContainerID, NetworkID
 from proto.networking import linknames

@@ -19,22 +19,23 @@ from typing import TypeVar
 import structlog
 from typing_extensions import override
 
-from overlay import names, netns
+from overlay import names
 from overlay.api import Attachment, Outlook, Overlays
-from overlay.deserted import Tracker
 from overlay.fabric import Fabric
+from overlay.gwbridge.links import CHECK_SECONDS, forget_connections
 from overlay.instance import Instance
-from overlay.links import forget_connections
-from overlay.localhost import LocalhostRelay
-from overlay.members import ConnectedContainer
-from overlay.netns import in_new_thread, uncancelled
-from overlay.nft import Nft, open_nft
-from overlay.node import CHECK_SECONDS, CHECK_SHARE_MAX, DEFAULT_RUN
-from overlay.ports.kept import KeptPorts
+from overlay.kernel import netns
+from overlay.kernel.netns import in_new_thread, uncancelled
+from overlay.kernel.nft import Nft, open_nft
+from overlay.kernel.rtnetlink import Interface, IPAddress
+from overlay.loadbalancer.stale_connections import Tracker
+from overlay.node import CHECK_SHARE_MAX, DEFAULT_RUN
+from overlay.ports.host_programs import KeptPorts
+from overlay.ports.localhost import LocalhostRelay
 from overlay.ports.ranges import merged
-from overlay.rtnetlink import Interface, IPAddress
 from overlay.state import NetworkState
-from overlay.tunnel import Tunnel
+from overlay.vxlan.members import ConnectedContainer
+from overlay.wireguard.tunnel import Tunnel
 from proto.clock import SystemClock
 from proto.errors import InvalidError, RuntimeFailedError, SwarmError, UnavailableError, reason_of
 from proto.ids import ContainerID, NetworkID, NodeID
@@ -173,8 +174,8 @@ class OverlayNetworks(Overlays):
         Raises:
             RuntimeFailedError: the kernel refused.
         """
-        from overlay.probes import receptions  # noqa: PLC0415 -- late
-        from overlay.probing import probe  # noqa: PLC0415 -- late
+        from overlay.connectivity.packets import receptions  # noqa: PLC0415 -- late
+        from overlay.connectivity.probing import probe  # noqa: PLC0415 -- late
 
         async with self._lock:
             fabric, home = self._started(), self._home
@@ -221,7 +222,7 @@ class OverlayNetworks(Overlays):
 
     @override
     async def ping_peers(self, peers: Sequence[OverlayPeer], seconds: float) -> set[NodeID]:
-        from overlay.pinging import ping_peers  # noqa: PLC0415 -- only with other nodes
+        from overlay.connectivity.pinging import ping_peers  # noqa: PLC0415 -- only with other nodes
 
         return await ping_peers(peers, self._instance.mesh_link, seconds)
 

@@ -1,6 +1,6 @@
 """`BridgeNetwork`: the node's NAT bridge, the containers' places on it, and published ports.
 
-This shell reads the kernel's state and carries out what `diff`, `ipam` and `rules` decide, in
+This shell reads the kernel's state and carries out what `operations`, `ipam` and `rules` decide, in
 threads that end with their work. Between calls it keeps no socket and no namespace, only the
 nftables context.
 """
@@ -24,26 +24,28 @@ import structlog
 from typing_extensions import override
 
 from disk.concurrency import ConcurrencyLimit
-from overlay import diff, ipv6_rules, isolation_rules, links, names, rules
+from overlay import names
 from overlay.api import Attachment, NodeNetwork, PortKey, PublishedPort
 from overlay.bridges.subnets import KeptSubnet
 from overlay.bridges.zones import Zones
-from overlay.conntrack import NETLINK_NETFILTER
-from overlay.desired import Desired
-from overlay.hostfirewall.host import FirewallOpenings
+from overlay.gwbridge import ipv6_rules, isolation_rules, links, operations, rules
+from overlay.gwbridge.desired import Desired
+from overlay.gwbridge.ipam import AddressPool
+from overlay.gwbridge.links import CHECK_SECONDS
+from overlay.gwbridge.observed import Observed
+from overlay.hostfirewall.host import FIREWALL_SECONDS_MAX, FirewallOpenings
 from overlay.instance import Instance
-from overlay.ipam import AddressPool
-from overlay.localhost import LocalhostRelay
+from overlay.kernel.conntrack import NETLINK_NETFILTER
+from overlay.kernel.netlink import NetlinkSocket
+from overlay.kernel.netns import in_new_thread, uncancelled
+from overlay.kernel.nft import Nft, NftError, closing_soon, open_nft, trim_soon
+from overlay.kernel.tables import Table, table_names
 from overlay.names import ipv6_of
-from overlay.netlink import NetlinkSocket
-from overlay.netns import in_new_thread, uncancelled
-from overlay.nft import Nft, NftError, closing_soon, open_nft, trim_soon
-from overlay.observed import Observed
 from overlay.ports import range_rules, ranges, return_path
+from overlay.ports.host_programs import KeptPorts
 from overlay.ports.ipv4_only import Ipv4Fallback
-from overlay.ports.kept import KeptPorts
-from overlay.ports.tables import Table, table_names
-from overlay.sharing import refuse_held, refuse_same_mark
+from overlay.ports.localhost import LocalhostRelay
+from overlay.ports.other_daemons import refuse_held, refuse_same_mark
 from proto.errors import (
     ConflictError,
     RuntimeFailedError,
@@ -58,12 +60,8 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 DEFAULT_RUN = Path("/run/swarm/netns")
 # The kernel serialises most of an attach; more threads only wait for one another.
 ATTACHES_AT_ONCE_MAX = max(2, os.cpu_count() or 1)
-# Changes by other programs are noticed and repaired within this time.
-CHECK_SECONDS = 3.0
 # A node with very many containers is compared less often, so that it takes this part of one core.
 CHECK_SHARE_MAX = 0.02
-# How long a start waits for the host's firewalls; a reload of firewalld may take longer.
-FIREWALL_SECONDS_MAX = 5.0
 
 T = TypeVar("T")
 
@@ -430,7 +428,7 @@ class BridgeNetwork(NodeNetwork):
 
     def _start(
         self, live: frozenset[ContainerID], avoided: tuple[ipaddress.IPv4Network, ...]
-    ) -> tuple[diff.Plan, ipaddress.IPv4Interface]:
+    ) -> tuple[operations.Plan, ipaddress.IPv4Interface]:
         assert self._nft is not None
         refuse_same_mark(self._instance)
         links.prepare_directory(self._run)
@@ -441,14 +439,14 @@ class BridgeNetwork(NodeNetwork):
             requested = self._requested_pool
             if self._subnet is not None and not requested:
                 requested = self._subnet.choose(observed)
-            gateway = diff.decide_gateway(requested, observed, live)
+            gateway = operations.decide_gateway(requested, observed, live)
             if self._subnet is not None:
                 self._subnet.keep(gateway.network)
             desired = Desired(gateway=gateway, live=live)
-            plan = diff.plan(desired, observed)
+            plan = operations.plan(desired, observed)
             _warn(observed, gateway, self._requested_pool, plan)
             for operation in plan.operations:
-                log.debug("node_network_changed", operation=diff.describe(operation))
+                log.debug("node_network_changed", operation=operations.describe(operation))
                 links.carry_out(operation, self._instance, self._run, self._nft)
         self._bridge_index = links.bridge_index(self._instance)
         self._choose_isolation(have_rules_changed=True)
@@ -608,9 +606,9 @@ class BridgeNetwork(NodeNetwork):
             self._table = _read_table(self._instance, self._nft)
         self._choose_isolation(have_rules_changed=self._generation != generation)
         observed = links.observe(self._instance, self._run, self._table)
-        plan = diff.repair(Desired(gateway=gateway, live=live), observed)
+        plan = operations.repair(Desired(gateway=gateway, live=live), observed)
         for operation in plan.operations:
-            log.warning("node_network_repaired", operation=diff.describe(operation))
+            log.warning("node_network_repaired", operation=operations.describe(operation))
             self._repairs += 1
             links.carry_out(operation, self._instance, self._run, self._nft)
         if plan.operations:
@@ -629,7 +627,7 @@ class BridgeNetwork(NodeNetwork):
         self._serve_all_clients()
         # What was repaired just now is read once more by the next check.
         self._generation = generation
-        switched = diff.wrongly_isolated(observed, is_filtered=self._is_filtered)
+        switched = operations.wrongly_isolated(observed, is_filtered=self._is_filtered)
         return sorted(live - plan.adopted.keys()), switched
 
     async def _reconnect(self, known: Attachment) -> None:
@@ -668,15 +666,15 @@ class BridgeNetwork(NodeNetwork):
     def _destroy(self) -> None:
         assert self._nft is not None
         observed = links.observe(self._instance, self._run, rules.TableState())
-        gone: list[diff.Operation] = [
-            diff.ChangeRules(rules.delete_table(self._instance)),
-            diff.ChangeRules(ipv6_rules.delete_text(self._instance)),
+        gone: list[operations.Operation] = [
+            operations.ChangeRules(rules.delete_table(self._instance)),
+            operations.ChangeRules(ipv6_rules.delete_text(self._instance)),
         ]
         names = [link.name for link in observed.container_links]
         if observed.has_our_bridge:
             names.append(self._instance.bridge)
-        gone.append(diff.DeleteLinks(tuple(names)))
-        gone += [diff.RemoveNamespace(name) for name in sorted(observed.namespaces)]
+        gone.append(operations.DeleteLinks(tuple(names)))
+        gone += [operations.RemoveNamespace(name) for name in sorted(observed.namespaces)]
         for operation in gone:
             links.carry_out(operation, self._instance, self._run, self._nft)
         if rules.has_table(self._instance, self._nft.list_json("list tables bridge")):
@@ -804,7 +802,7 @@ def _read_table(instance: Instance, nft: Nft) -> rules.TableState:
 
 
 def _warn(
-    observed: Observed, gateway: ipaddress.IPv4Interface, requested: str, plan: diff.Plan
+    observed: Observed, gateway: ipaddress.IPv4Interface, requested: str, plan: operations.Plan
 ) -> None:
     if requested and str(gateway.network) != requested:
         log.warning(

@@ -14,10 +14,10 @@ from pathlib import Path
 
 import structlog
 
-from overlay import netns
 from overlay.instance import Instance, suffix_of_table
-from overlay.nft import NftError, closing_soon, open_nft
-from overlay.ports.tables import chain_names
+from overlay.kernel import netns
+from overlay.kernel.nft import NftError, closing_soon, open_nft
+from overlay.kernel.tables import chain_names
 from proto.errors import RuntimeFailedError, reason_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

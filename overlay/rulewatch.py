@@ -13,11 +13,11 @@ from __future__ import annotations
 import hashlib
 import re
 
-from overlay import segment
 from overlay.instance import Instance
-from overlay.nft import Nft
+from overlay.kernel.nft import Nft
+from overlay.kernel.tables import table_names
 from overlay.ports import range_rules
-from overlay.ports.tables import table_names
+from overlay.vxlan import segment
 
 _FAMILIES = ("inet", "ip", "ip6", "bridge", "netdev")
 # A rule gets a new handle each time it is written.

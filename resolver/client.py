@@ -17,7 +17,7 @@ from pathlib import Path
 import structlog
 from typing_extensions import override
 
-from overlay.netns import in_new_thread, uncancelled
+from overlay.kernel.netns import in_new_thread, uncancelled
 from proto.backoff import Backoff
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
 from proto.ids import ContainerID

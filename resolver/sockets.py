@@ -6,8 +6,8 @@ import errno
 import socket
 from pathlib import Path
 
-from overlay import netns
-from overlay.nft import Nft, NftError, closing_soon, open_nft
+from overlay.kernel import netns
+from overlay.kernel.nft import Nft, NftError, closing_soon, open_nft
 from resolver import rules
 
 PORT = 61053

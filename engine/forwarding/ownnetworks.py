@@ -12,7 +12,7 @@ from engine.convert.network import network_spec_of
 from engine.gate.call import declared
 from engine.local.lookup import known_own_network
 from engine.requests import backend_of, container_backend_of, json_body, once_per_request
-from overlay.parents import MODES
+from overlay.macvlan.parents import MODES
 from proto.errors import UnavailableError
 from proto.objects import NetworkSpec
 from worker.network.addressing import BRIDGE_NAME

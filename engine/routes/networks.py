@@ -87,7 +87,7 @@ from engine.routes.containers import (
 )
 from engine.schema.exceptions import LOCAL_SCOPE
 from manager.control.networks import check_network_spec, note_on
-from overlay.parents import MODES
+from overlay.macvlan.parents import MODES
 from proto.access.collections import ROOT
 from proto.errors import (
     ConflictError,

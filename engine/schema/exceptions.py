@@ -17,7 +17,7 @@ from typing import Annotated, Any, NamedTuple, get_args
 import msgspec
 
 from engine.schema.words import choices
-from overlay.parents import MODES
+from overlay.macvlan.parents import MODES
 from proto.errors import DeniedError, InvalidError, NotImplementedYetError
 from proto.objects import (
     ClusterSpec,

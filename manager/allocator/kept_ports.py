@@ -1,8 +1,8 @@
 """Says where a program of a node keeps a port that a service publishes. Pure.
 
 Nodes report where their programs listen (`NodeDescription.listeners`), and leave these ports to
-them (`overlay.ports.kept`). The texts are derived whenever they are read, so they end with the
-program, and nothing has to be kept up to date. A standalone container counts as a program.
+them (`overlay.ports.host_programs`). The texts are derived whenever they are read, so they end with
+the program, and nothing has to be kept up to date. A standalone container counts as a program.
 """
 
 from __future__ import annotations

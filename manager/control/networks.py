@@ -20,7 +20,7 @@ from manager.store import View
 from manager.store.history import list_needed_specs
 from manager.store.revisions import forget_removed_stack
 from manager.store.sources import has_previews
-from overlay.parents import MODES
+from overlay.macvlan.parents import MODES
 from proto.errors import (
     DeniedError,
     InvalidError,

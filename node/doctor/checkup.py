@@ -25,11 +25,11 @@ from node.statemachine.moving import has_moved
 from node.stored.backupnote import read_note
 from node.stored.copies import CONNECT_SECONDS_MAX
 from node.stored.identity import Identity, read_identity
-from overlay import rules
 from overlay.bridges.devices import bridge_names
+from overlay.gwbridge import rules
+from overlay.gwbridge.links import has_link_kind
 from overlay.hostfirewall.host import Obstacles, obstacles
 from overlay.instance import is_node_link
-from overlay.links import has_link_kind
 from pki.clocks import BACKDATE_SECONDS, explain_slow_clock
 from pki.credentials import NodeCredentials
 from proto.address import split_port

@@ -11,8 +11,8 @@ from itertools import chain
 
 from node.install.requirements import mesh_problem
 from overlay.instance import Instance
-from overlay.netns import in_new_thread, uncancelled
-from overlay.trial import RuleTrial, from_text, list_required, try_rules
+from overlay.kernel.netns import in_new_thread, uncancelled
+from overlay.preflight.required import RuleTrial, from_text, list_required, try_rules
 from proto.errors import RuntimeFailedError
 from proto.monitoring.checks import Check
 from resolver.sockets import PORT, redirect_queries
@@ -89,7 +89,7 @@ def list_required_rules(instance: Instance) -> list[RuleTrial]:
 
 def list_optional_rules(instance: Instance) -> Iterator[RuleTrial]:
     """Yield the rules of the features that a node can do without."""
-    from overlay.trial_features import list_optional  # noqa: PLC0415 -- only for `doctor`
+    from overlay.preflight.optional import list_optional  # noqa: PLC0415 -- only for `doctor`
     from worker.network.isolation import format_rules  # noqa: PLC0415 -- the same
     from worker.replication.fences import format_fence  # noqa: PLC0415 -- the same
 

@@ -14,14 +14,14 @@ import msgspec
 
 from engine.interfaces.backend import NETWORK_DRIVERS, NodeInfo
 from node.host.addresses import InterfaceAddress
-from overlay import rtnetlink
+from overlay.gwbridge.ipam import reported_networks
+from overlay.gwbridge.links import has_ipv6
 from overlay.instance import is_node_link
-from overlay.ipam import reported_networks
-from overlay.links import has_ipv6
-from overlay.macvlan import supported_drivers
-from overlay.netlink import NetlinkSocket
+from overlay.kernel import rtnetlink
+from overlay.kernel.netlink import NetlinkSocket
+from overlay.macvlan.devices import supported_drivers
 from overlay.ports.listeners import LastingListeners
-from overlay.tunnel_config import TunnelKeys
+from overlay.wireguard.tunnel_config import TunnelKeys
 from proto.address import split_port
 from proto.levels import FEATURE_LEVEL
 from proto.objects import (

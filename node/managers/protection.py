@@ -1,4 +1,4 @@
-"""Protects the ports of managers by rules of the firewall; see `overlay/firewall_rules`.
+"""Protects the ports of managers by rules of the firewall.
 
 The rules depend on this manager's ports, on the addresses of the cluster's nodes, and on the other
 managers, whose ports this node's containers must not reach. They are updated when the managers
@@ -20,8 +20,8 @@ from manager.controllers.supervisor import Supervisor
 from manager.store.tables import View
 from node.stored.identity import Identity
 from nodeport.claims import node_address
-from overlay.firewall import Firewall
-from overlay.firewall_rules import Protected
+from overlay.hostfirewall.manager_port_rules import Protected
+from overlay.hostfirewall.manager_ports import Firewall
 from proto.address import split_port
 from proto.errors import RuntimeFailedError
 from proto.sessions.managers import ManagerPeer

@@ -13,11 +13,12 @@ from pathlib import Path
 import structlog
 
 from node.settings.config import DaemonConfig
-from overlay import links, names, rules
-from overlay import rtnetlink as rt
+from overlay import names
+from overlay.gwbridge import links, rules
+from overlay.gwbridge.observed import Observed
 from overlay.instance import Instance, derived_suffix
-from overlay.netlink import NetlinkSocket
-from overlay.observed import Observed
+from overlay.kernel import rtnetlink as rt
+from overlay.kernel.netlink import NetlinkSocket
 from proto.system.paths import is_directory, path_exists
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

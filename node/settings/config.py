@@ -9,8 +9,8 @@ import msgspec
 
 from engine.audit.settings import AuditSettings
 from node.settings.proxies import Proxies
+from overlay.gwbridge.ipam import AddressPools
 from overlay.instance import Instance
-from overlay.ipam import AddressPools
 from proto.objects import GenericResource
 from worker.build.settings import BuilderSettings, BuildLimits
 from worker.defaults import ContainerDefaults

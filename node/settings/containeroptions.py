@@ -10,7 +10,7 @@ import ipaddress
 import re
 from collections.abc import Iterable, Mapping, Sequence
 
-from overlay.ipam import AddressPools
+from overlay.gwbridge.ipam import AddressPools
 from proto.containers.logdrivers import log_settings_of
 from proto.containers.ulimits import check_ulimit
 from proto.errors import InvalidError

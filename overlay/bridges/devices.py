@@ -15,12 +15,13 @@ from pathlib import Path
 
 import msgspec
 
-from overlay import links, netns
-from overlay import rtnetlink as rt
 from overlay.bridges.options import NAME, Bridge
+from overlay.gwbridge import links
 from overlay.instance import Instance
+from overlay.kernel import netns
+from overlay.kernel import rtnetlink as rt
+from overlay.kernel.netlink import NetlinkSocket
 from overlay.names import mac_of
-from overlay.netlink import NetlinkSocket
 from proto.errors import ConflictError, InvalidError
 from proto.ids import ContainerID, NetworkID
 from proto.networking.mtu import MTU_IPV6_MIN
@@ -210,7 +211,7 @@ def finish_port(
         instance: the daemon's.
         bridge: the port's.
         port: the port.
-        is_filtered: whether `br_netfilter` is active; see `overlay.isolation_rules`.
+        is_filtered: whether `br_netfilter` is active; see `overlay.gwbridge.isolation_rules`.
     """
     return rt.finish_port(
         port.name,

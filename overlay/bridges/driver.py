@@ -16,17 +16,17 @@ from typing import TypeVar
 
 import structlog
 
-from overlay import isolation_rules, links
 from overlay.bridges import devices, rules
 from overlay.bridges.devices import BridgePort
 from overlay.bridges.options import Bridge
-from overlay.conntrack import NETLINK_NETFILTER
-from overlay.hostfirewall.host import FirewallOpenings
+from overlay.gwbridge import isolation_rules, links
+from overlay.gwbridge.links import CHECK_SECONDS
+from overlay.hostfirewall.host import FIREWALL_SECONDS_MAX, FirewallOpenings
 from overlay.instance import Instance
-from overlay.netlink import NetlinkSocket
-from overlay.netns import in_new_thread, uncancelled
-from overlay.nft import Nft, NftError, closing_soon, open_nft
-from overlay.node import CHECK_SECONDS, FIREWALL_SECONDS_MAX
+from overlay.kernel.conntrack import NETLINK_NETFILTER
+from overlay.kernel.netlink import NetlinkSocket
+from overlay.kernel.netns import in_new_thread, uncancelled
+from overlay.kernel.nft import Nft, NftError, closing_soon, open_nft
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
 from proto.ids import ContainerID, NetworkID
 

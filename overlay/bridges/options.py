@@ -13,8 +13,8 @@ from collections.abc import Iterator
 import msgspec
 
 from overlay.instance import is_node_link
+from overlay.kernel.rtnetlink import Interface, IPAddress
 from overlay.names import ipv6_of, is_link_name
-from overlay.rtnetlink import Interface, IPAddress
 from proto.errors import InvalidError
 from proto.ids import NetworkID
 from proto.networking.linknames import LINK_NAME_LENGTH_MAX, link_name_fault

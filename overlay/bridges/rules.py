@@ -2,7 +2,7 @@
 
 Each bridge has three chains, which maps find by its name or subnet, so a packet meets the rules of
 its own bridges only. The rules only drop and masquerade. Published ports are translated by the
-table of the default bridge (`overlay.rules`), and pass here as `ct status dnat`.
+table of the default bridge (`overlay.gwbridge.rules`), and pass here as `ct status dnat`.
 
 Where `br_netfilter` is active, frames between two ports of one bridge pass these chains too, with
 the bridge as their input and output interface. They must be neither dropped nor masqueraded.
@@ -18,7 +18,7 @@ import msgspec
 
 from overlay.bridges.options import ROUTED, UNPROTECTED, Bridge, BridgeSubnet
 from overlay.instance import Instance
-from overlay.rtnetlink import BRIDGE_GROUP
+from overlay.kernel.rtnetlink import BRIDGE_GROUP
 from proto.ids import NetworkID
 
 _FAMILIES = {4: "ip", 6: "ip6"}

@@ -16,10 +16,11 @@ from pathlib import Path
 
 import msgspec
 
-from overlay import links, netns
-from overlay import rtnetlink as rt
 from overlay.bridges import devices
-from overlay.netlink import NetlinkSocket
+from overlay.gwbridge import links
+from overlay.kernel import netns
+from overlay.kernel import rtnetlink as rt
+from overlay.kernel.netlink import NetlinkSocket
 from proto.errors import InvalidError, reason_of
 from proto.ids import ContainerID
 

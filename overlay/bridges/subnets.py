@@ -15,8 +15,8 @@ import msgspec
 import structlog
 
 from disk.replace import replace_file
-from overlay.ipam import first_free
-from overlay.observed import Observed
+from overlay.gwbridge.ipam import first_free
+from overlay.gwbridge.observed import Observed
 from proto.errors import reason_of
 from proto.networking.subnets import list_clear_pools
 

@@ -17,10 +17,10 @@ import ipaddress
 from collections.abc import Iterable, Mapping, Sequence
 
 from overlay.instance import Instance
+from overlay.kernel.netns import in_new_thread, uncancelled
+from overlay.kernel.nft import NftError, closing_soon, open_nft
+from overlay.kernel.tables import Chain, Table, chain
 from overlay.names import Owner, ipv6_of, link_name
-from overlay.netns import in_new_thread, uncancelled
-from overlay.nft import NftError, closing_soon, open_nft
-from overlay.ports.tables import Chain, Table, chain
 from proto.errors import RuntimeFailedError, reason_of
 from proto.ids import ContainerID
 

@@ -17,15 +17,15 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from overlay import firewall_rules, underlay_rules
-from overlay.conntrack import NETLINK_NETFILTER
-from overlay.hostfirewall import firewalld, iptables, nftables
+from overlay.gwbridge.links import rules_generation
+from overlay.hostfirewall import firewalld, iptables, manager_port_rules, nftables
 from overlay.hostfirewall.chains import BaseChain, Openings, names_link, names_user_bridge
 from overlay.instance import Instance
-from overlay.links import rules_generation
-from overlay.netlink import NetlinkSocket
-from overlay.nft import Nft, closing_soon, open_nft
-from overlay.ports.tables import Table
+from overlay.kernel.conntrack import NETLINK_NETFILTER
+from overlay.kernel.netlink import NetlinkSocket
+from overlay.kernel.nft import Nft, closing_soon, open_nft
+from overlay.kernel.tables import Table
+from overlay.vxlan import underlay_rules
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -33,6 +33,8 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 FIREWALLD_DIR = Path("/etc/firewalld")
 PROGRAM_SECONDS_MAX = 120
 RETRY_ROUNDS = 10
+# How long a start waits for the host's firewalls; a reload of firewalld may take longer.
+FIREWALL_SECONDS_MAX = 5.0
 """After a failure, how many calls of `ensure` pass before the next attempt at the latest."""
 _PROGRAMS = {"ip": "iptables", "ip6": "ip6tables"}
 _FAILURES = (SwarmError, OSError, ValueError)
@@ -148,10 +150,12 @@ class FirewallOpenings:
     ) -> tuple[tuple[int, ...] | None, tuple[str, ...]]:
         """Read the manager's ports and the nodes' addresses from the table that protects them."""
         instance = self._instance
-        if not instance.has_peers or not firewall_rules.has_chains(instance, listing):
+        if not instance.has_peers or not manager_port_rules.has_chains(instance, listing):
             return None, ()
-        ports = firewall_rules.listed_ports(nft.list_json(firewall_rules.listened_on(instance)))
-        return ports, firewall_rules.read_members(instance, nft.list_json) if ports else ()
+        ports = manager_port_rules.listed_ports(
+            nft.list_json(manager_port_rules.listened_on(instance))
+        )
+        return ports, manager_port_rules.read_members(instance, nft.list_json) if ports else ()
 
     def _needs_members_policy(self, nft: Nft, found: _HostFirewalls, openings: Openings) -> bool:
         """Each new node costs a reload, so there is none where the ports are open anyway."""

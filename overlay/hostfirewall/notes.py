@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from overlay.nft import closing_soon, open_nft
-from overlay.ports.tables import Chain, Rule, Table
+from overlay.kernel.nft import closing_soon, open_nft
+from overlay.kernel.tables import Chain, Rule, Table
 from proto.replication.wire import REPLICATION_PORT
 from proto.world import external
 

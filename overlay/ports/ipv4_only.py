@@ -21,13 +21,13 @@ from collections.abc import Sequence
 import structlog
 from typing_extensions import override
 
-from overlay.localhost import Relay, Streams
+from overlay.gwbridge.rules import IS_KEPT
+from overlay.kernel.netns import in_new_thread
+from overlay.kernel.nft import NftError, closing_soon, open_nft
+from overlay.kernel.tables import Chain, Table, chain
 from overlay.names import ipv6_of
-from overlay.netns import in_new_thread
-from overlay.nft import NftError, closing_soon, open_nft
+from overlay.ports.localhost import Relay, Streams
 from overlay.ports.ranges import PortRange, merged, written
-from overlay.ports.tables import Chain, Table, chain
-from overlay.rules import IS_KEPT
 from proto.errors import reason_of
 from proto.objects import ALL_ADDRESSES6
 

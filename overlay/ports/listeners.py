@@ -15,10 +15,10 @@ from pathlib import Path
 
 import structlog
 
-from overlay import rtnetlink as rt
-from overlay.links import has_ipv6
-from overlay.netlink import NetlinkError, NetlinkSocket
-from overlay.rules import NAME_SERVERS
+from overlay.gwbridge.links import has_ipv6
+from overlay.gwbridge.rules import NAME_SERVERS
+from overlay.kernel import rtnetlink as rt
+from overlay.kernel.netlink import NetlinkError, NetlinkSocket
 from proto.errors import reason_of
 from proto.objects import ALL_ADDRESSES6, LISTENERS_MAX, Listener
 

@@ -18,17 +18,18 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
-from overlay import mesh_rules, nf_tables
-from overlay.conntrack import NETLINK_NETFILTER
+from overlay.gwbridge.rules import IS_KEPT, MASQUERADE_MARK, TO_THE_NODE
 from overlay.instance import Instance
-from overlay.mesh_rules import PortRoute
+from overlay.kernel import nf_tables
+from overlay.kernel.conntrack import NETLINK_NETFILTER
+from overlay.kernel.netlink import NetlinkSocket
+from overlay.kernel.nft import Nft, closing_soon
+from overlay.kernel.rtnetlink import IPAddress
+from overlay.kernel.tables import Chain, Rule, Table, chain
 from overlay.names import ipv6_of
-from overlay.netlink import NetlinkSocket
-from overlay.nft import Nft, closing_soon
+from overlay.ports import mesh_rules
+from overlay.ports.mesh_rules import PortRoute
 from overlay.ports.ranges import PortRange, merged, runs_of, written
-from overlay.ports.tables import Chain, Rule, Table, chain
-from overlay.rtnetlink import IPAddress
-from overlay.rules import IS_KEPT, MASQUERADE_MARK, TO_THE_NODE
 from proto.networking.networks import RANGE_PORTS_MIN
 from proto.objects import ALL_ADDRESSES, ALL_ADDRESSES6
 

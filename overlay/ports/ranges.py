@@ -1,8 +1,8 @@
 """Joins consecutive published ports into ranges, which cost the kernel one rule. Pure.
 
 Callers list ports one by one, as Docker's API does. A run of at least `RANGE_PORTS_MIN` ports with
-the same backends becomes a `PortRange`. Shorter runs keep a chain for each port (`overlay.rules`),
-which balances each port by itself and is found by one lookup.
+the same backends becomes a `PortRange`. Shorter runs keep a chain for each port
+(`overlay.gwbridge.rules`), which balances each port by itself and is found by one lookup.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from operator import attrgetter
 
 import msgspec
 
-from overlay import rules
 from overlay.api import PortKey, PublishedPort
+from overlay.gwbridge import rules
 from proto.errors import InvalidError
 from proto.networking.networks import RANGE_PORTS_MIN
 from proto.objects import ALL_ADDRESSES6, are_addresses_apart

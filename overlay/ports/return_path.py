@@ -15,12 +15,12 @@ import ipaddress
 import struct
 from collections.abc import Collection
 
-from overlay import rtnetlink as rt
+from overlay.gwbridge.rules import MASQUERADE_MARK
 from overlay.instance import Instance
-from overlay.netlink import NetlinkError, NetlinkSocket
-from overlay.nft import Nft
-from overlay.ports.tables import Chain, Table, chain
-from overlay.rules import MASQUERADE_MARK
+from overlay.kernel import rtnetlink as rt
+from overlay.kernel.netlink import NetlinkError, NetlinkSocket
+from overlay.kernel.nft import Nft
+from overlay.kernel.tables import Chain, Table, chain
 
 _CHAIN = "sw_return_path"
 _RETURN_MARK = 0x52000000

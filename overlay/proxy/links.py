@@ -12,15 +12,18 @@ from collections.abc import Mapping
 import msgspec
 import structlog
 
-from overlay import forwarding, names, neighbours, netns, tunnel_config
-from overlay import rtnetlink as rt
+from overlay import names
+from overlay.gwbridge.links import delete_links, read_entries, underlay_mtu
 from overlay.instance import Instance
-from overlay.links import delete_links, read_entries, underlay_mtu
-from overlay.netlink import NetlinkError, NetlinkSocket
-from overlay.nft import Nft
-from overlay.ports.tables import table_names
+from overlay.kernel import neighbours, netns
+from overlay.kernel import rtnetlink as rt
+from overlay.kernel.netlink import NetlinkError, NetlinkSocket
+from overlay.kernel.nft import Nft
+from overlay.kernel.tables import table_names
 from overlay.proxy import rules
 from overlay.state import NetworkState
+from overlay.vxlan import forwarding
+from overlay.wireguard import tunnel_config
 from proto.ids import ContainerID, NodeID
 from proto.networking.networks import OverlayPeer, proxy_address, proxy_network, tunnel_ends
 

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 
 import structlog
 
-from overlay import netns
 from overlay.instance import Instance
-from overlay.nft import Nft
-from overlay.ports.tables import table_names
+from overlay.kernel import netns
+from overlay.kernel.nft import Nft
+from overlay.kernel.tables import table_names
 from overlay.state import NetworkState
 from proto.errors import SwarmError, reason_of
 from proto.ids import ContainerID, NodeID

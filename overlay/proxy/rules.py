@@ -6,9 +6,9 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from overlay.gwbridge.rules import IS_KEPT, KEPT_MARK
 from overlay.instance import Instance
-from overlay.ports.tables import Chain, Rule, Table, chain
-from overlay.rules import IS_KEPT, KEPT_MARK
+from overlay.kernel.tables import Chain, Rule, Table, chain
 from proto.ids import ContainerID
 from proto.networking.networks import OverlayPeer, proxy_address, proxy_network
 from proto.routing.proxy import PROXY_UID, ProxyAccess

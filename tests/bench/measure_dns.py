@@ -172,7 +172,7 @@ def update_of(version, services, tasks, *, is_complete=False):
 
 
 async def measure(folder):
-    from overlay import netns
+    from overlay.kernel import netns
     from resolver.api import Asker
     from resolver.client import ResolverProcess
 

@@ -130,7 +130,7 @@ def running_ns(pid):
 
 
 def new_namespace(path):
-    from overlay import netns
+    from overlay.kernel import netns
     from tests.netns.overlay.conftest import in_thread
 
     in_thread(lambda: (netns.enter_new_namespace(), netns.pin(path)))
@@ -169,7 +169,7 @@ def add_tunnels(cluster, number, other):
 
 
 async def measure_throughput(cluster, figures):
-    from overlay import netns
+    from overlay.kernel import netns
     from tests.netns.overlay.hosts import offer, overlay
     from tests.netns.overlay.shell import sh
 
@@ -214,8 +214,8 @@ async def measure_throughput(cluster, figures):
 
 
 async def measure_traffic(cluster, figures):
-    from overlay import netns
     from overlay.api import PublishedPort
+    from overlay.kernel import netns
     from proto.networking.networks import MeshPort
     from tests.netns.overlay.hosts import offer, overlay
 

@@ -16,7 +16,7 @@ import time
 from pathlib import Path
 
 from lab.lab import Lab
-from overlay import netns
+from overlay.kernel import netns
 from tests.integration.cluster.conftest import Cluster
 from tests.support.labnames import own_name
 

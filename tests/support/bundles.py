@@ -7,7 +7,7 @@ import ssl
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from overlay.netns import enter_namespace
+from overlay.kernel.netns import enter_namespace
 from proto.address import MANAGER_PORT
 
 TIMEOUT_SECONDS = 90

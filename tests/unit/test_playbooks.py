@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from overlay.instance import Instance
-from overlay.underlay_rules import tunnel_ports
+from overlay.vxlan.underlay_rules import tunnel_ports
 from proto.address import MANAGER_PORT
 from tests.support.packages import ROOT
 

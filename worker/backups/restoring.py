@@ -10,7 +10,7 @@ import stat
 from functools import partial
 from pathlib import Path
 
-from overlay.netns import uncancelled
+from overlay.kernel.netns import uncancelled
 from proto.access.collections import is_within_any
 from proto.errors import ConflictError, RuntimeFailedError
 from proto.ids import TaskID, container_id_of

@@ -16,7 +16,7 @@ from collections.abc import Set as AbstractSet
 
 import structlog
 
-from overlay import netns
+from overlay.kernel import netns
 from overlay.ports.listeners import listeners
 from proto.backoff import Backoff
 from proto.errors import reason_of

@@ -14,10 +14,10 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
-from overlay.ipam import NETWORK_PREFIX_MAX, AddressPools, choose_pool
+from overlay.gwbridge.ipam import NETWORK_PREFIX_MAX, AddressPools, choose_pool
+from overlay.kernel.rtnetlink import Interface
+from overlay.macvlan.parents import MODES, OPTION_PARENT, parent_link, refuse_shared
 from overlay.names import free_mac, mac_of, refuse_taken_mac, uncommon_mac
-from overlay.parents import MODES, OPTION_PARENT, parent_link, refuse_shared
-from overlay.rtnetlink import Interface
 from proto.errors import ConflictError, InvalidError, ResourceExhaustedError
 from proto.ids import ContainerID, NetworkID, NodeID
 from proto.networking.linknames import OPTION_INTERFACE, link_name_fault

@@ -6,7 +6,7 @@ import os
 import socket
 from collections.abc import Awaitable, Callable
 
-from overlay import netns
+from overlay.kernel import netns
 from proto.errors import ConflictError, reason_of
 from proto.ids import ContainerID
 from proto.world import external

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from overlay.netns import enter_namespace, in_new_thread, uncancelled
-from overlay.nft import NftError, closing_soon, open_nft
+from overlay.kernel.netns import enter_namespace, in_new_thread, uncancelled
+from overlay.kernel.nft import NftError, closing_soon, open_nft
 from proto.errors import RuntimeFailedError, reason_of
 from proto.world import external
 

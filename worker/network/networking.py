@@ -23,8 +23,8 @@ from typing_extensions import override
 
 from disk.steps import BlockingSteps
 from overlay.api import Attachment, NodeNetwork, Overlays, PortKey, PublishedPort
-from overlay.arp import Claim
-from overlay.macvlan import own_addresses
+from overlay.macvlan.arp import Claim
+from overlay.macvlan.devices import own_addresses
 from proto.errors import NotFoundError, RuntimeFailedError, UnavailableError
 from proto.ids import ContainerID, NetworkID, NodeID
 from proto.networking.examination import (

@@ -5,7 +5,8 @@ in the swarm, and nothing else: the subnet and the parent link are in the settin
 under the name `lan`. So the node chooses the addresses of its containers, and keeps them in a file
 for the next daemon. Other nodes do not learn them: a name leads to containers of the same node.
 Where several nodes stand in one subnet outside, each needs an `--ip-range` of its own: an address
-that is in use is noticed (`overlay.arp`), but not one that two nodes choose at the same moment.
+that is in use is noticed (`overlay.macvlan.arp`), but not one that two nodes choose at the same
+moment.
 
 Without such settings a node has no part of the network, and containers cannot join it there.
 """

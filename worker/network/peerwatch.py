@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 
 import structlog
 
-from overlay.masking import PeerMask
-from overlay.reachability import ROUND_SECONDS, SURVEY_SECONDS, Reachability
+from overlay.connectivity.reachability import ROUND_SECONDS, SURVEY_SECONDS, Reachability
+from overlay.connectivity.unreachable_tasks import PeerMask
 from proto.clock import Clock
 from proto.errors import reason_of
 from proto.ids import NodeID

@@ -12,11 +12,12 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TypeVar
 
-from overlay import netns, segment
 from overlay.api import Outlook
-from overlay.differences import of_services
-from overlay.nft import NftError
-from overlay.tracing import connect_all, mtu_to, ping_all
+from overlay.connectivity.tracing import connect_all, mtu_to, ping_all
+from overlay.kernel import netns
+from overlay.kernel.nft import NftError
+from overlay.vxlan import segment
+from overlay.vxlan.drift import of_services
 from proto.errors import RuntimeFailedError, reason_of
 from proto.ids import ContainerID
 from proto.networking.examination import (

@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from disk import jobthread
-from overlay.netns import uncancelled
+from overlay.kernel.netns import uncancelled
 from proto.objects import ReplicatedVolume
 from proto.replication.snapshots import SYNC, format_snapshot_id, get_kind
 from proto.world import draw_name

@@ -18,8 +18,8 @@ from pathlib import Path
 
 import msgspec
 
-from overlay.netns import enter_namespace, in_new_thread, is_pinned, uncancelled
-from overlay.nft import closing_soon, open_nft
+from overlay.kernel.netns import enter_namespace, in_new_thread, is_pinned, uncancelled
+from overlay.kernel.nft import closing_soon, open_nft
 from proto.clock import Clock
 from proto.ids import TaskID
 

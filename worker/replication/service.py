@@ -15,7 +15,7 @@ import structlog
 
 from disk import jobthread
 from overlay.hostfirewall.notes import note_replication_port
-from overlay.netns import uncancelled
+from overlay.kernel.netns import uncancelled
 from proto.channel.messages import Failed, Message, Progress, Text
 from proto.channel.sockets import Channel
 from proto.errors import ConflictError, InvalidError, SwarmError, UnavailableError, reason_of

@@ -17,12 +17,12 @@ from typing import Any, TypeVar
 import msgspec
 
 from disk.steps import BlockingSteps
-from overlay import netns
 from overlay.api import Attachment, NodeNetwork, PublishedPort
 from overlay.bridges import sandbox
 from overlay.bridges.devices import BridgePort
 from overlay.bridges.driver import UserBridges, in_kernel
 from overlay.bridges.rules import ExposedPorts
+from overlay.kernel import netns
 from proto.access.collections import ROOT
 from proto.ids import ContainerID
 from proto.networking.networks import NetworkPlace, NetworkUpdate

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Protocol, TypeVar
 
 from disk import jobthread
-from overlay.netns import uncancelled
+from overlay.kernel.netns import uncancelled
 from proto.errors import DeniedError, InvalidError, NotFoundError, RuntimeFailedError, reason_of
 from proto.ids import ContainerID
 from proto.text import quoted

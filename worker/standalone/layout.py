@@ -17,9 +17,9 @@ from typing import Literal
 import msgspec
 
 from overlay.bridges.options import Bridge
+from overlay.kernel.rtnetlink import Interface
+from overlay.macvlan.parents import gateways_of
 from overlay.names import ipv6_of
-from overlay.parents import gateways_of
-from overlay.rtnetlink import Interface
 from proto.errors import ConflictError
 from proto.ids import NetworkID
 from proto.networking.networks import OverlayNetwork

@@ -9,7 +9,7 @@ import ipaddress
 from collections.abc import Sized
 
 from overlay.bridges.options import unknown_options
-from overlay.parents import MODES
+from overlay.macvlan.parents import MODES
 from proto.errors import InvalidError
 from proto.networking.linknames import OPTION_INTERFACE, link_name_fault
 from proto.objects import NetworkSpec, StandaloneSpec, SubnetConfig

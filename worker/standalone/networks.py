@@ -24,15 +24,15 @@ import structlog
 from disk import jobthread
 from disk.replace import replace_file
 from overlay.api import Attachment, NodeNetwork
-from overlay.arp import answered
 from overlay.bridges import options as bridge_options
 from overlay.bridges.devices import BridgePort
 from overlay.bridges.driver import UserBridges
 from overlay.bridges.options import Bridge, bridge_of, has_bridge_options
+from overlay.gwbridge.ipam import AddressPools, first_free
 from overlay.instance import Instance
-from overlay.ipam import AddressPools, first_free
-from overlay.macvlan import ParentLinks, own_addresses
-from overlay.parents import MODES, OPTION_PARENT
+from overlay.macvlan.arp import answered
+from overlay.macvlan.devices import ParentLinks, own_addresses
+from overlay.macvlan.parents import MODES, OPTION_PARENT
 from proto.access.collections import ROOT
 from proto.clock import Clock
 from proto.errors import (

@@ -6,9 +6,11 @@ import ipaddress
 
 import pytest
 
-from overlay import mesh_rules, service_rules, underlay_rules
 from overlay.instance import Instance
-from overlay.mesh_rules import PortRoute
+from overlay.loadbalancer import service_rules
+from overlay.ports import mesh_rules
+from overlay.ports.mesh_rules import PortRoute
+from overlay.vxlan import underlay_rules
 from proto.ids import NodeID
 from proto.networking.networks import OverlayPeer
 from tests.golden.overlay.test_rules import compare

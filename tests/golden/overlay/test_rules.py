@@ -10,8 +10,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from overlay import firewall_rules, ipv6_rules, rules
 from overlay.api import PublishedPort
+from overlay.gwbridge import ipv6_rules, rules
+from overlay.hostfirewall import manager_port_rules
 from overlay.instance import Instance
 
 FOLDER = Path(__file__).parent
@@ -74,7 +75,7 @@ def test_port_changes(name: str) -> None:
     )
 
 
-PROTECTED = firewall_rules.Protected(
+PROTECTED = manager_port_rules.Protected(
     ports=(2377, 2378),
     members=("192.0.2.7", "192.0.2.10", "2001:db8::1"),
     managers=(("192.0.2.7", 2378), ("192.0.2.7", 2377), ("2001:db8::1", 2377)),
@@ -87,5 +88,5 @@ def test_manager_ports(is_open: bool) -> None:  # noqa: FBT001 -- of the table a
     protected = msgspec.structs.replace(PROTECTED, is_open_to_containers=is_open)
     compare(
         "manager-ports-open" if is_open else "manager-ports",
-        firewall_rules.table_text(Instance(), protected),
+        manager_port_rules.table_text(Instance(), protected),
     )

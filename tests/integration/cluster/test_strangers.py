@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from overlay.firewall_rules import MEMBER_CONNECTIONS_MAX
+from overlay.hostfirewall.manager_port_rules import MEMBER_CONNECTIONS_MAX
 
 CROWD = 15_000
 MEMORY_MIB_MAX = 130

@@ -4,7 +4,7 @@ import subprocess
 import sys
 
 from lab.image import make_rootfs_tar
-from overlay.firewall_rules import MEMBER_CONNECTIONS_MAX
+from overlay.hostfirewall.manager_port_rules import MEMBER_CONNECTIONS_MAX
 
 COUNT = 700
 KNOCK = """

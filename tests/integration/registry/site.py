@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from lab.lab import Lab
-from overlay.netns import enter_namespace
+from overlay.kernel.netns import enter_namespace
 from tests.integration.cluster.conftest import Cluster
 from tests.support.labnames import own_name
 

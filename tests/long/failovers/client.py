@@ -13,7 +13,7 @@ from typing import NamedTuple
 import pg8000.dbapi
 import pymysql
 
-from overlay.netns import enter_namespace
+from overlay.kernel.netns import enter_namespace
 from tests.long.restores.databases import PASSWORD, POSTGRES_USER
 
 PORTS = {"postgres": 5432, "mariadb": 3306}

@@ -16,7 +16,7 @@ import pytest
 
 from lab.image import make_rootfs_tar
 from lab.processes import run
-from overlay import netns
+from overlay.kernel import netns
 from resolver import message
 from tests.integration.cluster.conftest import Cluster
 from tests.support import needs

@@ -11,7 +11,7 @@ import json
 from typing import TYPE_CHECKING, Any
 
 from overlay.api import Attachment
-from overlay.service_rules import assigned
+from overlay.loadbalancer.service_rules import assigned
 from proto.networking.networks import Endpoint
 from tests.netns.overlay.shell import sh
 

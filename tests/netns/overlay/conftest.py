@@ -21,8 +21,8 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from overlay import netns
 from overlay.api import Attachment
+from overlay.kernel import netns
 from overlay.node import BridgeNetwork
 from proto.ids import ContainerID
 from tests.support.listeners import stop_accepting

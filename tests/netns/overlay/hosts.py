@@ -19,9 +19,9 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from overlay import netns
 from overlay.api import Attachment, PublishedPort
 from overlay.instance import Instance
+from overlay.kernel import netns
 from overlay.networks import OverlayNetworks
 from overlay.node import BridgeNetwork
 from proto.ids import ContainerID, NetworkID, NodeID

@@ -6,8 +6,8 @@ import socket
 
 import pytest
 
-from overlay.arp import Claim
-from overlay.links import HALF_CLOSED_SECONDS
+from overlay.gwbridge.links import HALF_CLOSED_SECONDS
+from overlay.macvlan.arp import Claim
 from proto.networking.networks import Subnet
 from tests.netns.overlay.hosts import eventually, offer, overlay, play, publish, visit
 from tests.netns.overlay.shell import sh

@@ -14,12 +14,12 @@ from pathlib import Path
 
 import pytest
 
-from overlay import netns
 from overlay.api import Attachment, PublishedPort
-from overlay.conntrack import NETLINK_NETFILTER
-from overlay.netlink import NetlinkSocket
-from overlay.node import CHECK_SECONDS
-from overlay.rtnetlink import NLM_F_CREATE, NLM_F_EXCL, Message, attribute, nested
+from overlay.gwbridge.links import CHECK_SECONDS
+from overlay.kernel import netns
+from overlay.kernel.conntrack import NETLINK_NETFILTER
+from overlay.kernel.netlink import NetlinkSocket
+from overlay.kernel.rtnetlink import NLM_F_CREATE, NLM_F_EXCL, Message, attribute, nested
 from proto.errors import ConflictError, UnavailableError
 from tests.netns.overlay.conftest import in_thread
 from tests.netns.overlay.hosts import Cluster, Host, eventually, offer, overlay, play

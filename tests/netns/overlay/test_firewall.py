@@ -10,13 +10,13 @@ from typing import Any
 
 import pytest
 
-from overlay.firewall import HostFirewall
-from overlay.firewall_rules import (
+from overlay.hostfirewall.manager_port_rules import (
     CONTAINERS_CONNECTIONS_MAX,
     MEMBER_CONNECTIONS_MAX,
     SOURCE_CONNECTIONS_MAX,
     Protected,
 )
+from overlay.hostfirewall.manager_ports import HostFirewall
 from overlay.instance import Instance
 from overlay.node import BridgeNetwork
 from proto.errors import ConflictError

@@ -11,9 +11,9 @@ import pytest
 
 from overlay import node
 from overlay.api import PublishedPort
-from overlay.firewall import HostFirewall
-from overlay.firewall_rules import Protected
 from overlay.hostfirewall.host import FirewallOpenings, Obstacles, obstacles
+from overlay.hostfirewall.manager_port_rules import Protected
+from overlay.hostfirewall.manager_ports import HostFirewall
 from overlay.instance import Instance
 from overlay.names import link_name
 from tests.netns.overlay.hosts import Cluster, eventually, overlay, play, publish

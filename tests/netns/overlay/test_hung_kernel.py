@@ -14,9 +14,10 @@ from unittest import mock
 import pytest
 
 from disk import concurrency
-from overlay import firewall, links
-from overlay.firewall import HostFirewall
-from overlay.firewall_rules import Protected
+from overlay.gwbridge import links
+from overlay.hostfirewall import manager_ports
+from overlay.hostfirewall.manager_port_rules import Protected
+from overlay.hostfirewall.manager_ports import HostFirewall
 from overlay.node import ATTACHES_AT_ONCE_MAX
 from proto.errors import RuntimeFailedError
 from proto.ids import NodeID
@@ -178,7 +179,7 @@ def test_rules_for_swarm_ports_that_hang(on_node: OnNode, monkeypatch: pytest.Mo
         await host.protect(protected)
         lab.sh("nft flush ruleset")
         with host._nft._lock:  # as a command does that has no answer
-            monkeypatch.setattr(firewall, "RULES_SECONDS_MAX", 0.05)
+            monkeypatch.setattr(manager_ports, "RULES_SECONDS_MAX", 0.05)
             with pytest.raises(RuntimeFailedError, match="while the rules for swarm ports were"):
                 await host.protect(protected)
             with pytest.raises(RuntimeFailedError, match="has been waiting for the kernel since "):

@@ -11,8 +11,8 @@ import structlog
 
 from overlay.api import Attachment
 from overlay.instance import Instance
-from overlay.macvlan import ParentLinks, supported_drivers
-from overlay.netns import in_new_thread
+from overlay.kernel.netns import in_new_thread
+from overlay.macvlan.devices import ParentLinks, supported_drivers
 from proto.errors import ConflictError, InvalidError
 from proto.networking.networks import NetworkPlace, OverlayNetwork, ParentLink, Subnet
 from tests.netns.overlay.hosts import Cluster, eventually, overlay, visit

@@ -8,7 +8,7 @@ import pytest
 
 PROGRAM = """
     import os, resource
-    from overlay.nft import open_nft
+    from overlay.kernel.nft import open_nft
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     first = open_nft()
@@ -34,9 +34,9 @@ def test_rules_can_be_changed_with_thousands_of_open_files():
 
 BUSY_PROGRAM = """
     import os, resource, socket, threading, time
-    from overlay.conntrack import NETLINK_NETFILTER
-    from overlay.netlink import NetlinkSocket
-    from overlay.nft import open_nft
+    from overlay.kernel.conntrack import NETLINK_NETFILTER
+    from overlay.kernel.netlink import NetlinkSocket
+    from overlay.kernel.nft import open_nft
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     open_nft().close()

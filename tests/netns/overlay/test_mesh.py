@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from overlay.api import Attachment
-from overlay.node import CHECK_SECONDS
+from overlay.gwbridge.links import CHECK_SECONDS
 from tests.netns.overlay.hosts import Cluster, Host, eventually, play, publish
 
 pytestmark = pytest.mark.netns

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 import structlog
 
-from overlay import segment
 from overlay.api import PublishedPort
+from overlay.vxlan import segment
 from proto.ids import NodeID
 from proto.networking.networks import Endpoint, NetworkUpdate, OverlayPeer, Subnet
 from tests.netns.overlay.conftest import Answer

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from overlay import service_rules
-from overlay.conntrack import NETLINK_NETFILTER
-from overlay.netlink import NetlinkError, NetlinkSocket
-from overlay.nft import open_nft
+from overlay.kernel.conntrack import NETLINK_NETFILTER
+from overlay.kernel.netlink import NetlinkError, NetlinkSocket
+from overlay.kernel.nft import open_nft
+from overlay.loadbalancer import service_rules
 
 pytestmark = pytest.mark.netns
 

@@ -10,7 +10,7 @@ import pytest
 PROGRAM = """
     import json, os, subprocess, sys
     from concurrent.futures import ThreadPoolExecutor
-    from overlay import probing
+    from overlay.connectivity import probing
     from proto.networking.examination import NetworkExamination
 
     def ip(command):

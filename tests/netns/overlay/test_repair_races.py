@@ -6,11 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from overlay import names, node, segment, underlay_rules
+from overlay import names, node
 from overlay.bridges import driver
 from overlay.bridges.options import Bridge, BridgeSubnet
+from overlay.gwbridge.links import CHECK_SECONDS
 from overlay.instance import Instance
-from overlay.node import CHECK_SECONDS
+from overlay.vxlan import segment, underlay_rules
 from proto.errors import RuntimeFailedError
 from tests.netns.overlay.hosts import eventually, offer, overlay, play
 from tests.netns.overlay.shell import sh

@@ -7,12 +7,13 @@ import pytest
 from structlog.testing import capture_logs
 
 from node.doctor.trial import HostTrial, list_optional_rules, list_required_rules
-from overlay import nft as nft_module
-from overlay import trial, underlay_rules
 from overlay.hostfirewall.notes import note_replication_port
 from overlay.instance import Instance
-from overlay.netns import in_new_thread, pin, unpin
+from overlay.kernel import nft as nft_module
+from overlay.kernel.netns import in_new_thread, pin, unpin
+from overlay.preflight import required
 from overlay.renaming import add_prefix, remove_prefix, rename_rules
+from overlay.vxlan import underlay_rules
 from proto.errors import RuntimeFailedError
 from tests.support.rulenames import list_unprefixed
 
@@ -26,7 +27,7 @@ async def write_all_rules(lab):
 
     def write():
         trials = [*list_required_rules(OWN), *list_optional_rules(OWN)]
-        assert trial.try_rules(OWN, trials) == {}
+        assert required.try_rules(OWN, trials) == {}
         note_replication_port(OWN.replication_table, True)
         pin(lab.folder / "all" / "rules")
 

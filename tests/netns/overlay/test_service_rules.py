@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 
-from overlay import segment, service_rules
-from overlay.nft import Nft, open_nft
+from overlay.kernel.nft import Nft, open_nft
+from overlay.loadbalancer import service_rules
+from overlay.vxlan import segment
 
 from .conftest import CLIENT
 

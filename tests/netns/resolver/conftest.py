@@ -20,7 +20,7 @@ from typing import Any
 import dnslib
 import pytest
 
-from overlay import netns
+from overlay.kernel import netns
 from proto.ids import ContainerID, NetworkID, NodeID
 from proto.networking.networks import (
     Endpoint,

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from overlay import netns
+from overlay.kernel import netns
 from resolver import client
 
 from .conftest import copy, service

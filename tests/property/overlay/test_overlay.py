@@ -10,13 +10,14 @@ import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 
-from overlay import diff, names, rules
+from overlay import names
 from overlay.api import PublishedPort
-from overlay.desired import Desired, kernel_settings
+from overlay.gwbridge import operations, rules
+from overlay.gwbridge.desired import Desired, kernel_settings
+from overlay.gwbridge.ipam import AddressPool, choose_pool
+from overlay.gwbridge.observed import Observed
 from overlay.instance import Instance
-from overlay.ipam import AddressPool, choose_pool
-from overlay.observed import Observed
-from overlay.rtnetlink import LINK_GROUP, Address, Link
+from overlay.kernel.rtnetlink import LINK_GROUP, Address, Link
 from proto.errors import ResourceExhaustedError
 from proto.ids import ContainerID
 
@@ -102,39 +103,39 @@ class Kernel:
         )
 
     def carry_out(  # noqa: C901 -- one case for each operation
-        self, operation: diff.Operation, base: rules.Base
+        self, operation: operations.Operation, base: rules.Base
     ) -> None:
         """Do one operation; an impossible one is an error, as in the kernel."""
         match operation:
-            case diff.DeleteLinks(names):
+            case operations.DeleteLinks(names):
                 for name in names:
                     del self.links[name]
-            case diff.RemoveNamespace(name):
+            case operations.RemoveNamespace(name):
                 del self.namespaces[name]
-            case diff.CreateBridge(mac):
+            case operations.CreateBridge(mac):
                 assert "gwbr" not in self.links
                 self._index += 1
                 self.links["gwbr"] = Link(
                     index=self._index, name="gwbr", kind="bridge", group=LINK_GROUP, mac=mac
                 )
                 self.settings |= {path: "0" for path, _ in kernel_settings(OWN) if "/gwbr/" in path}
-            case diff.SetAlias(name, alias):
+            case operations.SetAlias(name, alias):
                 self._change(name, alias=alias)
-            case diff.DeleteBridgeAddress(interface):
+            case operations.DeleteBridgeAddress(interface):
                 self.addresses.remove(Address(self.links["gwbr"].index, interface))
-            case diff.AddBridgeAddress(interface):
+            case operations.AddBridgeAddress(interface):
                 address = Address(self.links["gwbr"].index, interface)
                 assert address not in self.addresses
                 self.addresses.append(address)
-            case diff.BringBridgeUp():
+            case operations.BringBridgeUp():
                 self._change("gwbr", is_up=True)
-            case diff.AttachPort(name, alias):
+            case operations.AttachPort(name, alias):
                 self._change(name, master=self.links["gwbr"].index, alias=alias, is_up=True)
-            case diff.ChangeRules():
+            case operations.ChangeRules():
                 self.table = rules.TableState(
                     exists=True, markers=(base.marker,), rule_counts=base.rule_counts
                 )
-            case diff.WriteSetting(path, value):
+            case operations.WriteSetting(path, value):
                 assert path in self.settings
                 self.settings[path] = value
 
@@ -200,13 +201,13 @@ def test_start_converges_wherever_it_was_interrupted(
     """Part of a plan, then a plan of what is there, ends as the whole: and then nothing is left."""
     desired = Desired(gateway=GATEWAY, live=frozenset(live))
     kernel = Kernel(observed)
-    first = diff.plan(desired, observed)
+    first = operations.plan(desired, observed)
     for operation in first.operations[:done]:
         kernel.carry_out(operation, BASE)
-    second = diff.plan(desired, kernel.observe())
+    second = operations.plan(desired, kernel.observe())
     for operation in second.operations:
         kernel.carry_out(operation, BASE)
-    end = diff.plan(desired, kernel.observe())
+    end = operations.plan(desired, kernel.observe())
 
     assert end.operations == ()
     assert end.adopted == second.adopted == first.adopted

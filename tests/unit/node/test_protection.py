@@ -6,7 +6,7 @@ from manager.store.tables import View
 from manager.store.transaction import Transaction
 from node.managers.protection import PortProtection, protected_of
 from node.stored.identity import Identity
-from overlay.firewall_rules import Protected
+from overlay.hostfirewall.manager_port_rules import Protected
 from proto.errors import RuntimeFailedError
 from proto.objects import Node, NodeStatus
 from proto.sessions.managers import ManagerPeer

@@ -4,7 +4,7 @@ from ipaddress import IPv4Interface, ip_address
 
 import msgspec
 
-from overlay.deserted import Tracker, deserted
+from overlay.loadbalancer.stale_connections import Tracker, deserted
 from overlay.names import ipv6_of
 from overlay.state import NetworkState
 from proto.ids import NetworkID, NodeID

@@ -7,11 +7,13 @@ import ipaddress
 import msgspec
 import pytest
 
-from overlay import diff, names, rules
-from overlay.desired import Desired, kernel_settings
+from overlay import names
+from overlay.gwbridge import operations as diff
+from overlay.gwbridge import rules
+from overlay.gwbridge.desired import Desired, kernel_settings
+from overlay.gwbridge.observed import Observed
 from overlay.instance import Instance
-from overlay.observed import Observed
-from overlay.rtnetlink import DELETED_GROUP, LINK_GROUP, Address, Link, Route
+from overlay.kernel.rtnetlink import DELETED_GROUP, LINK_GROUP, Address, Link, Route
 from proto.errors import ConflictError, InvalidError
 from proto.ids import ContainerID
 

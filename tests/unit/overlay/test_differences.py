@@ -2,9 +2,9 @@
 
 from ipaddress import ip_address
 
-from overlay.differences import of_entries, of_services
-from overlay.mesh_rules import PortRoute, missing_chains
 from overlay.names import packed_mac
+from overlay.ports.mesh_rules import PortRoute, missing_chains
+from overlay.vxlan.drift import of_entries, of_services
 from proto.networking.networks import OverlayNetwork, Subnet
 
 NETWORK = OverlayNetwork(id="n", name="app", vni=4097, subnets=(Subnet("10.0.1.0/24"),))

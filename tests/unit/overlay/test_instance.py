@@ -7,11 +7,12 @@ import ipaddress
 import msgspec
 import pytest
 
-from overlay import diff, names
-from overlay.desired import Desired
+from overlay import names
+from overlay.gwbridge import operations as diff
+from overlay.gwbridge.desired import Desired
+from overlay.gwbridge.observed import Observed
 from overlay.instance import Instance, derived_suffix, directory_of, is_node_link, others_of
-from overlay.observed import Observed
-from overlay.rtnetlink import LINK_GROUP, Address, Link
+from overlay.kernel.rtnetlink import LINK_GROUP, Address, Link
 from proto.errors import ConflictError, InvalidError
 from proto.ids import ContainerID
 

@@ -6,7 +6,7 @@ from ipaddress import IPv4Address, IPv4Network
 
 import pytest
 
-from overlay.ipam import CANDIDATES, AddressPool, choose_pool, reported_networks
+from overlay.gwbridge.ipam import CANDIDATES, AddressPool, choose_pool, reported_networks
 from proto.errors import InvalidError, ResourceExhaustedError
 
 

@@ -1,7 +1,7 @@
 """The chain that tells which IPv6 ports are in force."""
 
-from overlay import ipv6_rules, rules
 from overlay.api import PublishedPort
+from overlay.gwbridge import ipv6_rules, rules
 from overlay.instance import Instance
 
 

@@ -6,8 +6,8 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from overlay.masking import PeerMask
-from overlay.reachability import MISSES_MAX, Reachability
+from overlay.connectivity.reachability import MISSES_MAX, Reachability
+from overlay.connectivity.unreachable_tasks import PeerMask
 from overlay.state import NetworkState
 from proto.clock import SystemClock
 from proto.networking.networks import Endpoint, MeshPort, NetworkUpdate, OverlayPeer, proxy_address

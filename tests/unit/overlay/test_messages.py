@@ -8,8 +8,8 @@ from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 
 import pytest
 
-from overlay import conntrack
-from overlay import rtnetlink as rt
+from overlay.kernel import conntrack
+from overlay.kernel import rtnetlink as rt
 
 
 def test_attributes_are_padded_and_read_back() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from overlay.nft import is_torn
+from overlay.kernel.nft import is_torn
 
 
 def _listing(kind: str, elements: list[object]) -> str:

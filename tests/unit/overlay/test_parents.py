@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
-from overlay import parents
-from overlay import rtnetlink as rt
 from overlay.instance import Instance
-from overlay.parents import MakeParent, NoteUsers, RemoveParent, Vlan, claim, release
+from overlay.kernel import rtnetlink as rt
+from overlay.macvlan import parents
+from overlay.macvlan.parents import MakeParent, NoteUsers, RemoveParent, Vlan, claim, release
 from proto.errors import ConflictError, InvalidError
 from proto.ids import NetworkID
 from proto.networking.networks import OverlayNetwork, ParentLink, Subnet

@@ -2,7 +2,7 @@
 
 import pytest
 
-from overlay.probes import (
+from overlay.connectivity.packets import (
     SMALL_BYTES,
     VIRTIO_BYTES,
     ProbeKind,

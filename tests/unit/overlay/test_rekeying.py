@@ -2,7 +2,7 @@
 
 import pytest
 
-from overlay.rekeying import (
+from overlay.wireguard.rekeying import (
     HEARD_SECONDS,
     KEY_SECONDS,
     SETTLE_SECONDS,

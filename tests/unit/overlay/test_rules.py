@@ -9,8 +9,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from overlay import rules
 from overlay.api import PublishedPort
+from overlay.gwbridge import rules
 from overlay.instance import Instance
 from proto.errors import InvalidError
 

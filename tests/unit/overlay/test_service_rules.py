@@ -6,7 +6,7 @@ import collections
 
 import pytest
 
-from overlay import service_rules
+from overlay.loadbalancer import service_rules
 
 
 @pytest.mark.parametrize(

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec import structs
 
-from overlay import forwarding
-from overlay.offers import NOTHING, Offer, offer_of
+from overlay.loadbalancer.backends import NOTHING, Offer, offer_of
 from overlay.state import EndpointChange, NetworkState
+from overlay.vxlan import forwarding
 from proto.ids import NetworkID, NodeID
 from proto.networking.networks import (
     Endpoint,

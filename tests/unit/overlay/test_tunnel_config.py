@@ -2,7 +2,7 @@
 
 import pytest
 
-from overlay.tunnel_config import (
+from overlay.wireguard.tunnel_config import (
     TunnelPeer,
     config_text,
     handshakes_of,

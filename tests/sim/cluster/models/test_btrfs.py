@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from overlay.nft import open_nft
+from overlay.kernel.nft import open_nft
 from proto.clock import SystemClock
 from proto.errors import RuntimeFailedError
 from tests.integration.replication import images

@@ -1,0 +1,1 @@
+"""Tests which peers, tunnels and ports can be reached."""

@@ -1,0 +1,1 @@
+"""The node's NAT bridge `gwbr`: its addresses, links and nftables rules."""

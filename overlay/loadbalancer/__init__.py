@@ -1,0 +1,1 @@
+"""Load balancing of services' VIPs, inside each container's network namespace."""

@@ -1,0 +1,1 @@
+"""Overlay networks in the kernel: their VXLAN devices, forwarding entries and rules."""

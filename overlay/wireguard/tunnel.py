@@ -1,0 +1,400 @@
+"""The node's end of the encrypted tunnels to the other nodes, which is a WireGuard device.
+
+The VXLAN packets of encrypted networks go through it. Kernels without WireGuard get the device from
+the program `wireguard-go`. The device outlives the daemon, and holds the node's private key, which
+is nowhere else: a new device after a reboot has a new one. The managers tell all nodes the public
+keys. WireGuard itself agrees on other session keys every two minutes, and twice a day the node
+changes its own key: then it has two devices for a while (see `rekeying`).
+
+Everything here blocks, and is called in threads as in `segment`.
+"""
+
+from __future__ import annotations
+
+import base64
+import errno
+import ipaddress
+import os
+import re
+import shutil
+import subprocess
+
+import msgspec
+import structlog
+from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
+from cryptography.hazmat.primitives.serialization import (
+    Encoding,
+    NoEncryption,
+    PrivateFormat,
+    PublicFormat,
+)
+
+from overlay.gwbridge.links import accept_detours, delete_links, links_by_name, underlay_mtu
+from overlay.instance import Instance
+from overlay.kernel import netns
+from overlay.kernel import rtnetlink as rt
+from overlay.kernel.netlink import NetlinkError, NetlinkSocket
+from overlay.wireguard import rekeying
+from overlay.wireguard.rekeying import KeyStep
+from overlay.wireguard.tunnel_config import (
+    OVERHEAD_BYTES,
+    TunnelKeys,
+    TunnelPeer,
+    config_text,
+    handshakes_of,
+    list_changes,
+)
+from proto.clock import Clock, SystemClock
+from proto.errors import RuntimeFailedError, UnavailableError
+from proto.marks import override
+from proto.networking.networks import mesh_network, tunnel_address, tunnel_networks, tunnel_ports
+from proto.system.linux import memfd_create
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
+
+TOOL, PROGRAM = "wg", "wireguard-go"
+_SECONDS_MAX = 30.0
+# How often is looked whether it is time for another key, when that asks a program.
+_RENEW_SECONDS = 5.0
+# What a device's alias says of it: when it was made, in seconds since boot, and whether the node
+# has sent by it.
+_ALIAS = re.compile(r"swarm tunnel (?P<made>-?\d+)(?P<used> used)?")
+
+
+class _TunnelDevice(msgspec.Struct):
+    """One device.
+
+    Attributes:
+        config: what it was told last; "" if that is not known.
+        is_remade: whether it lacks the sessions that the others still use.
+        awaited: the peers that are asked for an answer.
+    """
+
+    private_key: str
+    made_at: float = 0.0
+    was_used: bool = False
+    config: str = ""
+    is_remade: bool = False
+    awaited: frozenset[str] = frozenset()
+
+    @override
+    def __repr__(self) -> str:
+        """Leave out the key."""
+        return f"_TunnelDevice(made_at={self.made_at}, was_used={self.was_used})"
+
+
+class Tunnel:
+    """The WireGuard devices of one node: mostly one, and two while it changes its key.
+
+    Attributes:
+        keys: the node's public keys; "" if it cannot have a device.
+    """
+
+    def __init__(self, instance: Instance, clock: Clock | None = None) -> None:
+        """Take the keys of the devices that an earlier daemon has left, or make one."""
+        self._names = instance.tunnel_links
+        self._clock = clock or SystemClock()
+        self._ends: dict[int, _TunnelDevice] = {}
+        self._renewed_at = -_RENEW_SECONDS
+        # Whether `ensure` has yet to carry out a step of a change of the key.
+        self._has_begun = False
+        self.keys = TunnelKeys()
+        if shutil.which(TOOL) is None:
+            return
+        # Not from /sys, which may be that of another network namespace.
+        with NetlinkSocket() as route:
+            links = links_by_name(route)
+        for slot, name in enumerate(self._names):
+            if name in links:
+                key = _run([TOOL, "show", name, "private-key"]).strip()
+                if key and key != "(none)":
+                    self._ends[slot] = _found(key, links[name].alias, slot)
+        if not any(end.was_used for end in self._ends.values()):
+            self._ends = {0: _TunnelDevice(_new_key(), was_used=True)}
+        self._note_keys()
+
+    @property
+    def _current(self) -> int:
+        return rekeying.current_of(self._described())
+
+    def _described(self, *, has_handshakes: bool = False) -> dict[int, rekeying.End]:
+        return {
+            slot: rekeying.End(
+                made_at=end.made_at,
+                was_used=end.was_used,
+                handshakes=handshakes_of(_run([TOOL, "show", self._names[slot], "dump"]))
+                if has_handshakes
+                else {},
+            )
+            for slot, end in self._ends.items()
+        }
+
+    def _note_keys(self) -> None:
+        current = self._current
+        spare = self._ends.get(1 - current)
+        self.keys = TunnelKeys(
+            key=_public_key(self._ends[current].private_key),
+            slot=current,
+            spare="" if spare is None else _public_key(spare.private_key),
+        )
+
+    def check(self) -> None:
+        """Refuse if this node can have no tunnels.
+
+        Raises:
+            UnavailableError: the machine lacks a program; the message names the remedy.
+        """
+        if not self.keys.key:
+            raise UnavailableError(
+                "this node does not support encrypted networks: install the package "
+                "wireguard-tools, and restart swarmd"
+            )
+
+    def is_up(self, home: int) -> bool:
+        """Tell whether the devices are there and complete; they go with `wireguard-go`."""
+        netns.enter_namespace(home)
+        with NetlinkSocket() as route:
+            up = {link.name for link in links_by_name(route).values() if link.is_up}
+        return all(self._names[slot] in up for slot in self._ends)
+
+    def renew(self, home: int, known: tuple[str, str]) -> bool:
+        """Take the next step of a change of the key, if it is time for one.
+
+        There is none before the managers know of the former one. Otherwise another node, to which
+        a new key is shown, could report it as its own; and nodes would send to an end that is gone.
+
+        Args:
+            home: descriptor of the node's own network namespace.
+            known: the keys by which the managers know this node, the one in use first.
+
+        Returns:
+            Whether `ensure` has to be called for it.
+
+        Raises:
+            RuntimeFailedError: a program failed.
+        """
+        if self._has_begun:
+            return True
+        now = self._clock.monotonic()
+        is_young = now - self._ends[self._current].made_at < rekeying.KEY_SECONDS
+        if (len(self._ends) == 1 and is_young) or now - self._renewed_at < _RENEW_SECONDS:
+            return False
+        self._renewed_at = now
+        if (self.keys.key, self.keys.spare) != known:
+            return False
+        netns.enter_namespace(home)
+        ends, wall = self._described(has_handshakes=True), self._clock.wall()
+        step, other = rekeying.next_step(ends, now=now, wall=wall), 1 - self._current
+        if step is KeyStep.NOTHING:
+            return self._await(other, rekeying.awaited(ends, wall=wall))
+        if step is KeyStep.MAKE:
+            self._ends[other] = _TunnelDevice(_new_key(), made_at=now)
+        elif step is KeyStep.USE:
+            self._ends[other].was_used = True
+            self._ends[other].awaited = frozenset()
+        else:
+            del self._ends[other]
+        self._has_begun = True
+        self._note_keys()
+        log.info("tunnel_key_changes", step=step.value, link=self._names[other])
+        return True
+
+    def _await(self, slot: int, peers: frozenset[str]) -> bool:
+        """Note which peers the new end has to ask for an answer; tell whether others than before.
+
+        They may not know the new key yet, or a firewall keeps its port closed.
+        """
+        end = self._ends.get(slot)
+        if end is None or end.awaited == peers:
+            return False
+        end.awaited = peers
+        self._has_begun = True
+        if peers:
+            log.info("tunnel_key_awaits_peers", link=self._names[slot], peers=len(peers))
+        return True
+
+    def ensure(
+        self,
+        home: int,
+        *,
+        mesh_address: str,
+        data_path_port: int,
+        underlay: rt.IPAddress,
+        peers: tuple[TunnelPeer, ...],
+    ) -> int:
+        """Make the devices that are missing, and give them exactly these peers.
+
+        Args:
+            home: descriptor of the node's own network namespace.
+            mesh_address: the node's address on the mesh, from which those in the tunnels follow.
+            data_path_port: the cluster's.
+            underlay: the node's data-path address.
+            peers: the other nodes.
+
+        Returns:
+            The size of the largest packet in the tunnels.
+
+        Raises:
+            UnavailableError: the machine lacks a program.
+            OSError, RuntimeFailedError: the kernel or a program refused.
+        """
+        netns.enter_namespace(home)
+        with NetlinkSocket() as route:
+            mtu = underlay_mtu(route, underlay) - OVERHEAD_BYTES
+            links = links_by_name(route)
+            # A daemon was killed while it made them, and wireguard-go does not come back well.
+            gone = [
+                name
+                for slot, name in enumerate(self._names)
+                if name in links and (slot not in self._ends or not links[name].is_up)
+            ]
+            delete_links(route, gone)
+            for slot, end in self._ends.items():
+                if self._names[slot] in gone or self._names[slot] not in links:
+                    self._create(route, slot)
+                    end.is_remade |= end.was_used and bool(end.config)
+                    end.config = ""
+            links = links_by_name(route)
+            for slot in self._ends:
+                inside = tunnel_address(mesh_address, data_path_port, slot)
+                length = _lengths(data_path_port)[slot]
+                interface = ipaddress.IPv4Interface(f"{inside}/{length}")
+                self._complete(route, links[self._names[slot]], slot, interface, mtu)
+            self._lead(route, links, data_path_port)
+        for slot in self._ends:
+            self._configure(slot, tunnel_ports(data_path_port)[slot], peers)
+        self._has_begun = False
+        return mtu
+
+    def _create(self, route: NetlinkSocket, slot: int) -> None:
+        name, end = self._names[slot], self._ends[slot]
+        try:
+            route.request(rt.create_link("wireguard", name))
+        except NetlinkError as error:
+            if error.errno not in {errno.EOPNOTSUPP, errno.ENODEV}:
+                raise
+            if shutil.which(PROGRAM) is None:
+                raise UnavailableError(
+                    "this node does not support encrypted networks: its kernel has no WireGuard; "
+                    f"load the module wireguard, or install the package {PROGRAM}"
+                ) from error
+            _run([PROGRAM, name])
+            log.info("tunnel_program_started", link=name)
+        # A device that is made again keeps its key, and so its age: the newest one is in use.
+        end.made_at = end.made_at or self._clock.monotonic()
+
+    def _complete(
+        self, route: NetlinkSocket, link: rt.Link, slot: int, interface: rt.Interface, mtu: int
+    ) -> None:
+        """Give a device what it lacks; a daemon may have been killed while it made it."""
+        end = self._ends[slot]
+        found = [rt.parse_address(body) for body in route.dump(rt.list_addresses())]
+        present = [one.interface for one in found if one.index == link.index]
+        changes = [rt.delete_address(link.index, one) for one in present if one != interface]
+        if interface not in present:
+            changes.append(rt.add_address(link.index, interface))
+        if not link.is_up:
+            accept_detours(link.name)
+            changes += [rt.set_mtu(link.index, mtu), rt.bring_up(link.index)]
+        alias = f"swarm tunnel {end.made_at:.0f}{' used' * end.was_used}"
+        if link.alias != alias:
+            changes.append(rt.set_alias(link.name, alias))
+        if changes:
+            route.request(*changes)
+
+    def _lead(self, route: NetlinkSocket, links: dict[str, rt.Link], data_path_port: int) -> None:
+        """Lead packets for other nodes into the device in use.
+
+        The address of the first one brings a route to all nodes. The second has two routes to half
+        of them each, which count more while they exist. The kernel takes a packet's source from its
+        route, so that each packet fits its device at every moment.
+        """
+        second = links.get(self._names[1])
+        if second is None or 1 not in self._ends:
+            return
+        change = rt.add_route if self._current == 1 else rt.delete_route
+        networks = tunnel_networks(data_path_port)
+        for error in route.attempt([change(network, second.index) for network in networks]):
+            if error.errno != errno.ESRCH:  # It was not there.
+                raise error
+
+    def _configure(self, slot: int, port: int, peers: tuple[TunnelPeer, ...]) -> None:
+        name, end = self._names[slot], self._ends[slot]
+        config = config_text(end.private_key, port, peers, end.awaited)
+        if end.is_remade:
+            # The others would notice only after 15 s, so it asks all for new sessions, once.
+            asking = config_text(end.private_key, port, peers, {peer.key for peer in peers})
+            _run([TOOL, "syncconf", name, "/dev/stdin"], asking)
+            end.is_remade = False
+        if config != end.config:
+            dump = _run([TOOL, "show", name, "dump"])
+            changes = list_changes(dump, end.private_key, port, peers, end.awaited)
+            if changes is None:
+                # The file is the program's input, so that the key is in no list of arguments.
+                _run([TOOL, "syncconf", name, "/dev/stdin"], config)
+            elif changes:
+                _run([TOOL, "set", name, *changes])
+            end.config = config
+
+    def remove(self, home: int) -> None:
+        """Remove the devices, which ends the programs behind them, and their keys.
+
+        If the node joins again, the managers still know the former member with the former key.
+        """
+        netns.enter_namespace(home)
+        with NetlinkSocket() as route:
+            delete_links(route, [name for name in self._names if name in links_by_name(route)])
+        if self.keys.key:
+            self._ends = {0: _TunnelDevice(_new_key(), was_used=True)}
+            self._note_keys()
+
+
+def _found(private_key: str, alias: str, slot: int) -> _TunnelDevice:
+    """Describe a device that an earlier daemon has left; older ones gave the first no alias."""
+    said = _ALIAS.fullmatch(alias)
+    if said is None:
+        return _TunnelDevice(private_key, was_used=slot == 0)
+    return _TunnelDevice(private_key, float(said["made"]), was_used=said["used"] is not None)
+
+
+def _lengths(data_path_port: int) -> tuple[int, int]:
+    """Return the lengths of the prefixes with which the devices have their addresses."""
+    return mesh_network(data_path_port).prefixlen + 1, 32
+
+
+def _new_key() -> str:
+    made = X25519PrivateKey.generate()
+    raw = made.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption())
+    return base64.b64encode(raw).decode()
+
+
+def _public_key(private_key: str) -> str:
+    private = X25519PrivateKey.from_private_bytes(base64.b64decode(private_key))
+    public = private.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)
+    return base64.b64encode(public).decode()
+
+
+def _run(command: list[str], text: str = "") -> str:
+    """Run a program in the thread's network namespace, and return what it prints.
+
+    Raises:
+        RuntimeFailedError: it cannot be run, fails or takes too long.
+    """
+    try:
+        # A pipe stays empty if the daemon is killed now, and then `wg syncconf` deletes the key.
+        with os.fdopen(memfd_create("input"), "w+") as file:
+            file.write(text)
+            file.seek(0)
+            done = subprocess.run(
+                command,
+                stdin=file,
+                capture_output=True,
+                text=True,
+                timeout=_SECONDS_MAX,
+                check=False,
+            )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise RuntimeFailedError(f"cannot run {command[0]}: {error}") from error
+    if done.returncode:
+        raise RuntimeFailedError(f"{command[0]} failed: {done.stderr.strip()[-500:]}")
+    return done.stdout
