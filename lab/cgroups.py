@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from worker.files import tree
-from worker.runtime import cgroups
+from worker.runtime.linux import cgroups
 
 CGROUP_ROOT = Path("/sys/fs/cgroup")
 CGROUP_PREFIX = "swarm-lab-"

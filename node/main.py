@@ -81,11 +81,12 @@ from worker.keptlogs.keeper import KeptLogs
 from worker.looperrors import report_loop_error
 from worker.network.networking import Networking
 from worker.network.nodemade import NodeMadeNetworks
-from worker.runtime import cgroups, dockersocket
+from worker.runtime import dockersocket
+from worker.runtime.linux import cgroups
+from worker.runtime.namespaces.userns import check_kernel
 from worker.runtime.oci import OciRuntime
 from worker.runtime.probe import CANDIDATES, probe
 from worker.runtime.remounting import remount_socket
-from worker.runtime.userns import check_kernel
 from worker.standalone.containers import StandaloneContainers
 from worker.standalone.networks import StandaloneNetworks
 from worker.volume.store import VolumeStore

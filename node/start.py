@@ -42,11 +42,11 @@ def main() -> None:
 
 
 def _move_helpers() -> None:
-    from worker.runtime import helpers  # noqa: PLC0415 -- only for this option
+    from worker.runtime.linux import daemon_cgroup  # noqa: PLC0415 -- only for this option
 
-    if not helpers.is_run_by_systemd():
+    if not daemon_cgroup.is_run_by_systemd():
         fail(f"{_MOVE_HELPERS} is only for ExecStopPost= of a systemd unit", 2)
-    helpers.move_out(has_daemon_exited=True)
+    daemon_cgroup.move_out(has_daemon_exited=True)
 
 
 def _install_units() -> None:

@@ -21,7 +21,7 @@ from typing import NamedTuple
 from proto.late import split_name
 from proto.system.linux import memfd_create
 from proto.world import external
-from worker.runtime import helpers, spawn
+from worker.runtime.linux import daemon_cgroup, spawn
 
 OOM_SCORE = 500
 """Above that of containers, and below that of a build's steps."""
@@ -137,7 +137,7 @@ async def start_child(
         OSError: it cannot be started.
     """
     process = await asyncio.create_subprocess_exec(
-        *helpers.build_tool_prefix(),
+        *daemon_cgroup.build_tool_prefix(),
         *build_command(program, arguments),
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
@@ -172,7 +172,7 @@ async def start_tool(
         *(
             ()
             if outlives_daemon
-            else ("setpriv", "--pdeathsig", "KILL", *helpers.build_tool_prefix())
+            else ("setpriv", "--pdeathsig", "KILL", *daemon_cgroup.build_tool_prefix())
         ),
         *("prlimit", "--core=0", *command),
         stdin=stdin,

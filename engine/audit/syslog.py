@@ -15,8 +15,8 @@ from proto.errors import reason_of
 from proto.objects import NANOSECONDS
 from proto.sessions.logs import LogRecord
 from worker.runtime.api import LogOrigin
-from worker.runtime.logservers.connections import connect
-from worker.runtime.logservers.messages import LogSource, writer_of
+from worker.runtime.logs.servers.connections import connect
+from worker.runtime.logs.servers.messages import LogSource, writer_of
 
 TAG = "swarm-audit"
 WAITING_RECORDS_MAX = 10_000

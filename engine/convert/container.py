@@ -15,8 +15,8 @@ from proto.objects import HostSettings, StandaloneSpec
 from proto.text import printable
 from worker.runtime.api import NEW_NAMESPACE, ContainerConfig
 from worker.runtime.directory import JSON_LOG_SUFFIX
-from worker.runtime.hostfacts import cgroup_namespace_of
-from worker.runtime.spec import SHM_BYTES
+from worker.runtime.spec.hostfacts import cgroup_namespace_of
+from worker.runtime.spec.ocispec import SHM_BYTES
 from worker.standalone.planning import limits_of
 from worker.task.summary import ContainerSummary
 

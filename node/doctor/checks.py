@@ -19,7 +19,7 @@ from pki.renewal import LIFE_MAX
 from proto.monitoring.checks import Check, Grade, or_else_ok, some_of
 from proto.objects import DiskState, DiskStatus
 from worker.runtime.api import ContainerConfig
-from worker.runtime.logroom import is_unlimited
+from worker.runtime.logs.size_limits import is_unlimited
 
 FREE_SHARE_MIN, FREE_BYTES_AMPLE = LOW_SHARE, LOW_BYTES_MAX
 TRACKED_SHARE_MAX = 0.8

@@ -40,8 +40,10 @@ from proto.system import nesting
 from proto.system.machine import create_socket
 from proto.text import system_reason
 from resolver.routes import is_ipv6_only
-from worker.runtime import apparmor, cgroups, dockersocket, hostdns
+from worker.runtime import dockersocket
 from worker.runtime.directory import stored_configs
+from worker.runtime.linux import cgroups
+from worker.runtime.spec import apparmor, hostdns
 from worker.task.summary import ContainerSummary
 from worker.volume.store import list_inner_mounts
 

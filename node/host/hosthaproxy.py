@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 from pathlib import Path
 
-from worker.runtime import cgroups
+from worker.runtime.linux import cgroups
 
 SERVICE_CGROUP = "/system.slice/haproxy.service"
 _TABLES = ("tcp", "tcp6", "udp", "udp6")

@@ -12,7 +12,7 @@ from pathlib import Path
 import structlog
 
 from proto.errors import reason_of
-from worker.runtime.cgroups import MOUNT_POINT
+from worker.runtime.linux.cgroups import MOUNT_POINT
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

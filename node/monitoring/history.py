@@ -14,7 +14,7 @@ from worker.history.counters import Kernel
 from worker.history.file import HistoryFile
 from worker.history.recorder import Recorder
 from worker.history.sampler import Sampler, Tasks
-from worker.runtime import cgroups
+from worker.runtime.linux import cgroups
 
 FILE_NAME = "history.db"
 

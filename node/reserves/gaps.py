@@ -10,7 +10,7 @@ from node.host.limits import can_reserve_resources
 from node.reserves import readings
 from node.settings.config import DaemonConfig
 from proto.monitoring.checks import Check
-from worker.runtime import cgroups, helpers
+from worker.runtime.linux import cgroups, daemon_cgroup
 
 _USE_LIMITS = "give services --limit-cpu, --limit-memory and --limit-pids"
 
@@ -27,7 +27,7 @@ def find_gaps(config: DaemonConfig) -> Iterator[Check]:
         yield Check("cgroups", "advice", what, f"{remedy}, or {_USE_LIMITS}.")
         return
     root = cgroups.MOUNT_POINT
-    yield from check_cgroups(root, helpers.find_own_cgroup(), config.cgroup_parent)
+    yield from check_cgroups(root, daemon_cgroup.find_own_cgroup(), config.cgroup_parent)
     device = config.state_dir.stat().st_dev
     yield from check_disk(root, Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}"))
     if readings.read_pressure(Path("/proc"), 0.0) is None:
@@ -38,7 +38,7 @@ def find_gaps(config: DaemonConfig) -> Iterator[Check]:
 def check_cgroups(root: Path, own: Path, cgroup_parent: str) -> Iterator[Check]:
     """Check the reserves of a daemon whose cgroup is `own`."""
     see_log = "Look for node_not_protected in the daemon's log."
-    protected = {"the proxy and the DNS server": root / helpers.SERVERS_CGROUP}
+    protected = {"the proxy and the DNS server": root / daemon_cgroup.SERVERS_CGROUP}
     if own.parent == root:
         protected["swarmd"] = own
     else:

@@ -15,7 +15,7 @@ from node.reserves.oom import OomGuard
 from node.settings.config import DaemonConfig
 from proto.clock import SystemClock
 from proto.errors import reason_of
-from worker.runtime import cgroups, helpers
+from worker.runtime.linux import cgroups, daemon_cgroup
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -45,13 +45,13 @@ class _Keeper:
         self._guard = OomGuard(config.containers_dir, config.cgroup_parent, root, _PROC)
         self._failing: set[str] = set()
         self._reserved_cache_bytes = 0
-        self._own = helpers.find_own_cgroup()
+        self._own = daemon_cgroup.find_own_cgroup()
         with self._log_failure("cgroups"):
             self._own = settings.create_cgroups(root, self._own)
 
     def run(self, stop: threading.Event) -> None:
         with self._log_failure("servers"):
-            helpers.adopt_servers()
+            daemon_cgroup.adopt_servers()
         with self._log_failure("marks"):
             self._guard.clear_marks()
         refresh_at = pause = 0.0
@@ -69,7 +69,7 @@ class _Keeper:
             self._guard.clear_marks()
 
     def _refresh(self) -> None:
-        caches = {self._root / helpers.SERVERS_CGROUP: policy.SERVERS_CACHE_BYTES}
+        caches = {self._root / daemon_cgroup.SERVERS_CGROUP: policy.SERVERS_CACHE_BYTES}
         if self._own.parent == self._root:
             caches[self._own] = policy.DAEMON_CACHE_BYTES
         with self._log_failure("weights and memory"):

@@ -20,9 +20,9 @@ from node.reserves import policy, readings
 from node.reserves.policy import ContainerMemory, NodeMemory, Pressure
 from proto.errors import reason_of
 from proto.ids import ContainerID
-from worker.runtime import cgroups, procfs
 from worker.runtime.api import ContainerConfig
 from worker.runtime.directory import NODE_OOM, ContainerDirectory, stored_configs
+from worker.runtime.linux import cgroups, procfs
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -10,7 +10,7 @@ import os
 from pathlib import Path
 
 from node.reserves import policy, readings
-from worker.runtime import helpers
+from worker.runtime.linux import daemon_cgroup
 
 _CONTROLLERS = ("cpu", "io", "memory", "pids")
 _DEFAULTS = {
@@ -29,11 +29,11 @@ def create_cgroups(root: Path, own: Path) -> Path:
         OSError: the kernel refuses.
     """
     offered = (root / "cgroup.controllers").read_text().split()
-    for name in (helpers.SERVERS_CGROUP, helpers.TOOLS_CGROUP):
+    for name in (daemon_cgroup.SERVERS_CGROUP, daemon_cgroup.TOOLS_CGROUP):
         (root / name).mkdir(exist_ok=True)
     # systemd could not stop a process that has left its service.
     if not any(part.endswith(".service") for part in own.parts):
-        own = root / helpers.DAEMON_CGROUP
+        own = root / daemon_cgroup.DAEMON_CGROUP
         own.mkdir(exist_ok=True)
         (own / "cgroup.procs").write_text(str(os.getpid()))
     enabled = " ".join(f"+{name}" for name in _CONTROLLERS if name in offered)

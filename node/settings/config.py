@@ -14,7 +14,7 @@ from overlay.instance import Instance
 from proto.objects import GenericResource
 from worker.build.settings import BuilderSettings, BuildLimits
 from worker.defaults import ContainerDefaults
-from worker.runtime.hostfacts import PIDS_DEFAULT
+from worker.runtime.spec.hostfacts import PIDS_DEFAULT
 
 
 class DaemonConfig(msgspec.Struct, frozen=True, kw_only=True):

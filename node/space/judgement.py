@@ -2,8 +2,8 @@
 
 As a disk fills, these things happen in this order: the logs of removed tasks give way, the node
 removes what it can fetch or build again (`is_under_pressure`), the trash of volumes gives way, the
-disk is reported as LOW, large logs lose their older half (`worker/runtime/logroom.py`), and at the
-reserve it is FULL.
+disk is reported as LOW, large logs lose their older half (`worker/runtime/logs/size_limits.py`),
+and at the reserve it is FULL.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ from proto.text import printable
 from worker.diskspace import reserve_bytes
 from worker.files import tree
 from worker.runtime.directory import ContainerDirectory
-from worker.runtime.logpaths import paths
+from worker.runtime.logs.logpaths import paths
 from worker.volume.holds import REPLICAS_DIRECTORY
 from worker.volume.store import VolumeStore, is_in_trash
 

@@ -116,7 +116,7 @@ async def _sample(folder, parent, services, samples):
     from proto.objects import ServiceSpec, Task
     from proto.sessions.assignments import Assignment
     from worker.execution.db import WorkerDB  # noqa: F401
-    from worker.runtime import cgroups
+    from worker.runtime.linux import cgroups
 
     async def measure_kib():
         gc.collect()

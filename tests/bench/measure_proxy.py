@@ -44,7 +44,7 @@ from tests.bench.proxyposts import Posts
 from tests.long.machines.environments import conda_program
 from tests.support.certificates import issue
 from worker.proxy import scripts
-from worker.runtime import procfs
+from worker.runtime.linux import procfs
 
 PARTS = os.environ.get("ONLY", "speed,deploy,routes,updates,power").split(",")
 ROUNDS = int(os.environ.get("ROUNDS", "5"))

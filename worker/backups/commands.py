@@ -17,7 +17,7 @@ from worker.backups.activity import (
 from worker.backups.restic import ErrorLines
 from worker.backups.session import Host
 from worker.runtime.api import ExecCommand, Execution
-from worker.runtime.descendants import kill_family, list_family
+from worker.runtime.exec.descendants import kill_family, list_family
 
 _OUTPUT_SECONDS_MAX = 2.0
 """How long to wait for the last error output, which a process left behind may keep open."""

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from worker.files import tree
-from worker.runtime.syscalls import punch_hole
+from worker.runtime.linux.syscalls import punch_hole
 
 _BLOCK_BYTES = 1 << 16
 _ZEROS = bytes(_BLOCK_BYTES)

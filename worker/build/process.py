@@ -27,7 +27,7 @@ from worker.build.channel import HostChannel
 from worker.build.settings import BuilderSettings
 from worker.build.workdir import empty_temporary
 from worker.looperrors import report_loop_error
-from worker.runtime import cgroups
+from worker.runtime.linux import cgroups
 
 Serve = Callable[[Builder, socket.socket, Places], Coroutine[Any, Any, None]]
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from worker.build.settings import BuilderSettings
 from worker.files import tree
-from worker.runtime import syscalls
-from worker.runtime.procfs import list_mounts_below
+from worker.runtime.linux import syscalls
+from worker.runtime.linux.procfs import list_mounts_below
 
 
 def remove_with_mounts(directory: Path) -> None:

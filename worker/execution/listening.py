@@ -22,7 +22,7 @@ from proto.backoff import Backoff
 from proto.errors import reason_of
 from proto.ids import TaskID, container_id_of
 from worker.network.following import NetworkFollower
-from worker.runtime import procfs
+from worker.runtime.linux import procfs
 from worker.task.events import PortsChecked
 from worker.task.machine import Listening, TaskMachine
 

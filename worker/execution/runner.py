@@ -48,7 +48,7 @@ from worker.images.api import Image, ImageConfig
 from worker.network.following import NetworkFollower
 from worker.network.networking import ContainerNetworks, NameSettings
 from worker.runtime.api import NEW_NAMESPACE, ContainerMount, Runtime, UserNamespace
-from worker.runtime.binds import check_sources
+from worker.runtime.mounts.binds import check_sources
 from worker.task.container import (
     NodeFacts,
     PlannedMount,

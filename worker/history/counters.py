@@ -15,7 +15,7 @@ from pathlib import Path
 
 from proto.monitoring.history import Capacity
 from worker.history.samples import Counters, MachineReading
-from worker.runtime import cgroups
+from worker.runtime.linux import cgroups
 
 _TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
 _SECTOR_BYTES = 512

@@ -20,7 +20,7 @@ from worker.history.samples import (
     average,
     subtract_machine,
 )
-from worker.runtime import procfs
+from worker.runtime.linux import procfs
 
 PRESENT_SECONDS_MIN = 2.0
 """The present use is the mean over at least this time, unless the daemon has just started."""

@@ -10,8 +10,8 @@ from proto.containers.logpatterns import create_matcher
 from proto.sessions.keptlogs import FoundLine, Tail
 from proto.sessions.logs import LogOptions, LogRecord
 from worker.keptlogs.finding import Finder
-from worker.runtime import logfile
-from worker.runtime.logpaths import GAP_NOTE, begin_of_data
+from worker.runtime.logs import logfile
+from worker.runtime.logs.logpaths import GAP_NOTE, begin_of_data
 
 _MARGIN_BYTES = 1 << 16
 """How much is read around the wanted part, for the other pieces of its first and last line."""

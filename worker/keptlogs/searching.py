@@ -30,7 +30,7 @@ from proto.sessions.keptlogs import (
 )
 from worker.keptlogs.layout import list_entries, list_services, locate
 from worker.keptlogs.scanning import Scanner, Span
-from worker.runtime.logpaths import open_all
+from worker.runtime.logs.logpaths import open_all
 
 _BATCH_BYTES = 1 << 15
 _BATCH_SECONDS = 0.2

@@ -21,7 +21,7 @@ from worker.keptlogs.budget import Entry
 from worker.keptlogs.layout import RECORD_FILE, list_entries, list_names, list_services, locate
 from worker.runtime.api import ContainerConfig
 from worker.runtime.directory import ContainerDirectory, write_private
-from worker.runtime.logpaths import paths
+from worker.runtime.logs.logpaths import paths
 from worker.task.container import ORIGIN_LABEL, PREPARED_LABEL
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

@@ -10,7 +10,7 @@ from overlay.kernel import netns
 from proto.errors import ConflictError, reason_of
 from proto.ids import ContainerID
 from proto.world import external
-from worker.runtime import procfs
+from worker.runtime.linux import procfs
 
 CONNECT_SECONDS_MAX = 5.0
 _LOOPBACK = ("127.0.0.1", "::1")

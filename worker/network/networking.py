@@ -43,8 +43,8 @@ from proto.networking.networks import (
 from proto.system.waiting import Changes
 from resolver.api import Asker, Resolver
 from worker.network.nodemade import NodeMadeNetworks
-from worker.runtime import hostdns
 from worker.runtime.networktypes import NOBODY, NameSettings, NetworkFigures
+from worker.runtime.spec import hostdns
 
 __all__ = [
     "FORMER_SECONDS_MAX",

@@ -19,7 +19,7 @@ import structlog
 from proto.errors import reason_of
 from proto.routing.proxywire import WireRequest
 from proto.system import linux
-from worker.runtime import procfs
+from worker.runtime.linux import procfs
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

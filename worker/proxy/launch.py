@@ -30,7 +30,7 @@ from proto.system import linux
 from worker.proxy import accesslog, config, scripts
 from worker.proxy.plan import Layout, fresh_layout
 from worker.proxy.target import Target, needs_login
-from worker.runtime import spawn
+from worker.runtime.linux import spawn
 
 PROGRAM = "haproxy"
 START_SECONDS_MAX = 120.0

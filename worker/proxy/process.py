@@ -26,7 +26,7 @@ from worker.proxy.launch import PROGRAM
 from worker.proxy.plan import Layout, Plan, ServerName
 from worker.proxy.sessions import has_response, list_old_sessions
 from worker.proxy.target import Target
-from worker.runtime import procfs, spawn
+from worker.runtime.linux import procfs, spawn
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -23,7 +23,7 @@ from worker.proxy import accesslog, config, launch, plan, stalled
 from worker.proxy.hanging import HangWatch, avoid_tasks
 from worker.proxy.process import Process, find_processes
 from worker.proxy.target import Target, needs_login, target_of
-from worker.runtime import helpers
+from worker.runtime.linux import daemon_cgroup
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -236,8 +236,8 @@ class Proxy:
             await old.retire()
         while len(self._retired) > RETIRED_MAX:
             await self._retired.pop(0).end()
-        if helpers.has_own_cgroup():
-            await asyncio.to_thread(helpers.move_out)
+        if daemon_cgroup.has_own_cgroup():
+            await asyncio.to_thread(daemon_cgroup.move_out)
 
     async def _start(self, target: Target, old: Process | None) -> Process:
         self._number += 1

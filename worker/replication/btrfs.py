@@ -18,7 +18,7 @@ from typing import NamedTuple
 from worker.copying import support
 from worker.files import beneath, kernel
 from worker.replication.chunks import Allocation
-from worker.runtime import syscalls
+from worker.runtime.linux import syscalls
 
 _RESIZE, _SUBVOLUME_CREATE, _SNAPSHOT_DESTROY = 0x50009403, 0x5000940E, 0x5000940F
 _SNAPSHOT_CREATE, _DEVICE_INFO, _SUBVOLUME_INFO = 0x50009417, 0xD000941E, 0x81F8943C

@@ -12,7 +12,7 @@ from worker.diskspace import MakeRoom, make_no_room
 from worker.replication.fences import Fences
 from worker.replication.image import Moment
 from worker.replication.peers import Security
-from worker.runtime.procfs import boot_id
+from worker.runtime.linux.procfs import boot_id
 from worker.standalone.containers import StandaloneContainers
 from worker.volume.store import VolumeStore
 

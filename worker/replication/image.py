@@ -30,7 +30,7 @@ from worker.files import kernel, tree
 from worker.replication import btrfs, nested
 from worker.replication.records import replace_record
 from worker.replication.space import Space, extend_file
-from worker.runtime import syscalls
+from worker.runtime.linux import syscalls
 from worker.volume.store import DATA
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

@@ -52,7 +52,8 @@ class ContainerMount(Value, frozen=True):
     kept_options: tuple[str, ...] = ()
     # Like `fill_record`, for a volume whose first content is a `ContainerArchive`.
     seed_record: str = ""
-    # Like `fill_record`, for a project's volume, which the container's user may get (`claiming`).
+    # Like `fill_record`, for a project's volume, which the container's user may get
+    # (`volume_owner`).
     claim_record: str = ""
 
 

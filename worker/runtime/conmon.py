@@ -18,9 +18,9 @@ import msgspec
 
 from proto.errors import RuntimeFailedError, SettingsRefusedError
 from proto.system.nesting import IS_UNPRIVILEGED
-from worker.runtime import spawn
 from worker.runtime.api import ContainerConfig
 from worker.runtime.directory import ContainerDirectory
+from worker.runtime.linux import spawn
 
 _REPORT_BYTES_MAX = 1 << 16
 # The texts that runc writes before the cause of an error, in this order.

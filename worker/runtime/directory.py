@@ -30,8 +30,9 @@ from pathlib import Path
 import msgspec
 
 from proto.ids import ContainerID
-from worker.runtime import memoryfiles, procfs
 from worker.runtime.api import ContainerConfig, ContainerState, ExitStatus
+from worker.runtime.linux import procfs
+from worker.runtime.mounts import memoryfiles
 
 NODE_OOM = b"node"
 """The content of the file `oom` if it was not the container's own limit that was reached."""

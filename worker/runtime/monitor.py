@@ -10,7 +10,7 @@ import asyncio
 import os
 
 from proto.ids import ContainerID
-from worker.runtime import procfs
+from worker.runtime.linux import procfs
 
 
 class Monitor:

@@ -38,28 +38,7 @@ from proto.system.pacing import Pace
 from worker.defaults import ContainerDefaults
 from worker.diskspace import FULL_ERRNOS, full_disk
 from worker.files import filling
-from worker.runtime import (
-    apparmor,
-    binds,
-    cgroups,
-    conmon,
-    devices,
-    dockersocket,
-    execution,
-    helpers,
-    joining,
-    memoryfiles,
-    prepare,
-    procfs,
-    removal,
-    reservations,
-    rootfs,
-    spawn,
-    starting,
-    syscalls,
-    usage,
-    userns,
-)
+from worker.runtime import conmon, dockersocket, prepare, removal, starting, usage
 from worker.runtime.api import (
     NO_LOG,
     ContainerArchive,
@@ -84,23 +63,28 @@ from worker.runtime.directory import (
     ProcessRecord,
     stored_configs,
 )
-from worker.runtime.filters import FilterCache
-from worker.runtime.hostfacts import PIDS_DEFAULT, HostFacts
-from worker.runtime.idranges import choose_range
-from worker.runtime.jsonlog.following import JsonLogs
-from worker.runtime.limits import missing_limits, resources_of
-from worker.runtime.logguard import LogGuard
-from worker.runtime.logroom import add_default_limit
-from worker.runtime.logs import LogReader
-from worker.runtime.logservers.connections import refuse_missing
-from worker.runtime.logservers.sending import LogServers, has_rest
+from worker.runtime.exec import commands
+from worker.runtime.exec.pauses import Pauses
+from worker.runtime.linux import cgroups, daemon_cgroup, procfs, reservations, spawn, syscalls
+from worker.runtime.linux.inotify import Watches
+from worker.runtime.linux.sealed_binary import SealedProgram
+from worker.runtime.logs.disk_guard import LogGuard
+from worker.runtime.logs.jsonlog.following import JsonLogs
+from worker.runtime.logs.reader import LogReader
+from worker.runtime.logs.rotation import Rotator
+from worker.runtime.logs.servers.connections import refuse_missing
+from worker.runtime.logs.servers.sending import LogServers, has_rest
+from worker.runtime.logs.size_limits import add_default_limit
 from worker.runtime.monitor import Monitor
-from worker.runtime.pauses import Pauses
+from worker.runtime.mounts import binds, memoryfiles, rootfs
+from worker.runtime.namespaces import shared, userns
+from worker.runtime.namespaces.idranges import choose_range
 from worker.runtime.prepare import Preparation, rewrite_network_files
-from worker.runtime.rotation import Rotator
-from worker.runtime.sealed import SealedProgram
+from worker.runtime.spec import apparmor, devices
+from worker.runtime.spec.hostfacts import PIDS_DEFAULT, HostFacts
+from worker.runtime.spec.limits import missing_limits, resources_of
+from worker.runtime.spec.seccomp_cache import FilterCache
 from worker.runtime.threads import Threads
-from worker.runtime.watching import Watches
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -278,7 +262,7 @@ class OciRuntime:
 
     def _move_helpers_soon(self) -> None:
         """Move the new monitor out of the daemon's systemd unit, without delaying the start."""
-        if helpers.has_own_cgroup():
+        if daemon_cgroup.has_own_cgroup():
             self._moving = jobthread.begin(_move_helpers)
 
     def _directory(self, container_id: ContainerID) -> ContainerDirectory:
@@ -310,7 +294,7 @@ class OciRuntime:
         place = self._users / container_id
         if joined is not None:
             # Without this check, it could get the users of the node, or those of a stranger.
-            pid = joining.running_pid("user", joined, self._root)
+            pid = shared.running_pid("user", joined, self._root)
             config = self._directory(joined).config()
             if config is None or config.user_namespace is None:
                 return None
@@ -365,7 +349,7 @@ class OciRuntime:
             async with asyncio.timeout(CREATE_SECONDS_MAX):
                 pid = await conmon.create(self._binaries, config, directory)
             # If the others still run, their PIDs were theirs all the time.
-            joining.joined_namespaces(config, self._root)
+            shared.joined_namespaces(config, self._root)
             self.after_step("created")
             preparation.hand_over_streams(pid)
             _take_back_null()
@@ -605,7 +589,7 @@ class OciRuntime:
         Raises:
             RuntimeFailedError: the container has changed its mounts, or the kernel cannot do it.
         """
-        from worker.runtime import swapping  # noqa: PLC0415 -- late
+        from worker.runtime import secret_updates  # noqa: PLC0415 -- late
 
         directory = self._directory(container_id)
         record = directory.record()
@@ -614,7 +598,7 @@ class OciRuntime:
         config = directory.config()
         if config is not None and config.user_namespace is not None:
             files = memoryfiles.owned(files, config.user_namespace.first_id)
-        swap = partial(swapping.swap, files, directory.path, record, self.after_step)
+        swap = partial(secret_updates.swap, files, directory.path, record, self.after_step)
         await self._threads.run(container_id, swap)
 
     async def remove(self, container_id: ContainerID) -> None:
@@ -781,7 +765,7 @@ class OciRuntime:
         command = ExecCommand(tuple(argv), tuple(env), user, working_dir)
         directory, config, document = await self._for_command(container_id, command)
         async with self._pauses.admit_command(container_id):
-            code, output = await execution.run(
+            code, output = await commands.run(
                 self._binaries,
                 directory,
                 config,
@@ -791,7 +775,7 @@ class OciRuntime:
                 members=partial(self._members, container_id),
             )
         if values is not None:
-            output = values.redact_output(output, is_cut=len(output) >= execution.OUTPUT_BYTES_MAX)
+            output = values.redact_output(output, is_cut=len(output) >= commands.OUTPUT_BYTES_MAX)
         return code, output
 
     async def begin(self, container_id: ContainerID, command: ExecCommand) -> Execution:
@@ -800,7 +784,7 @@ class OciRuntime:
         Raises:
             RuntimeFailedError: the container is not running, or the command cannot be run.
         """
-        from worker.runtime import interactive  # noqa: PLC0415 -- late
+        from worker.runtime.exec import interactive  # noqa: PLC0415 -- late
 
         self.expect_process()
         directory, config, document = await self._for_command(container_id, command)
@@ -812,9 +796,9 @@ class OciRuntime:
 
     async def attach(self, container_id: ContainerID) -> ContainerConsole:
         """Connect with a container that was created; nothing is lost of what it writes later."""
-        from worker.runtime import attaching  # noqa: PLC0415 -- late
+        from worker.runtime.exec import attach  # noqa: PLC0415 -- late
 
-        return await attaching.attach(self._directory(container_id))
+        return await attach.attach(self._directory(container_id))
 
     async def clear(self, container_id: ContainerID) -> None:
         """End a lasting container, and remove all but what it has written. Idempotent."""
@@ -909,7 +893,7 @@ class OciRuntime:
         Raises:
             ConflictError: it does not run.
         """
-        return joining.running_pid(kind, container_id, self._root)
+        return shared.running_pid(kind, container_id, self._root)
 
     def directory_of(self, container_id: ContainerID) -> str:
         """Return the directory of a container, by which another process can attach to it."""
@@ -1014,9 +998,9 @@ class OciRuntime:
 
     async def resize(self, container_id: ContainerID, rows: int, columns: int) -> None:
         """Change the size of a container's terminal."""
-        from worker.runtime import attaching  # noqa: PLC0415 -- late
+        from worker.runtime.exec import attach  # noqa: PLC0415 -- late
 
-        attaching.resize(self._directory(container_id), rows, columns)
+        attach.resize(self._directory(container_id), rows, columns)
 
     async def freeze(self, container_id: ContainerID, *, is_frozen: bool) -> None:
         """Stop all processes of a container, or let them go on."""
@@ -1048,7 +1032,7 @@ class OciRuntime:
             values = memoryfiles.read_secret_values(directory.path)
             filled = config if values is None else values.fill_config(config)
             with rootfs.opened(directory.path) as root_fd:
-                return execution.process_document(command, filled, self._facts, root_fd)
+                return commands.process_document(command, filled, self._facts, root_fd)
 
         try:
             # The container decides how long it takes to read its users and groups.
@@ -1074,9 +1058,9 @@ class OciRuntime:
 
 def _move_helpers() -> None:
     try:
-        helpers.move_out()
+        daemon_cgroup.move_out()
     except OSError as error:
-        log.warning("helpers_not_moved", cgroup=helpers.CGROUP, error=reason_of(error))
+        log.warning("helpers_not_moved", cgroup=daemon_cgroup.CGROUP, error=reason_of(error))
 
 
 def _take_back_null() -> None:

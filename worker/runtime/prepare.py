@@ -15,25 +15,15 @@ import msgspec
 
 from proto.errors import RuntimeFailedError, SettingsRefusedError
 from worker.files.owners import owner_on_node
-from worker.runtime import (
-    binds,
-    devices,
-    hostdns,
-    joining,
-    memoryfiles,
-    network_files,
-    procfs,
-    rootfs,
-    seccomp,
-    spec,
-    userns,
-    users,
-)
 from worker.runtime.api import ContainerArchive, ContainerConfig, ContainerFile, ContainerMount
 from worker.runtime.directory import ContainerDirectory, write_private
-from worker.runtime.filters import FilterCache
-from worker.runtime.hostfacts import HostFacts
-from worker.runtime.users import ProcessUser
+from worker.runtime.linux import procfs
+from worker.runtime.mounts import binds, memoryfiles, rootfs
+from worker.runtime.namespaces import shared, userns
+from worker.runtime.spec import devices, hostdns, network_files, ocispec, seccomp, users
+from worker.runtime.spec.hostfacts import HostFacts
+from worker.runtime.spec.seccomp_cache import FilterCache
+from worker.runtime.spec.users import ProcessUser
 
 _HOST_HOSTS = Path("/etc/hosts")
 _HOST_RESOLV_CONF = hostdns.HOST_FILE
@@ -106,7 +96,7 @@ class Preparation:
         self._after_step("binds")
         owner = own.first_id if own is not None else 0
         mounts += memoryfiles.lay(memoryfiles.owned(self._files, owner), directory, owner)
-        mounts += joining.memory_mounts(self._config, directory, owner)
+        mounts += shared.memory_mounts(self._config, directory, owner)
         if self._archives:
             from worker.runtime.archives import mountpoints  # noqa: PLC0415 -- late
 
@@ -124,7 +114,7 @@ class Preparation:
 
     def _claim_volumes(self, root_fd: int) -> None:
         if any(mount.claim_record for mount in self._config.mounts):
-            from worker.runtime.claiming import claim_volumes  # noqa: PLC0415 -- late
+            from worker.runtime.mounts.volume_owner import claim_volumes  # noqa: PLC0415 -- late
 
             claim_volumes(root_fd, self._config.mounts, self._identity)
 
@@ -146,7 +136,7 @@ class Preparation:
         config = self._config if values is None else values.fill_config(self._config)
         self._seccomp = seccomp_of(self._config, self._facts)
         secret_env = [f"{f.variable}={f.data.decode()}" for f in self._files if f.variable]
-        document = spec.build(
+        document = ocispec.build(
             msgspec.structs.replace(
                 config,
                 mounts=tuple(map(_known, mounts)),
@@ -157,13 +147,13 @@ class Preparation:
                 devices=devices.devices_of(self._config),
                 disks=devices.disk_numbers(self._config.limits),
             ),
-            spec.BundlePaths(
+            ocispec.BundlePaths(
                 rootfs=str(shown / "rootfs"),
                 hosts=str(shown / "hosts"),
                 hostname=str(shown / "hostname"),
                 resolv_conf=str(shown / "resolv.conf"),
                 cgroup=self._cgroup,
-                namespaces=joining.joined_namespaces(self._config, directory.parent),
+                namespaces=shared.joined_namespaces(self._config, directory.parent),
             ),
             self._identity,
             self._seccomp,
@@ -202,7 +192,7 @@ class Preparation:
 
 def network_texts(config: ContainerConfig, facts: HostFacts) -> dict[str, str]:
     """Return the files of a container's /etc that depend on its network, by name."""
-    hostname = spec.hostname_of(config, facts)
+    hostname = ocispec.hostname_of(config, facts)
     # In the host's network, the container can use the host's local name server, too.
     known = host_resolv_conf() if config.netns_path else _text(_HOST_RESOLV_CONF)
     return {
@@ -322,5 +312,5 @@ def seccomp_of(config: ContainerConfig, facts: HostFacts) -> msgspec.Raw | None:
     else:
         profile = seccomp.with_newer_calls_missing(profile)
     return seccomp.resolve(
-        profile, spec.capabilities_of(config, facts), facts.architecture, facts.kernel
+        profile, ocispec.capabilities_of(config, facts), facts.architecture, facts.kernel
     )

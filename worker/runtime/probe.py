@@ -29,9 +29,10 @@ from proto.system.nesting import lacks_nesting
 from proto.text import printable
 from worker.diskspace import full_disk
 from worker.files import tree
-from worker.runtime import conmon, spawn
+from worker.runtime import conmon
 from worker.runtime.api import ContainerConfig, ContainerLimits, LogConfig, Probe
 from worker.runtime.conmon import Binaries
+from worker.runtime.linux import spawn
 from worker.runtime.oci import OciRuntime
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

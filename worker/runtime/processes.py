@@ -6,7 +6,9 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from proto.errors import InvalidError, RuntimeFailedError
-from worker.runtime import conmon, memoryfiles, spawn
+from worker.runtime import conmon
+from worker.runtime.linux import spawn
+from worker.runtime.mounts import memoryfiles
 
 _OUTPUT_BYTES_MAX = 1 << 22
 _PID = "PID"

@@ -21,9 +21,10 @@ import structlog
 
 from proto.errors import reason_of
 from worker.files import beneath
-from worker.runtime import procfs, syscalls, userns
 from worker.runtime.api import ContainerConfig, ContainerMount
 from worker.runtime.directory import ContainerDirectory, ProcessRecord, stored_configs
+from worker.runtime.linux import procfs, syscalls
+from worker.runtime.namespaces import userns
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

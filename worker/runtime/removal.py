@@ -20,8 +20,10 @@ from proto.errors import RuntimeFailedError
 from proto.ids import ContainerID
 from proto.system import linux
 from worker.files import tree
-from worker.runtime import binds, cgroups, joining, memoryfiles, procfs, rootfs, userns
 from worker.runtime.directory import ContainerDirectory, ProcessRecord
+from worker.runtime.linux import cgroups, procfs
+from worker.runtime.mounts import binds, memoryfiles, rootfs
+from worker.runtime.namespaces import shared, userns
 
 # After the container has ended, conmon needs time to write the exit code and the last output.
 _MONITOR_SECONDS_MAX = 2.0
@@ -137,7 +139,7 @@ def _take_down(
     _unstage(users)
     binds.unpin(directory.path)
     memoryfiles.remove(directory.path)
-    joining.remove(directory.path)
+    shared.remove(directory.path)
     rootfs.unmount(directory.path)
     after_step("unmounted")
 

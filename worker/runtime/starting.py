@@ -16,10 +16,11 @@ import msgspec
 import structlog
 
 from proto.errors import RuntimeFailedError, reason_of
-from worker.runtime import conmon, procfs, spawn
+from worker.runtime import conmon
 from worker.runtime.api import ContainerConfig
 from worker.runtime.conmon import Binaries
 from worker.runtime.directory import ContainerDirectory, ProcessRecord
+from worker.runtime.linux import procfs, spawn
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

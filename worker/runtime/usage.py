@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterator, Mapping
 import msgspec
 
 from proto.ids import ContainerID
-from worker.runtime import cgroups
 from worker.runtime.api import InterfaceUsage, ResourceUsage
+from worker.runtime.linux import cgroups
 
 _NANOSECONDS = 1_000_000_000
 _MICROSECOND = 1_000

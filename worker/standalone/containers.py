@@ -61,7 +61,7 @@ from worker.runtime.api import (
     Execution,
     ExitStatus,
 )
-from worker.runtime.logservers.connections import refuse_missing
+from worker.runtime.logs.servers.connections import refuse_missing
 from worker.standalone.admission import Admission, without_task_labels
 from worker.standalone.changes import ChangeKind, changes_of
 from worker.standalone.container import StandaloneContainer

@@ -71,7 +71,7 @@ from worker.network.addressing import (
     update_of,
 )
 from worker.network.networking import ContainerNetworks, NameSettings
-from worker.runtime import hostdns
+from worker.runtime.spec import hostdns
 from worker.standalone import layout
 from worker.standalone.cluster import ClusterNetworks
 from worker.standalone.configurations import (

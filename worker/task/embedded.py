@@ -15,7 +15,7 @@ from proto.names import clean_target
 from proto.objects import ContainerSpec, file_version_id
 from proto.sessions.assignments import FileContent
 from worker.runtime.api import RESTORE_PREFIX, ContainerFile, ContainerVariables
-from worker.runtime.secretvalues import SecretValues, check_values_size
+from worker.runtime.spec.secretvalues import SecretValues, check_values_size
 
 
 class Embedded(NamedTuple):

@@ -19,8 +19,8 @@ from proto.volumes.uploads import KEPT_SECONDS, RESUMED_FILES_MAX
 from proto.world import draw_name
 from worker.copying.volumes import find_volume
 from worker.files import filling, tree
-from worker.runtime import procfs
-from worker.runtime.claiming import CLAIMS
+from worker.runtime.linux import procfs
+from worker.runtime.mounts.volume_owner import CLAIMS
 from worker.upload.receiving import Receiver
 from worker.volume.access import name_taken
 from worker.volume.record import Volume

@@ -28,7 +28,7 @@ from proto.system.paths import is_directory
 from proto.text import quoted
 from proto.world import external
 from resolver.routes import is_ipv6_only
-from worker.runtime import syscalls
+from worker.runtime.linux import syscalls
 from worker.volume.options import VolumeFilesystem, filesystem_of
 from worker.volume.plugins import VolumePlugin
 from worker.volume.record import Volume

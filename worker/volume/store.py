@@ -43,7 +43,7 @@ from proto.world import draw_name
 from worker.files import tree
 from worker.options.mounts import VolumePath, VolumeRequest
 from worker.runtime.api import ContainerConfig, ContainerMount
-from worker.runtime.procfs import list_mounts_below
+from worker.runtime.linux.procfs import list_mounts_below
 from worker.volume.access import check_mount, name_taken
 from worker.volume.mounts import VolumeMounts
 from worker.volume.options import directory_of, filesystem_of

@@ -40,7 +40,7 @@ from worker.children import (
     start_child,
 )
 from worker.images.blobs.verify import in_blob_thread
-from worker.runtime import spawn
+from worker.runtime.linux import spawn
 
 if TYPE_CHECKING:
     import manager.controllers.scanning.program

@@ -9,7 +9,6 @@ import pytest
 from proto.errors import InvalidError
 from proto.ids import ContainerID
 from proto.objects import Mount
-from worker.runtime import apparmor, spec
 from worker.runtime.api import (
     ContainerConfig,
     ContainerLimits,
@@ -18,12 +17,13 @@ from worker.runtime.api import (
     DiskLimits,
     UserNamespace,
 )
-from worker.runtime.hostfacts import HostFacts
-from worker.runtime.users import ProcessUser
+from worker.runtime.spec import apparmor, ocispec
+from worker.runtime.spec.hostfacts import HostFacts
+from worker.runtime.spec.users import ProcessUser
 
 HERE = Path(__file__).parent
 ID = ContainerID("0123456789abcdef" * 4)
-PATHS = spec.BundlePaths(
+PATHS = ocispec.BundlePaths(
     rootfs="/containers/c/rootfs",
     hosts="/containers/c/hosts",
     hostname="/containers/c/hostname",
@@ -123,7 +123,7 @@ def test_config(name: str):
     """The document is, to the letter, the one that was reviewed."""
     config, facts, identity, seccomp = CASES[name]
     raw = None if seccomp is None else msgspec.Raw(seccomp)
-    document = spec.build(config, facts, PATHS, identity, raw)
+    document = ocispec.build(config, facts, PATHS, identity, raw)
     text = msgspec.json.format(msgspec.json.encode(document), indent=2) + b"\n"
     file = HERE / f"{name}.json"
     if os.environ.get("SWARM_REWRITE") == "1":
@@ -143,13 +143,13 @@ def test_apparmor_profile():
 def test_a_container_may_be_unconfined():
     """By `apparmor=unconfined` of its service."""
     config = msgspec.structs.replace(PLAIN, apparmor="unconfined")
-    process = spec.process(config, FACTS["apparmor"], ProcessUser())
+    process = ocispec.process(config, FACTS["apparmor"], ProcessUser())
     assert "apparmorProfile" not in process
 
 
 def test_an_apparmor_profile_by_its_name():
     """The runtime gets it, also for a privileged container; a node without AppArmor refuses it."""
     config = msgspec.structs.replace(PLAIN, apparmor="strict", is_privileged=True)
-    assert spec.process(config, FACTS["apparmor"], ProcessUser())["apparmorProfile"] == "strict"
+    assert ocispec.process(config, FACTS["apparmor"], ProcessUser())["apparmorProfile"] == "strict"
     with pytest.raises(InvalidError, match="AppArmor is not available on this node"):
-        spec.process(config, FACTS["v1"], ProcessUser())
+        ocispec.process(config, FACTS["v1"], ProcessUser())

@@ -130,7 +130,7 @@ import asyncio, sys
 from node.main import compose
 from node.settings.options import parse_options
 from proto.clock import SystemClock
-from worker.runtime import cgroups
+from worker.runtime.linux import cgroups
 
 async def main():
     node = await compose(parse_options(sys.argv[1:]), SystemClock())

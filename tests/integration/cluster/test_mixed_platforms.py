@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from lab.image import BUSYBOX
-from worker.runtime.seccomp import DEFAULT_PROFILE_PATH
+from worker.runtime.spec.seccomp import DEFAULT_PROFILE_PATH
 
 SWARM = str(Path(sys.executable).with_name("swarm"))
 PER_LINUX, PER_LINUX32 = 0, 8

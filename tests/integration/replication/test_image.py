@@ -12,7 +12,7 @@ from tests.integration.replication.images import open_owner, with_own_mounts
 from tests.support import needs
 from worker.replication import btrfs
 from worker.replication.image import BUILDING, LIVE, Image
-from worker.runtime import syscalls
+from worker.runtime.linux import syscalls
 
 pytestmark = pytest.mark.integration
 

@@ -21,7 +21,7 @@ from worker.replication.chunks import Step
 from worker.replication.extents import holds_exclusively
 from worker.replication.image import LIVE, Image
 from worker.replication.space import Space
-from worker.runtime import syscalls
+from worker.runtime.linux import syscalls
 from worker.volume.store import DATA
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]

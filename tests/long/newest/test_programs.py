@@ -11,7 +11,7 @@ from lab.processes import outer
 from tests.integration.proxy.conftest import proxy_lab  # noqa: F401 -- a fixture
 from tests.long.newest.packages import PROGRAMS
 from tests.support.packages import ROOT
-from worker.runtime.seccomp import DEFAULT_PROFILE_PATH
+from worker.runtime.spec.seccomp import DEFAULT_PROFILE_PATH
 
 TREE = ROOT / "dist/systems/testing"
 VERSIONS = (

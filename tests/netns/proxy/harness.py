@@ -24,7 +24,7 @@ from proto.routing.routes import parse_routes
 from tests.support.certificates import issue
 from tests.support.listeners import stop_accepting
 from worker.proxy.supervisor import Proxy
-from worker.runtime import procfs
+from worker.runtime.linux import procfs
 
 DEADLINE_SECONDS = 60
 AUTHENTICATOR = Backend(service_id="sso", service_name="sso", port=8000)

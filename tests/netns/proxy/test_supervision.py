@@ -22,7 +22,7 @@ from tests.netns.proxy.harness import Client, certificate, get, until
 from tests.support import needs
 from worker.proxy import hanging, launch, plan, process, supervisor
 from worker.proxy.supervisor import ProxyStatus
-from worker.runtime import procfs
+from worker.runtime.linux import procfs
 
 pytestmark = pytest.mark.netns
 

@@ -11,7 +11,7 @@ from cli.connection.endpoint import DaemonAddress, _tls_context
 from manager.controllers.childtls import configure_trust
 from manager.controllers.scanning.download import _create_tls_context
 from proto.containers.logtargets import LogTarget
-from worker.runtime.logservers.connections import _tls
+from worker.runtime.logs.servers.connections import _tls
 
 MAKE = """
 key="-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"

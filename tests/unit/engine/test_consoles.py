@@ -10,7 +10,7 @@ from typing import Any, cast
 
 from engine.terminals.consoles import ConsoleStreams, while_connected
 from engine.transport.takeover import Conversation
-from worker.runtime.attaching import MonitorConsole
+from worker.runtime.exec.attach import MonitorConsole
 
 
 class _Gone:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from worker.files import beneath, tree
-from worker.runtime import syscalls
+from worker.runtime.linux import syscalls
 
 IN_OPEN = 0x20
 

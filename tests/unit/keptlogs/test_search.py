@@ -20,7 +20,7 @@ from proto.sessions.keptlogs import (
 )
 from proto.sessions.logs import LogOptions
 from worker.keptlogs.searching import Search
-from worker.runtime.logpaths import GAP_NOTE
+from worker.runtime.logs.logpaths import GAP_NOTE
 
 START = 1_800_000_000 * 10**9
 WORDS = [b"needle", b"need", b"le", b"stdout", b" P ", b"a.b", b"\xff", b"x" * 300, b"2027", b"^"]

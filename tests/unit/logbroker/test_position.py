@@ -14,7 +14,7 @@ def record(time_ns, text="x"):
 
 
 def selected(lines, options):
-    """Return what a node would send, as `worker.runtime.logs` chooses."""
+    """Return what a node would send, as `worker.runtime.logs.reader` chooses."""
     wanted = [line for line in lines if line.time_ns >= options.since_ns]
     return wanted if options.tail < 0 else wanted[len(wanted) - min(options.tail, len(wanted)) :]
 

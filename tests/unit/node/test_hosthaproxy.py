@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from node.host.hosthaproxy import SERVICE_CGROUP, is_haproxy_idle
-from worker.runtime.cgroups import Layout
+from worker.runtime.linux.cgroups import Layout
 
 
 @pytest.mark.parametrize(

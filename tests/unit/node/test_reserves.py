@@ -14,9 +14,9 @@ from node.reserves.policy import ContainerMemory, NodeMemory
 from proto.objects import Mount
 from worker.images.api import ImageConfig
 from worker.options.mounts import VolumePath, container_mount, planned_of
-from worker.runtime import helpers, procfs
 from worker.runtime.api import ContainerConfig, ContainerLimits
 from worker.runtime.directory import ContainerDirectory, ProcessRecord
+from worker.runtime.linux import daemon_cgroup, procfs
 
 MIB = 1 << 20
 
@@ -166,11 +166,11 @@ def test_disk_under_a_logical_volume(tmp_path, scheduler, cost, count):
 
 def test_tool_moves_itself_and_keeps_its_arguments(tmp_path, monkeypatch):
     """Without reserves, its command is unchanged."""
-    monkeypatch.setattr(helpers, "_MOUNT_POINT", tmp_path)
-    monkeypatch.setattr(helpers, "has_own_cgroup", lambda: True)
-    assert helpers.build_tool_prefix() == ()
+    monkeypatch.setattr(daemon_cgroup, "_MOUNT_POINT", tmp_path)
+    monkeypatch.setattr(daemon_cgroup, "has_own_cgroup", lambda: True)
+    assert daemon_cgroup.build_tool_prefix() == ()
     write_files(tmp_path, {"swarm.tools/cgroup.procs": ""})
-    command = [*helpers.build_tool_prefix(), "printf", "%s|", "$HOME; *", ""]
+    command = [*daemon_cgroup.build_tool_prefix(), "printf", "%s|", "$HOME; *", ""]
     assert subprocess.check_output(command) == b"$HOME; *||"
     assert (tmp_path / "swarm.tools/cgroup.procs").read_text() == "0\n"
 

@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from worker.runtime.attaching import MonitorConsole
+from worker.runtime.exec.attach import MonitorConsole
 
 
 def read_all(packets, input_=b""):

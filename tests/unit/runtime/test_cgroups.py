@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from worker.runtime import cgroups
+from worker.runtime.linux import cgroups
 
 V1 = cgroups.Layout(1, (Path("/c/cpu,cpuacct"), Path("/c/pids")), has_swap_limit=False)
 V2 = cgroups.Layout(2, (Path("/c"),), has_swap_limit=True)

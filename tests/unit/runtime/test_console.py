@@ -2,7 +2,7 @@
 
 import os
 
-from worker.runtime import interactive
+from worker.runtime.exec import interactive
 
 
 def test_the_runtime_inherits_no_directory_of_the_node(tmp_path):

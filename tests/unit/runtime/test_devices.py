@@ -9,7 +9,7 @@ import pytest
 
 from proto.errors import RuntimeFailedError
 from worker.runtime.api import DeviceMapping
-from worker.runtime.devices import devices_of
+from worker.runtime.spec.devices import devices_of
 
 
 def config(path: str) -> Any:

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from worker.runtime.helpers import unit_cgroups
+from worker.runtime.linux.daemon_cgroup import unit_cgroups
 
 TOP = Path("/c")
 UNIT = "system.slice/swarmd.service"

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from proto.errors import InvalidError, ResourceExhaustedError
 from worker.files.owners import RANGE_IDS, owner_inside, owner_on_node
-from worker.runtime.idranges import FIRST_ID, LAST_ID, RANGES, choose_range
+from worker.runtime.namespaces.idranges import FIRST_ID, LAST_ID, RANGES, choose_range
 
 IDS = st.integers(0, (1 << 256) - 1).map(lambda number: f"{number:064x}")
 

@@ -11,11 +11,11 @@ from proto.errors import InvalidError
 from proto.objects import Driver
 from worker.runtime.api import JsonLogLimits
 from worker.runtime.directory import ContainerDirectory
-from worker.runtime.jsonlog import copier, position
-from worker.runtime.jsonlog.copier import Copier
-from worker.runtime.jsonlog.lines import MESSAGE_BYTES_MAX, JsonLines
-from worker.runtime.logpaths import paths
-from worker.runtime.rotation import shift_files
+from worker.runtime.logs.jsonlog import copier, position
+from worker.runtime.logs.jsonlog.copier import Copier
+from worker.runtime.logs.jsonlog.lines import MESSAGE_BYTES_MAX, JsonLines
+from worker.runtime.logs.logpaths import paths
+from worker.runtime.logs.rotation import shift_files
 
 
 def piece(data, tag="F", stream="stdout", number=0):

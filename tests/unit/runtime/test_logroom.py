@@ -3,7 +3,7 @@
 import pytest
 
 from proto.ids import ContainerID
-from worker.runtime.logroom import (
+from worker.runtime.logs.size_limits import (
     PAUSE_SECONDS_MAX,
     PAUSE_SECONDS_MIN,
     LogGrowth,

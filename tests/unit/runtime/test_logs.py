@@ -9,10 +9,10 @@ import pytest
 from proto.clock import SystemClock
 from proto.sessions.logs import LogOptions
 from proto.system.pacing import Pace
-from worker.runtime import syscalls
-from worker.runtime.logpaths import open_all, paths
-from worker.runtime.logs import LogReader
-from worker.runtime.watching import Watches
+from worker.runtime.linux import syscalls
+from worker.runtime.linux.inotify import Watches
+from worker.runtime.logs.logpaths import open_all, paths
+from worker.runtime.logs.reader import LogReader
 
 STAMP = "2026-11-24T03:53:14.599484004+00:00"
 
@@ -87,7 +87,7 @@ def test_files_that_are_renamed_meanwhile_are_opened_as_they_are(tmp_path, monke
                 (tmp_path / old).rename(tmp_path / new)
         return found
 
-    monkeypatch.setattr("worker.runtime.logpaths.paths", rotate_after)
+    monkeypatch.setattr("worker.runtime.logs.logpaths.paths", rotate_after)
     opened = open_all(tmp_path)
     try:
         assert [os.read(descriptor, 9) for descriptor in opened] == [b"1", b"2", b"3"]

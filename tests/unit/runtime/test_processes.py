@@ -15,10 +15,11 @@ import pytest
 
 from proto.errors import RuntimeFailedError
 from proto.ids import ContainerID
-from worker.runtime import conmon, procfs, removal, spawn
+from worker.runtime import conmon, removal
 from worker.runtime.api import ContainerConfig
 from worker.runtime.conmon import Binaries
 from worker.runtime.directory import ContainerDirectory, ProcessRecord
+from worker.runtime.linux import procfs, spawn
 
 BOOT = procfs.boot_id()
 

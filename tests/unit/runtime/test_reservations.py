@@ -5,10 +5,10 @@ import shutil
 import pytest
 
 from worker.runtime.api import ContainerLimits
-from worker.runtime.cgroups import Layout
-from worker.runtime.hostfacts import HostFacts
-from worker.runtime.limits import resources_of
-from worker.runtime.reservations import ParentProtection
+from worker.runtime.linux.cgroups import Layout
+from worker.runtime.linux.reservations import ParentProtection
+from worker.runtime.spec.hostfacts import HostFacts
+from worker.runtime.spec.limits import resources_of
 
 
 def create_cgroups(root, reserved):

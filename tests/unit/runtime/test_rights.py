@@ -8,7 +8,7 @@ import pytest
 
 from proto.containers import capabilities
 from proto.errors import InvalidError
-from worker.runtime import seccomp
+from worker.runtime.spec import seccomp
 
 AVAILABLE = tuple(name for name in capabilities.KERNEL if name != "CAP_SYS_RESOURCE")
 KERNEL = (6, 1)

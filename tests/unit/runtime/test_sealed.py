@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from worker.runtime.sealed import SealedProgram
+from worker.runtime.linux.sealed_binary import SealedProgram
 
 
 def test_a_sealed_program_runs_and_cannot_be_written_to(tmp_path: Path) -> None:

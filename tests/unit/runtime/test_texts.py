@@ -13,14 +13,18 @@ from proto.errors import InvalidError, RuntimeFailedError
 from proto.ids import ContainerID
 from proto.objects import Mount
 from proto.sessions.logs import LogRecord
-from worker.runtime import cgroups, conmon, logfile, network_files, rootfs, spec
+from worker.runtime import conmon
 from worker.runtime.api import ContainerConfig, ContainerLimits
 from worker.runtime.conmon import Binaries
 from worker.runtime.directory import ContainerDirectory
-from worker.runtime.filters import ANNOTATION, FilterCache
-from worker.runtime.hostfacts import HostFacts
-from worker.runtime.limits import resources_of
-from worker.runtime.users import ProcessUser
+from worker.runtime.linux import cgroups
+from worker.runtime.logs import logfile
+from worker.runtime.mounts import rootfs
+from worker.runtime.spec import network_files, ocispec
+from worker.runtime.spec.hostfacts import HostFacts
+from worker.runtime.spec.limits import resources_of
+from worker.runtime.spec.seccomp_cache import ANNOTATION, FilterCache
+from worker.runtime.spec.users import ProcessUser
 from worker.task.container import PlannedMount, container_mount
 
 ID = ContainerID("ab" * 32)
@@ -365,14 +369,14 @@ def test_open_files_are_not_the_daemon_s():
     few = HostFacts(cgroup_version=2, files_max=900)
     core = {"type": "RLIMIT_CORE", "soft": 0, "hard": 0}
 
-    assert spec.process(config(), facts, ProcessUser())["rlimits"] == [usual]
-    assert spec.process(config(), few, ProcessUser())["rlimits"] == [
+    assert ocispec.process(config(), facts, ProcessUser())["rlimits"] == [usual]
+    assert ocispec.process(config(), few, ProcessUser())["rlimits"] == [
         {"type": "RLIMIT_NOFILE", "soft": 900, "hard": 900}
     ]
     more = config(ulimits=(("core", 0, 0),))
-    assert spec.process(more, facts, ProcessUser())["rlimits"] == [usual, core]
+    assert ocispec.process(more, facts, ProcessUser())["rlimits"] == [usual, core]
     other = config(ulimits=(("nofile", 5, 6),))
-    assert spec.process(other, facts, ProcessUser())["rlimits"] == [
+    assert ocispec.process(other, facts, ProcessUser())["rlimits"] == [
         {"type": "RLIMIT_NOFILE", "soft": 5, "hard": 6}
     ]
 
@@ -395,8 +399,8 @@ def test_how_far_a_bind_is_read_only(
 
     def option_on(*kernel: int) -> str:
         facts = HostFacts(cgroup_version=2, kernel=kernel)
-        paths = spec.BundlePaths("", "", "", "", "")
-        document = spec.build(wanted, facts, paths, ProcessUser(), None)
+        paths = ocispec.BundlePaths("", "", "", "", "")
+        document = ocispec.build(wanted, facts, paths, ProcessUser(), None)
         return next(one["options"][-1] for one in document["mounts"] if one["destination"] == "/t")
 
     assert option_on(5, 12) == option
@@ -413,8 +417,8 @@ def test_a_volume_for_all_of_etc_leaves_the_names_of_machines(is_read_only):
     sent = {"Type": "volume", "Source": "v", "Target": "/etc/", "ReadOnly": is_read_only}
     planned = PlannedMount(mount=read(Mount, sent))
     wanted = config(mounts=(container_mount(planned, None),))
-    paths = spec.BundlePaths("", "", "", "", "")
-    document = spec.build(wanted, HostFacts(cgroup_version=2), paths, ProcessUser(), None)
+    paths = ocispec.BundlePaths("", "", "", "", "")
+    document = ocispec.build(wanted, HostFacts(cgroup_version=2), paths, ProcessUser(), None)
     targets = [one["destination"] for one in document["mounts"]]
     assert (targets.index("/etc") < targets.index("/etc/hosts")) == (not is_read_only)
 
@@ -430,13 +434,13 @@ def test_environment():
     """Defaults, changes, removal, and the home directory unless the image has one."""
     facts = HostFacts(cgroup_version=1, hostname="machine")
     identity = ProcessUser(home="/home/x")
-    assert spec.environment(config(), facts, identity) == (
-        f"PATH={spec.DEFAULT_PATH}",
+    assert ocispec.environment(config(), facts, identity) == (
+        f"PATH={ocispec.DEFAULT_PATH}",
         "HOSTNAME=machine",
         "HOME=/home/x",
     )
     changed = config(env=("HOME=/h", "A=b=c", "PATH", "A=d"), tty=True, netns_path="/n")
-    assert spec.environment(changed, facts, identity) == (
+    assert ocispec.environment(changed, facts, identity) == (
         f"HOSTNAME={ID[:12]}",
         "TERM=xterm",
         "HOME=/h",

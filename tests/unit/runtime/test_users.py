@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from proto.errors import InvalidError
-from worker.runtime.users import ProcessUser, read_in_root, resolve
+from worker.runtime.spec.users import ProcessUser, read_in_root, resolve
 
 PASSWD = """\
 root:x:0:0:root:/root:/bin/sh

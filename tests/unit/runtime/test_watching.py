@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from worker.runtime import syscalls
-from worker.runtime.watching import Watches
+from worker.runtime.linux import syscalls
+from worker.runtime.linux.inotify import Watches
 
 
 async def test_each_reader_hears_of_its_own_directory(tmp_path: Path):

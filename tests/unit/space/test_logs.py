@@ -8,7 +8,7 @@ from proto.objects import Driver
 from worker.diskspace import reserve_bytes
 from worker.options.logs import log_of
 from worker.runtime.api import ContainerConfig
-from worker.runtime.logroom import add_default_limit, cut_threshold_bytes
+from worker.runtime.logs.size_limits import add_default_limit, cut_threshold_bytes
 
 
 @pytest.mark.parametrize(

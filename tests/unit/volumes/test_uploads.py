@@ -13,10 +13,11 @@ from cli.errors import CommandError
 from proto.errors import ConflictError, InvalidError
 from proto.volumes.uploads import END, KEPT_SECONDS, Header, encode_header
 from stack.project.data import Upload
-from worker.runtime import procfs, rootfs
 from worker.runtime.api import ContainerMount
-from worker.runtime.claiming import claim_volumes
-from worker.runtime.users import ProcessUser
+from worker.runtime.linux import procfs
+from worker.runtime.mounts import rootfs
+from worker.runtime.mounts.volume_owner import claim_volumes
+from worker.runtime.spec.users import ProcessUser
 from worker.upload.staging import Staging, remove_abandoned
 from worker.volume.record import Volume
 from worker.volume.store import VolumeStore

@@ -24,7 +24,7 @@ from scheduler import Difference, Fleet, difference_of
 from tests.unit.orchestrator import test_former
 from tests.unit.scheduler.test_place import node
 from worker.backups.messages import name_staging_volume
-from worker.runtime.secretvalues import SecretValues
+from worker.runtime.spec.secretvalues import SecretValues
 from worker.task.container import NodeFacts, Templates
 from worker.task.files import files_of
 

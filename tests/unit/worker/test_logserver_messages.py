@@ -12,7 +12,7 @@ from proto.containers.logdrivers import log_settings_of
 from proto.objects import Driver
 from proto.sessions.logs import LogRecord
 from worker.runtime.api import LogOrigin
-from worker.runtime.logservers.messages import LogSource, writer_of
+from worker.runtime.logs.servers.messages import LogSource, writer_of
 
 ORIGIN = LogOrigin(
     tag="web 1", container_name="web.1.x", image_name="web:2", image_id="sha256:" + "b" * 64

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from worker.runtime.pauses import Pauses
+from worker.runtime.exec.pauses import Pauses
 
 
 @pytest.mark.parametrize(

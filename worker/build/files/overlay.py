@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from worker.images.unpack import LAYER_ROOT_MODE
-from worker.runtime import rootfs
+from worker.runtime.mounts import rootfs
 
 UPPER = "upper"
 """The directory, in that of a mount, with what was written."""

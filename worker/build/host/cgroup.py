@@ -19,7 +19,7 @@ import structlog
 from proto.errors import reason_of
 from proto.system.nesting import read_memory_bytes
 from worker.build.settings import BuilderSettings
-from worker.runtime import cgroups
+from worker.runtime.linux import cgroups
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -26,8 +26,8 @@ from worker.children import (
 )
 from worker.files import tree
 from worker.images.work import to_the_end
-from worker.runtime import cgroups, spawn
 from worker.runtime.api import ConsoleRuntime
+from worker.runtime.linux import cgroups, spawn
 from worker.standalone.containers import StandaloneContainers
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

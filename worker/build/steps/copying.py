@@ -18,7 +18,7 @@ from worker.build.files.scan import clean
 from worker.build.steps.session import Session
 from worker.build.steps.snapshots import Snapshot, directories_of
 from worker.build.steps.sources import Layered, Sources, selections_of
-from worker.runtime.users import read_in_root
+from worker.runtime.spec.users import read_in_root
 
 T = TypeVar("T")
 

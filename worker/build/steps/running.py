@@ -24,9 +24,9 @@ from worker.build.steps.session import Report, Session
 from worker.build.steps.snapshots import Snapshot, directories_of
 from worker.build.steps.sources import Sources
 from worker.images.config import ImagePlatform
-from worker.runtime import attaching
 from worker.runtime.api import ContainerConfig, ExitStatus, LogConfig
 from worker.runtime.directory import ContainerDirectory
+from worker.runtime.exec import attach
 
 OUTPUT_BYTES_MAX = 16 << 20
 """The output of one step that its client is sent."""
@@ -160,7 +160,7 @@ class Command:
         host, number, container_id = self._session.host, call.build, call.config.id
         try:
             directory = Path(await host.call(call, str))
-            console = await attaching.attach(ContainerDirectory(directory, directory))
+            console = await attach.attach(ContainerDirectory(directory, directory))
             reading = asyncio.create_task(self._read(console))
             try:
                 start = messages.RunStep(build=number, container_id=container_id)
@@ -174,7 +174,7 @@ class Command:
         if status.exit_code:
             raise InvalidError(self._failure(status))
 
-    async def _read(self, console: attaching.MonitorConsole) -> None:
+    async def _read(self, console: attach.MonitorConsole) -> None:
         step, sent = self._report.step, 0
         while True:
             stream, data = await console.read()

@@ -21,7 +21,7 @@ from worker.build.steps.session import Session
 from worker.build.steps.snapshots import Snapshot, directories_of, snapshot_of
 from worker.diskspace import spare_bytes
 from worker.images.work import to_the_end
-from worker.runtime import rootfs
+from worker.runtime.mounts import rootfs
 
 Layered = plan.Scratch | plan.ImageSource | plan.StageSource
 """The sources that are stacks of layers, and whose files keep their owners."""

@@ -12,12 +12,12 @@ from pathlib import Path
 from proto.containers.archives import ENTRIES_MAX, UNPACKED_BYTES_MAX
 from proto.names import clean_target
 from worker.files.owners import owner_on_node
-from worker.runtime import memoryfiles
 from worker.runtime.api import ContainerArchive, ContainerConfig, ContainerFile, ContainerMount
 from worker.runtime.archives.delivering import deliver_files
 from worker.runtime.archives.seeding import seed_volume
 from worker.runtime.archives.unpacking import Owner, unpack_archive
-from worker.runtime.users import ProcessUser
+from worker.runtime.mounts import memoryfiles
+from worker.runtime.spec.users import ProcessUser
 
 
 def unpack_archives(

@@ -21,9 +21,9 @@ from proto.errors import SettingsRefusedError
 from proto.names import clean_target
 from proto.text import quoted
 from worker.files import beneath, packing
-from worker.runtime import memoryfiles, rootfs
 from worker.runtime.api import ContainerMount
-from worker.runtime.spec import TMPFS_MODE, from_above
+from worker.runtime.mounts import memoryfiles, rootfs
+from worker.runtime.spec.ocispec import TMPFS_MODE, from_above
 
 # Links can make a short path take tens of thousands of steps.
 _STEPS_MAX = 256

@@ -16,8 +16,8 @@ from proto.errors import InvalidError
 from proto.text import quoted
 from worker.files import beneath
 from worker.files.owners import owner_on_node
-from worker.runtime import rootfs
 from worker.runtime.api import ArchiveEntry, ContainerArchive
+from worker.runtime.mounts import rootfs
 
 _EMPTY_FOLDER = ArchiveEntry("", "folder", 0o755)
 

@@ -15,8 +15,8 @@ import pytest
 from proto.errors import RuntimeFailedError
 from proto.objects import Mount
 from proto.sessions.logs import LogOptions
-from worker.runtime import cgroups, syscalls
 from worker.runtime.api import ContainerLimits, ContainerMount, DiskLimits
+from worker.runtime.linux import cgroups, syscalls
 
 IS_VERSION_2 = Path("/sys/fs/cgroup/cgroup.controllers").exists()
 needs_controllers = pytest.mark.skipif(

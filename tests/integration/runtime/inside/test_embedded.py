@@ -11,7 +11,7 @@ from proto.errors import RuntimeFailedError
 from tests.support.taskarchives import FOLDER, link_to, open_archive, pack_entries, pack_folder
 from worker.runtime.api import ContainerFile, ContainerMount, ContainerVariables, ExecCommand
 from worker.runtime.processes import listed_processes
-from worker.runtime.secretvalues import SecretValues
+from worker.runtime.spec.secretvalues import SecretValues
 
 FILE = pack_entries(("content", b"file "))
 

@@ -10,8 +10,8 @@ import os
 import pytest
 
 from proto.errors import RuntimeFailedError
-from worker.runtime import syscalls
 from worker.runtime.api import ContainerMount
+from worker.runtime.linux import syscalls
 
 CREATION = [
     "directory", "config", "mount", "volume marked", "volume entry", "volume filled",

@@ -13,8 +13,9 @@ import pytest
 
 from proto.errors import RuntimeFailedError
 from proto.sessions.logs import LogOptions
-from worker.runtime import procfs, starting
+from worker.runtime import starting
 from worker.runtime.directory import ContainerDirectory, ProcessRecord
+from worker.runtime.linux import procfs
 
 
 async def states(runtime):

@@ -13,7 +13,7 @@ import pytest
 from proto.errors import SettingsRefusedError
 from proto.objects import Driver
 from proto.sessions.logs import LogOptions
-from worker.runtime.logservers import sending
+from worker.runtime.logs.servers import sending
 from worker.task.container import log_of
 
 SECONDS = 30

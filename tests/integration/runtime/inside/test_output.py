@@ -11,7 +11,7 @@ from proto.errors import RuntimeFailedError
 from proto.objects import Driver
 from proto.sessions.logs import LogOptions
 from worker.runtime.api import LogConfig
-from worker.runtime.logroom import free_bytes_wanted
+from worker.runtime.logs.size_limits import free_bytes_wanted
 from worker.task.container import log_of
 
 

@@ -11,9 +11,9 @@ import pytest
 
 from proto.errors import RuntimeFailedError
 from proto.sessions.logs import LogOptions
-from worker.runtime import syscalls
 from worker.runtime.api import ContainerMount
 from worker.runtime.conmon import Binaries
+from worker.runtime.linux import syscalls
 from worker.runtime.oci import OciRuntime
 from worker.runtime.probe import probe
 

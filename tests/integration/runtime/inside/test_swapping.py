@@ -11,8 +11,8 @@ import msgspec
 import pytest
 
 from proto.errors import RuntimeFailedError
-from worker.runtime import syscalls
 from worker.runtime.api import ContainerFile
+from worker.runtime.linux import syscalls
 
 DAEMON = Path(__file__).with_name("daemon.py")
 STEPS = ("written", "renamed", "mounted beneath", "unmounted")

@@ -15,8 +15,8 @@ from proto.errors import ConflictError, RuntimeFailedError
 from proto.objects import Mount
 from proto.sessions.logs import LogOptions
 from worker.files.owners import RANGE_IDS
-from worker.runtime import userns
 from worker.runtime.api import ContainerFile, ContainerMount, ExecCommand
+from worker.runtime.namespaces import userns
 from worker.standalone.files import ContainerFiles
 
 STEPS = ["mount", "content", "files", "staged", "mapped root", "mapped mounts", "created"]

@@ -11,7 +11,7 @@ from tests.sim.cluster.models.freezer import Freezer
 from tests.sim.cluster.outside import Outage
 from tests.sim.cluster.programs import Process
 from tests.sim.node.machine import TASK_LABEL
-from worker.runtime.pauses import Pauses
+from worker.runtime.exec.pauses import Pauses
 
 from .history import History
 

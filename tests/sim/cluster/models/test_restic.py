@@ -28,7 +28,7 @@ from tests.sim.cluster.outside import Outage
 from tests.support import needs
 from worker.backups import restic
 from worker.copying.freezer import freeze_containers
-from worker.runtime.pauses import Pauses
+from worker.runtime.exec.pauses import Pauses
 
 pytestmark = pytest.mark.parametrize("is_model", [True, False])
 

@@ -1,0 +1,1 @@
+"""Commands in running containers, and the streams of their processes."""

@@ -1,0 +1,1 @@
+"""The host's interfaces: system calls, /proc, cgroups, inotify and child processes."""

@@ -1,0 +1,1 @@
+"""The logs of containers: reading, rotating and shipping them."""

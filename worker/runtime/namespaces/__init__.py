@@ -1,0 +1,1 @@
+"""User namespaces, and the namespaces that containers share."""
