@@ -80,7 +80,7 @@ def _find_writers(view: View, row: BackupSet) -> set[tuple[ServiceID, int]]:
         for service in list_services(view, row)
         if len(list_kept_names(service.spec.task)) > 1
         for mount in service.spec.task.container.mounts
-        if not mount.read_only
+        if mount.may_keep_writes
     }
     return {(u.service_id, u.slot) for u in row.users if (u.service_id, u.target) in paths}
 

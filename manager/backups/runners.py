@@ -61,7 +61,7 @@ def find_runner(view: View, row: BackupSet) -> Runner | None:
         # The volume itself lacks the label if an older node has started its task.
         declared = max(mount.volume_labels.get(BACKUP_CHECK_LABEL, "") for mount in mounts)
         check = row.labels.get(BACKUP_CHECK_LABEL, declared).strip()
-        is_reader = all(mount.read_only for mount in mounts)
+        is_reader = not any(mount.may_keep_writes for mount in mounts)
         is_brief = service.is_one_off or is_job(service.spec.mode)
         rank = (is_reader, is_brief, not declared, service.spec.name)
         restore = _choose_restore_command(view, row, service, mounts)
@@ -84,7 +84,7 @@ def _choose_restore_command(
 def find_replay_path(row: BackupSet, runner: Runner | None) -> str:
     """Return where a service writes to the volume; "" if it cannot replay a dump of it."""
     mounts = list_mounts(row, runner) if runner and (runner.restore or row.restore_command) else []
-    return next((mount.target for mount in mounts if not mount.read_only), "")
+    return next((mount.target for mount in mounts if mount.may_keep_writes), "")
 
 
 def list_mounts(row: BackupSet, runner: Runner) -> list[Mount]:

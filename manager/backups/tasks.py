@@ -156,7 +156,7 @@ def add_helper(tx: Transaction, job_id: str, node_id: NodeID, runner: Runner) ->
 
 
 def _isolate_mount(mount: Mount) -> Mount:
-    if mount.type == "volume" and not mount.read_only:
+    if mount.type == "volume" and mount.may_keep_writes:
         return make_scratch(mount)
     return replace(mount, read_only=True) if mount.type == "bind" else mount
 

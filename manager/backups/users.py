@@ -23,7 +23,7 @@ def find_mount_paths(view: View, row: BackupSet) -> dict[ServiceID, str]:
         for service in list_users(view, row.name)
         if collection_of_service(service) == row.collection
         # A writable mount comes last, and wins.
-        for mount in sorted(service.spec.task.container.mounts, key=lambda m: not m.read_only)
+        for mount in sorted(service.spec.task.container.mounts, key=lambda m: m.may_keep_writes)
         if mount.type == "volume" and mount.source == row.name
     }
 

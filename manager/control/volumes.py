@@ -90,7 +90,7 @@ def judge_leftover(old: ServiceSpec, new: ServiceSpec) -> tuple[str, bool]:
     shared = [
         mount
         for mount in second.mounts
-        if mount.source in kept and not mount.read_only and ".Service." not in mount.source
+        if mount.source in kept and mount.may_keep_writes and ".Service." not in mount.source
     ]
     if not shared or is_job(old.mode) or old.mode == ReplicatedMode(replicas=0):
         return "", False

@@ -346,8 +346,7 @@ class Draft:
             return False
         if self.service is None or self.service.is_one_off or self.rules.is_job:
             return False
-        mounts = self.spec_of(task).task.container.mounts
-        is_free = bool(task.slot) and not any(mount.keeps_writes for mount in mounts)
+        is_free = bool(task.slot) and not self.spec_of(task).task.container.keeps_writes
         return is_free and self.nodes.by_id[task.node_id].is_lost
 
     def has_room(self) -> bool:

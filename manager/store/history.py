@@ -57,9 +57,9 @@ def is_revertible(service: Service) -> bool:
     previous = service.previous_spec
     if previous is None or service.reverting_version != service.spec_version:
         return False
-    mounts = (*previous.task.container.mounts, *service.spec.task.container.mounts)
+    has_data = previous.task.container.keeps_writes or service.spec.task.container.keeps_writes
     has_served_before = service.served_version == service.previous_spec_version
-    return has_served_before and not any(mount.keeps_writes for mount in mounts)
+    return has_served_before and not has_data
 
 
 def find_served_version(view: View, service: Service, now: float) -> int:

@@ -116,6 +116,6 @@ def _shares_data(old: ServiceSpec, new: ServiceSpec, former: Service | None, lev
     return any(
         mount.source not in shared or has_single_writer(new.task.container, mount)
         for mount in new.task.container.mounts
-        if mount.source in written and not mount.read_only
+        if mount.source in written and mount.may_keep_writes
         if former is not None or mount.type not in later
     )

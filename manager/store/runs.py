@@ -36,7 +36,7 @@ def _list_written(view: View, spec: ServiceSpec, task: Task) -> _Written:
         source = mount.source
         if mount.type == "volume":
             source = rows.expand_for_task(view, source, spec, task)
-        if source and mount.type != "tmpfs" and not mount.read_only:
+        if source and mount.may_keep_writes:
             key = mount.type, source
             found[key] = found.get(key, False) or has_single_writer(container, mount)
     return found

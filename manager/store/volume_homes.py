@@ -33,7 +33,7 @@ def writes_alone(spec: TaskSpec) -> bool:
     from proto.volumes.databases import has_single_writer  # noqa: PLC0415 -- only with mounts
 
     return names_replicated_driver(spec) or any(
-        has_single_writer(spec.container, mount) and not mount.read_only
+        has_single_writer(spec.container, mount) and mount.keeps_writes
         for mount in spec.container.mounts
     )
 

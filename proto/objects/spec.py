@@ -115,9 +115,14 @@ class Mount(Stored, frozen=True):
     is_unwritten: Annotated[bool, At("")] = False
 
     @property
+    def may_keep_writes(self) -> bool:
+        """Whether a task can write to it what outlives the task, even if none has so far."""
+        return not (self.read_only or self.type == "tmpfs")
+
+    @property
     def keeps_writes(self) -> bool:
         """Whether it outlives a task with what that has written, as far as the cluster knows."""
-        return not (self.read_only or self.is_unwritten or self.type == "tmpfs")
+        return self.may_keep_writes and not self.is_unwritten
 
 
 HEALTH_NS_MIN = 1_000_000
@@ -229,6 +234,11 @@ class ContainerSpec(Stored, frozen=True):
     capability_drop: tuple[str, ...] = ()
     ulimits: tuple[Ulimit, ...] = ()
     oom_score_adj: Int64 = 0
+
+    @property
+    def keeps_writes(self) -> bool:
+        """Whether one of its mounts does."""
+        return any(mount.keeps_writes for mount in self.mounts)
 
 
 class GenericResource(Stored, frozen=True):

@@ -67,7 +67,7 @@ def list_data_mounts(mounts: Iterable[Mount], labels: Mapping[str, str]) -> Iter
         is_dataless = f"{source}/".startswith(_WITHOUT_DATA) or source.endswith(".sock")
         if target in included:
             yield DataMount(source, target, {ENABLED.label: "true", **policy})
-        elif not (target in excluded or mount.read_only or is_dataless):
+        elif mount.keeps_writes and target not in excluded and not is_dataless:
             yield DataMount(source, target, {})
 
 

@@ -65,7 +65,7 @@ def is_database_path(container: ContainerSpec, target: str) -> bool:
 
 def is_database_mount(container: ContainerSpec, mount: Mount) -> bool:
     """Tell whether a database writes its files to a mount that outlives the task."""
-    is_kept = mount.type in {"volume", "bind"} and bool(mount.source) and not mount.read_only
+    is_kept = mount.may_keep_writes and bool(mount.source)
     return is_kept and is_database_path(container, mount.target)
 
 

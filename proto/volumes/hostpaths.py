@@ -50,7 +50,7 @@ PathReports = Mapping[NodeID, Mapping[str, PathReport]]
 def list_paths(spec: ServiceSpec, *, only_written: bool) -> set[str]:
     """Return the sources of a service's bind mounts that may hold its data."""
     mounts = (m for m in spec.task.container.mounts if m.type == "bind" and "{{" not in m.source)
-    paths = (posixpath.normpath(m.source) for m in mounts if not (only_written and m.read_only))
+    paths = (posixpath.normpath(m.source) for m in mounts if m.keeps_writes or not only_written)
     return {path for path in paths if path.startswith("/") and not _SYSTEM.fullmatch(path)}
 
 

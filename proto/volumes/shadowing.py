@@ -13,7 +13,7 @@ _CHARACTERS_MAX = 200
 
 def list_named_mounts(mounts: Iterable[Mount]) -> list[Mount]:
     """Return the mounts in which a user expects data to stay."""
-    return [m for m in mounts if m.source and m.type in {"volume", "bind"} and not m.read_only]
+    return [m for m in mounts if m.source and m.may_keep_writes]
 
 
 def describe_shadowing(mounts: Sequence[Mount], image_volumes: Iterable[str]) -> Iterator[str]:

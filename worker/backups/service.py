@@ -176,7 +176,7 @@ def _list_volumes(host: Host, volumes: list[Volume]) -> Inventory:
     containers, writers = host.standalone.summaries(), dict[str, list[str]]()
     for container in containers:
         for mount in container.mounts:
-            if mount.type == "volume" and not mount.read_only:
+            if mount.type == "volume" and mount.may_keep_writes:
                 writers.setdefault(mount.source, []).append(container.name)
     obstacle = find_replica_obstacle()
 

@@ -39,7 +39,7 @@ LOOK_SECONDS = 0.05
 
 
 def _writes_to(mount: Mount, path: str) -> bool:
-    if mount.type != "bind" or mount.read_only:
+    if mount.type != "bind" or not mount.keeps_writes:
         return False
     return overlaps(os.path.realpath(mount.source), os.path.realpath(path))
 

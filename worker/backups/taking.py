@@ -360,7 +360,7 @@ def _check_undisturbed(host: Host, name: str, frozen: list[ContainerID]) -> None
 def _choose_task(host: Host, order: TakeBackup) -> ContainerID:
     """Return a task for the dump. Only those of the volume's collection run its commands."""
     found = (
-        (mount.read_only, machine.assignment.spec.name, machine.task_id)
+        (not mount.may_keep_writes, machine.assignment.spec.name, machine.task_id)
         for machine, mount in host.agent.list_volume_mounts()
         if mount.source == order.name
         and machine.status.state is TaskState.RUNNING

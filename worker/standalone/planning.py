@@ -311,7 +311,7 @@ def bind_warnings_of(spec: StandaloneSpec) -> tuple[str, ...]:
 
     Under dockerd its root is nobody there, so users may rely on that.
     """
-    paths = [one.source for one in mounts_of(spec) if one.type == "bind" and not one.read_only]
+    paths = [one.source for one in mounts_of(spec) if one.type == "bind" and one.keeps_writes]
     if not paths or has_host_ids(spec.host):
         return ()
     text = (

@@ -54,8 +54,8 @@ def find_dropped_mounts(change: Change) -> Iterator[Consequence]:
             yield Consequence(Harm.LEAVE_DATA, Grade.REFUSAL, lost, name)
             continue
         for mount in container.mounts:
-            is_kept = mount.type in {"volume", "bind"} and mount.source not in {"", *mounted}
-            if not is_kept or mount.read_only or not is_mount_bound(mount) or get_origin(mount):
+            is_kept = mount.keeps_writes and mount.source not in {"", *mounted}
+            if not is_kept or not is_mount_bound(mount) or get_origin(mount):
                 continue
             if not has_data(change.before, old, mount):
                 continue
@@ -153,7 +153,7 @@ def find_abandoned_folders(change: Change) -> Iterator[Consequence]:
         return
     for old, new in change.list_changed():
         mounts = new.spec.task.container.mounts
-        if old is not None or not any(m.type == "bind" and not m.read_only for m in mounts):
+        if old is not None or not any(m.type == "bind" and m.keeps_writes for m in mounts):
             continue
         stack, sources = new.spec.labels.get(NAMESPACE_LABEL, ""), {m.source for m in mounts}
         for row, _ in rows.list_bindings(change.before, new):

@@ -82,7 +82,7 @@ def hold_image(view: View, wanted: WantedService, service: Service) -> tuple[Wan
     name = wanted.spec.labels.get(IMAGE_LABEL, "")
     if name != service.spec.labels.get(IMAGE_LABEL) or "@" in name or stored_digest(old):
         return wanted, ""
-    mounts = [m for m in old.mounts if m.type in {"volume", "bind"} and not m.read_only]
+    mounts = [m for m in old.mounts if m.keeps_writes]
     if not mounts:
         return wanted, ""
     from manager.control.consequences.mounts import has_data  # noqa: PLC0415 -- only with mounts

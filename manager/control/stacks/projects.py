@@ -112,7 +112,7 @@ def _list_binds(view: View, service: Service) -> dict[str, str]:
     if TaskState.REJECTED in states and not (has_started or service.served_version):
         return {}
     mounts = service.spec.task.container.mounts
-    return {m.target: m.source for m in mounts if m.type == "bind" and not m.read_only}
+    return {m.target: m.source for m in mounts if m.type == "bind" and m.keeps_writes}
 
 
 def judge_project(view: View, deployment: Deployment) -> Verdict:

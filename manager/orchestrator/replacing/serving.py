@@ -145,7 +145,7 @@ def choose_first_version(draft: Draft) -> int:
         return 0
     if not read_update_report(status).cause.is_failure:
         return 0
-    is_stateless = not any(mount.keeps_writes for mount in spec.task.container.mounts)
+    is_stateless = not spec.task.container.keeps_writes
     was_kept = is_paused_by_gate(service) or starts_first(service.spec, service.spec.update)
     versions = (task.spec_version for task in draft.state.tasks if is_wanted(task))
     is_safe = (is_stateless and was_kept) or service.served_version in versions

@@ -42,7 +42,7 @@ def _may_meet(view: View, service: Service, old: Task) -> bool:
 
 
 def _list_written_paths(spec: ServiceSpec) -> set[str]:
-    return {m.source for m in spec.task.container.mounts if m.type == "bind" and not m.read_only}
+    return {m.source for m in spec.task.container.mounts if m.type == "bind" and m.keeps_writes}
 
 
 def _list_bind_holders(view: View, service: Service) -> Iterator[str]:
