@@ -10,7 +10,12 @@ from collections.abc import Collection, Mapping
 from typing import Any
 
 from proto.networking.fixed_addresses import has_fixed_address
-from proto.services.defaultorder import ROLLBACK_ORDER_LABEL, START_FIRST, UPDATE_ORDER_LABEL
+from proto.services.defaultorder import (
+    ROLLBACK_ORDER_LABEL,
+    START_FIRST,
+    UPDATE_ORDER_LABEL,
+    defaults_to_start_first,
+)
 
 UPDATE, ROLLBACK = "UpdateConfig", "RollbackConfig"
 _LABELS = {UPDATE: UPDATE_ORDER_LABEL, ROLLBACK: ROLLBACK_ORDER_LABEL}
@@ -49,15 +54,15 @@ def choose_orders(
 
 
 def _may_overlap(spec: Mapping[str, Any]) -> bool:
-    """Apply the rule of `manager.proxy.overlap`, which also sees the volumes that managers add."""
-    task = spec.get("TaskTemplate") or {}
+    """Read the facts for the rule from JSON. Managers also see the volumes that they add."""
+    task, labels = spec.get("TaskTemplate") or {}, spec.get("Labels") or ()
     mounts = (task.get("ContainerSpec") or {}).get("Mounts") or ()
     options = (place.get("DriverOpts") or {} for place in task.get("Networks") or ())
-    return (
-        any(name.split(".")[:2] == ["swarm", "route"] for name in spec.get("Labels") or ())
-        and not {"ReplicatedJob", "GlobalJob"} & set(spec.get("Mode") or ())
-        and all(mount.get("ReadOnly") or mount.get("Type") == "tmpfs" for mount in mounts)
-        and not any(map(has_fixed_address, options))
+    return defaults_to_start_first(
+        has_route=any(name.split(".")[:2] == ["swarm", "route"] for name in labels),
+        is_job=bool({"ReplicatedJob", "GlobalJob"} & set(spec.get("Mode") or ())),
+        keeps_writes=not all(m.get("ReadOnly") or m.get("Type") == "tmpfs" for m in mounts),
+        has_fixed_address=any(map(has_fixed_address, options)),
     )
 
 

@@ -12,7 +12,7 @@ from engine.schema.sent import as_sent, left_out
 from engine.schema.words import word_of
 from engine.schema.write import to_json
 from gotext.timestamps import rfc3339
-from manager.proxy.overlap import starts_first
+from manager.store.overlap import starts_first
 from proto.objects import (
     NANOSECONDS,
     ReplicatedJobMode,
@@ -180,7 +180,7 @@ def _filled(spec: ServiceSpec) -> ServiceSpec:
     """Add the defaults that `insertDefaults` adds. Source: swarmkit `api/defaults/service.go`."""
 
     def default(*, is_rollback: bool) -> UpdateConfig:
-        is_first = starts_first(spec, None, is_rollback=is_rollback)
+        is_first = starts_first(spec, is_rollback=is_rollback)
         return UpdateConfig(order="start-first" if is_first else "stop-first")
 
     container = spec.task.container

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from manager.access.caller import rights_in
 from manager.allocator.kept_ports import REMEDY, KeptPorts
-from manager.proxy.overlap import advise_on_gap, has_gap
 from manager.proxy.traefik import traefik_warnings
 from manager.store import View
+from manager.store.overlap import advise_on_gap, has_gap
 from proto.access.collections import collection_of_node
 from proto.containers.selinux import LABEL_WARNING, selinux_label
 from proto.ids import NodeID

@@ -26,6 +26,7 @@ from manager.control.file_references import with_file_ids
 from manager.control.images.access import check_image_use
 from manager.control.service_changes import completed_spec
 from manager.store import View
+from manager.store.overlap import has_overlap
 from proto.access.collections import API_ACCOUNT_LABEL, ROOT
 from proto.errors import InvalidError, NotFoundError
 from proto.objects import (
@@ -86,7 +87,6 @@ def authored(
         InvalidError: the same for a secret, config or service account.
     """
     if any(mount.volume_labels or mount.is_unwritten for mount in spec.task.container.mounts):
-        from manager.proxy.overlap import has_overlap  # noqa: PLC0415 -- only then
         from manager.store.volumes.unwritten import settle_mounts  # noqa: PLC0415 -- only then
 
         spec = settle_mounts(view, spec, former, has_overlap)

@@ -11,8 +11,8 @@ from manager.access.caller import rights_in
 from manager.access.places import default_node_collections
 from manager.control.opennodes import mark_node
 from manager.store import View
+from manager.store.overlap import may_move_first
 from manager.store.replicated import list_data_names, list_unsent
-from manager.store.volume_homes import may_start_elsewhere_first
 from manager.store.volume_places import list_data_nodes
 from proto.access.collections import SHARED, SYSTEM
 from proto.errors import PreconditionError
@@ -25,7 +25,6 @@ from proto.objects import (
     Service,
     VolumeContent,
     is_global,
-    is_job,
 )
 from proto.services.choices import DRAIN_ORDER
 from proto.services.restarts import is_moved
@@ -89,11 +88,10 @@ def check_evictions(old: Mapping[str, Node], after: View, *, force: bool) -> lis
 def _leaves_late(view: View, service: Service, changed: Iterable[tuple[Node, Node]]) -> bool:
     """Tell whether the changed nodes keep a service's tasks until their successors run."""
     spec = service.spec
-    if is_global(spec.mode) or is_job(spec.mode) or not is_moved(spec.task.restart):
+    if not is_moved(spec.task.restart) or not may_move_first(spec):
         return False
     nodes = (node for _, node in changed if service in _services_on(view, node))
-    is_late = all(DRAIN_ORDER.of(node.spec.labels) == "start-first" for node in nodes)
-    return is_late and may_start_elsewhere_first(spec.task)
+    return all(DRAIN_ORDER.of(node.spec.labels) == "start-first" for node in nodes)
 
 
 def warn_of_first_worker(view: View) -> list[str]:

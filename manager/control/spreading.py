@@ -10,8 +10,8 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 
 from manager.control.balance import begun, obstacle_of, planned
 from manager.control.newcomers import is_taking
-from manager.proxy.overlap import may_serve_on, starts_first
 from manager.store import Transaction, View
+from manager.store.overlap import may_serve_on, starts_first
 from manager.store.replicated import list_mounted
 from proto.ids import NodeID, ServiceID
 from proto.objects import Node, Service
@@ -44,7 +44,7 @@ def needs_spreading(view: View, service: Service) -> bool:
     spec = service.spec
     if not route_labels(spec.labels) or AUTO_REBALANCE.of(spec.labels) != "true":
         return False
-    if not (may_serve_on(spec) and starts_first(spec, spec.update) and is_moved(spec.task.restart)):
+    if not (may_serve_on(spec) and starts_first(spec) and is_moved(spec.task.restart)):
         return False
     is_rebalancing = service.rebalance is not None and not service.rebalance.outcome
     if is_rebalancing or obstacle_of(view, service) or list_mounted(view, spec.task):

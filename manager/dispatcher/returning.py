@@ -13,8 +13,8 @@ from collections.abc import Collection
 
 import msgspec
 
-from manager.proxy.overlap import may_serve_on
 from manager.store.completion import list_present_versions
+from manager.store.overlap import may_serve_on
 from manager.store.stops import stop_task
 from manager.store.taskslots import is_wanted
 from manager.store.transaction import Transaction

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from manager.orchestrator.draft import Draft
-from manager.proxy.overlap import starts_first
-from manager.store.volume_homes import writes_alone
+from manager.store.overlap import starts_first
 from proto.objects import NANOSECONDS, Service, Task, UpdateConfig
 from proto.routing.routes import route_labels
 from proto.services.choices import MAX_ERROR_RISE, has_canary
@@ -41,11 +40,8 @@ def is_failing(service: Service) -> bool:
 
 def config_of(service: Service) -> UpdateConfig:
     """Return the update settings of a service; during a rollback those for rollbacks."""
-    return _get_given_config(service) or UpdateConfig()
-
-
-def _get_given_config(service: Service) -> UpdateConfig | None:
-    return service.spec.rollback if is_rollback(service) else service.spec.update
+    spec = service.spec
+    return (spec.rollback if is_rollback(service) else spec.update) or UpdateConfig()
 
 
 def get_monitor_seconds(service: Service) -> float:
@@ -54,24 +50,14 @@ def get_monitor_seconds(service: Service) -> float:
 
 
 def is_start_first(service: Service) -> bool:
-    """Tell whether a new task starts before the old one stops.
-
-    If both would write to a volume that only one may have, it does not, whatever the settings say.
-    """
-    config = _get_given_config(service)
-    is_chosen = starts_first(service.spec, config, is_rollback=is_rollback(service))
-    return is_chosen and not has_lone_volume(service)
+    """Tell whether the present update or rollback starts a new task before the old one stops."""
+    return starts_first(service.spec, is_rollback=is_rollback(service))
 
 
 def overlaps_only_with_room(service: Service) -> bool:
     """Tell whether start-first is only the client's default, for which no update waits."""
     is_default = has_default_order(service.spec.labels, is_rollback=is_rollback(service))
     return is_default and is_start_first(service)
-
-
-def has_lone_volume(service: Service) -> bool:
-    """Tell whether the service's tasks write to a volume that only one of a slot may have."""
-    return writes_alone(service.spec.task)
 
 
 def is_first_batch_observed(service: Service) -> bool:

@@ -11,12 +11,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from proto.ids import NodeID
-from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import Homing, Mount, Node, Task, TaskSpec
 from proto.services.choices import VOLUME_STAY
 from scheduler import volumes_on_nodes
 from scheduler.constraints import parse_constraint
-from scheduler.filters import constraints_of, names_replicated_driver
+from scheduler.filters import constraints_of
 
 
 def is_bound(spec: TaskSpec) -> bool:
@@ -24,24 +23,6 @@ def is_bound(spec: TaskSpec) -> bool:
     names = volumes_on_nodes(spec)
     mounts = (m for m in spec.container.mounts if m.source in names and not m.is_unwritten)
     return any(map(is_mount_bound, mounts))
-
-
-def writes_alone(spec: TaskSpec) -> bool:
-    """Tell whether tasks write to a volume that only one of a slot may have."""
-    if not spec.container.mounts:
-        return False
-    from proto.volumes.databases import has_single_writer  # noqa: PLC0415 -- only with mounts
-
-    return names_replicated_driver(spec) or any(
-        has_single_writer(spec.container, mount) and mount.keeps_writes
-        for mount in spec.container.mounts
-    )
-
-
-def may_start_elsewhere_first(spec: TaskSpec) -> bool:
-    """Tell whether a task's data and addresses let its successor run beside it on another node."""
-    has_address = any(has_fixed_address(network.driver_options) for network in spec.networks)
-    return not (has_address or writes_alone(spec) or is_bound(spec))
 
 
 def is_mount_bound(mount: Mount) -> bool:

@@ -1,7 +1,9 @@
-"""The labels that say that Swarm's client, not the user, has chosen the order start-first. Pure.
+"""Says which services update start-first although their user has named no order. Pure.
 
-Such an order holds only where two tasks are harmless and fit. Managers of 0.3 deny restricted users
-an unknown label that begins with `swarm.`, so these have another prefix.
+With Docker's default, stop-first, a routed service with one replica answers no requests during an
+update. Managers apply this rule to a spec without update settings and reservations. To any other,
+the client applies it (`stack.order`), and adds a label: such an order holds only while the rule
+does, and where two tasks fit.
 """
 
 from __future__ import annotations
@@ -11,6 +13,13 @@ from collections.abc import Mapping
 UPDATE_ORDER_LABEL = "default.swarm.update-order"
 ROLLBACK_ORDER_LABEL = "default.swarm.rollback-order"
 START_FIRST = "start-first"
+
+
+def defaults_to_start_first(
+    *, has_route: bool, is_job: bool, keeps_writes: bool, has_fixed_address: bool
+) -> bool:
+    """Tell whether two tasks at once would help a service's clients, and do no harm."""
+    return has_route and not (is_job or keeps_writes or has_fixed_address)
 
 
 def has_default_order(labels: Mapping[str, str], *, is_rollback: bool = False) -> bool:

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from manager.control.consequences.change import Change
 from manager.control.volumes import judge_leftover
-from manager.proxy.overlap import starts_first
 from manager.store import View
+from manager.store.overlap import starts_first
 from manager.store.replicated import find_mounted, list_users
 from manager.store.volumes import rows
 from proto.objects import (
@@ -117,10 +117,8 @@ def _is_twin(view: View, service: Service, other: Service, mount: Mount) -> bool
 
 def _list_overlapped(spec: ServiceSpec | None) -> set[str]:
     """Return the volumes without a label that the two tasks of a start-first update share."""
-    if spec is None or not starts_first(spec, spec.update):
+    if spec is None or not starts_first(spec):
         return set()
-    container = spec.task.container
-    written = [m for m in container.mounts if m.type == "volume" and m.source and m.keeps_writes]
-    if any(has_single_writer(container, mount) for mount in written):
-        return set()  # The old task stops first.
+    mounts = spec.task.container.mounts
+    written = [m for m in mounts if m.type == "volume" and m.source and m.keeps_writes]
     return {mount.source for mount in written if VOLUME_WRITERS.label not in mount.volume_labels}

@@ -13,9 +13,10 @@ from collections.abc import Iterator, Mapping, Sequence
 import msgspec
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.rollout import has_lone_volume, is_start_first
+from manager.orchestrator.rollout import is_start_first
 from manager.orchestrator.waits.dependencies import HEARD_SECONDS
 from manager.store import View
+from manager.store.overlap import has_exclusive_volume
 from manager.store.volume_homes import is_bound, is_released
 from proto.ids import NodeID
 from proto.levels import FEATURE_LEVEL
@@ -82,7 +83,7 @@ def _has_stopping_writer(draft: Draft, view: View, task: Task) -> bool:
         other.desired_state > TaskState.RUNNING
         and not draft.is_gone(other)
         and other.node_id not in draft.nodes.departing
-        and (other.node_id == task.home or has_lone_volume(service))
+        and (other.node_id == task.home or has_exclusive_volume(service.spec.task))
         for other in view.tasks.find("slot", (service.id, task.slot))
     )
 

@@ -32,10 +32,9 @@ from manager.orchestrator.replacing.procedure import (
     replace_task,
 )
 from manager.orchestrator.replacing.table import Method, Phase
-from manager.orchestrator.rollout import config_of, has_lone_volume, is_active, is_dirty, is_paused
-from manager.proxy.overlap import may_serve_on
+from manager.orchestrator.rollout import config_of, is_active, is_dirty, is_paused
+from manager.store.overlap import has_exclusive_volume, may_move_first, may_serve_on
 from manager.store.taskslots import Slot, is_wanted, slot_of
-from manager.store.volume_homes import may_start_elsewhere_first
 from proto.objects import (
     NANOSECONDS,
     Rebalance,
@@ -63,7 +62,9 @@ def may_leave_late(draft: Draft, task: Task) -> bool:
     """Tell whether a task that has to leave its node runs on until another runs in its place."""
     if task.node_id in draft.nodes.departing:
         return _delays_shutdown(draft, task)
-    return task.node_id in draft.nodes.vacating and may_overlap(draft, task)
+    assert draft.service is not None
+    is_vacating = task.node_id in draft.nodes.vacating
+    return is_vacating and is_movable(draft, task) and may_move_first(draft.service.spec)
 
 
 def _delays_shutdown(draft: Draft, task: Task) -> bool:
@@ -74,7 +75,8 @@ def _delays_shutdown(draft: Draft, task: Task) -> bool:
     if absence is None or absence.is_silent or not route_labels(spec.labels):
         return False
     until = draft.times.begin(absence.since) + DRAIN_TIMEOUT.of(spec.labels)
-    if until <= draft.now or not may_serve_on(spec) or not may_overlap(draft, task):
+    may_stay = is_movable(draft, task) and may_serve_on(spec) and may_move_first(spec)
+    if until <= draft.now or not may_stay:
         return False
     tasks = chain(draft.closed.quiet.values(), draft.closed.stale.values(), draft.tasks())
     serving = (t for t in tasks if t.status.state is t.desired_state is TaskState.RUNNING)
@@ -86,15 +88,9 @@ def _delays_shutdown(draft: Draft, task: Task) -> bool:
     return True
 
 
-def may_overlap(draft: Draft, task: Task) -> bool:
-    """Tell whether a task runs, and its successor can run beside it on another node."""
-    service = draft.service
-    assert service is not None
-    if task.status.state is not TaskState.RUNNING:
-        return False
-    if draft.rules.is_bound_to_nodes or draft.rules.is_job or not is_moved(draft.policy_of(task)):
-        return False
-    return may_start_elsewhere_first(service.spec.task)
+def is_movable(draft: Draft, task: Task) -> bool:
+    """Tell whether a task runs, and its restart policy gives it a successor on another node."""
+    return task.status.state is TaskState.RUNNING and is_moved(draft.policy_of(task))
 
 
 def move(draft: Draft, usage: Usage) -> None:
@@ -248,7 +244,7 @@ def _begin(
 def _movable(draft: Draft, slots: dict[Slot, list[Task]]) -> Iterator[Task]:
     """Iterate over the tasks that run alone in their slots, of the present template."""
     assert draft.service is not None
-    if has_lone_volume(draft.service):
+    if has_exclusive_volume(draft.service.spec.task):
         return
     for tasks in slots.values():
         is_running = len(tasks) == 1 and tasks[0].status.state is TaskState.RUNNING

@@ -14,8 +14,8 @@ from collections.abc import Sequence
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.rollout import is_dirty, keeps_versions, runs_once
 from manager.orchestrator.waits.dependencies import is_paused_by_gate
-from manager.proxy.overlap import starts_first
 from manager.store.history import has_served
+from manager.store.overlap import starts_first
 from manager.store.taskslots import is_wanted, slot_of
 from proto.objects import Task, UpdateState
 from proto.services.causes import read_update_report, read_wait_kind
@@ -146,7 +146,7 @@ def choose_first_version(draft: Draft) -> int:
     if not read_update_report(status).cause.is_failure:
         return 0
     is_stateless = not spec.task.container.keeps_writes
-    was_kept = is_paused_by_gate(service) or starts_first(service.spec, service.spec.update)
+    was_kept = is_paused_by_gate(service) or starts_first(service.spec)
     versions = (task.spec_version for task in draft.state.tasks if is_wanted(task))
     is_safe = (is_stateless and was_kept) or service.served_version in versions
     return service.served_version if is_safe else 0

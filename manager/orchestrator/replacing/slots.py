@@ -22,13 +22,13 @@ from manager.orchestrator.replacing.serving import (
 )
 from manager.orchestrator.replacing.table import Method, Phase
 from manager.orchestrator.rollout import (
-    has_lone_volume,
     is_dirty,
     is_paused,
     is_start_first,
     runs_once,
 )
 from manager.orchestrator.waits.gates import holds_start
+from manager.store.overlap import has_exclusive_volume
 from manager.store.taskslots import Slot, is_wanted, slot_of
 from proto.objects import Task
 from proto.services.restarts import is_replaced
@@ -134,5 +134,5 @@ def _is_awaited(draft: Draft, task: Task) -> bool:
     assert draft.service is not None
     if draft.is_gone(task):
         return False
-    is_exclusive = runs_once(draft) or has_lone_volume(draft.service)
+    is_exclusive = runs_once(draft) or has_exclusive_volume(draft.service.spec.task)
     return is_exclusive or task.node_id not in draft.nodes.departing

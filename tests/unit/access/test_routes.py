@@ -260,6 +260,12 @@ def test_unusable_password_files(data, message):
         read_users(data)
 
 
+def with_start_first(mount):
+    """Return a change that adds a mount, and names the order start-first."""
+    update = UpdateConfig(order="start-first")
+    return lambda spec: replace(with_container(mounts=(mount,))(spec), update=update)
+
+
 @pytest.mark.parametrize(
     ("change", "overlaps", "warns"),
     [
@@ -269,8 +275,10 @@ def test_unusable_password_files(data, message):
         (lambda spec: replace(spec, update=UpdateConfig()), False, True),
         (lambda spec: replace(spec, update=UpdateConfig(), mode=ReplicatedMode(2)), False, False),
         (lambda spec: replace(spec, labels={}), False, False),
+        (with_start_first(Mount(source="files", target="/files")), True, False),
+        (with_start_first(Mount(source="db", target="/var/lib/mysql")), False, True),
     ],
-    ids=["default", "tmpfs", "volume", "settings", "replicas", "unrouted"],
+    ids=["default", "tmpfs", "volume", "settings", "replicas", "unrouted", "named", "database"],
 )
 def test_routed_services_overlap_their_tasks_where_that_is_harmless(change, overlaps, warns):
     """Otherwise their users are told if an update leaves no task."""

@@ -4,7 +4,7 @@ import copy
 
 import pytest
 
-from manager.proxy.overlap import starts_first
+from manager.store.overlap import starts_first
 from proto.objects import ContainerSpec, Mount, ServiceSpec, TaskSpec, UpdateConfig
 from proto.services.defaultorder import ROLLBACK_ORDER_LABEL, UPDATE_ORDER_LABEL
 from stack.conversion import Conversion
@@ -68,5 +68,5 @@ def test_managers_ignore_the_default_for_a_writable_mount(is_default):
     """Another client, or the leader for an image's volume, may add the mount."""
     task = TaskSpec(container=ContainerSpec(mounts=(Mount(type="volume", target="/data"),)))
     labels = ROUTE | ({UPDATE_ORDER_LABEL: "start-first"} if is_default else {})
-    spec = ServiceSpec(labels=labels, task=task)
-    assert starts_first(spec, UpdateConfig(order="start-first")) != is_default
+    spec = ServiceSpec(labels=labels, task=task, update=UpdateConfig(order="start-first"))
+    assert starts_first(spec) != is_default
