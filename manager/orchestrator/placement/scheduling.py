@@ -22,10 +22,11 @@ from manager.orchestrator.placement.pins import avoid_closed_node, follow_owner
 from manager.orchestrator.placement.preemption import is_waiting_for_others, preempt
 from manager.orchestrator.plan import is_over
 from manager.orchestrator.recovery.returns import Window, await_returns, select_waiting
-from manager.orchestrator.replacing.giving_way import give_way, is_awaiting_way
+from manager.orchestrator.replacing.giving_way import is_awaiting_way
 from manager.orchestrator.replacing.handover import (
     can_prepare_beside,
     discount_predecessors,
+    give_way,
     stop_predecessor,
 )
 from manager.orchestrator.replacing.serving import find_predecessor, is_preflight

@@ -9,15 +9,12 @@ since there may be enough in a moment, unless start-first is only the client's d
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 import msgspec
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.replacing.procedure import (
-    Replacement,
-    advance,
-)
 from manager.orchestrator.replacing.serving import is_preflight
-from manager.orchestrator.replacing.table import Method, Phase
 from manager.orchestrator.rollout import overlaps_only_with_room
 from manager.store.taskslots import is_wanted, slot_of
 from manager.store.volume_homes import is_bound
@@ -44,8 +41,8 @@ def is_awaiting_way(draft: Draft, task: Task) -> bool:
     return any(has_given_way(old) and not draft.is_gone(old) for old in rows)
 
 
-def give_way(draft: Draft, task: Task, group: TaskGroup, usage: Usage) -> None:
-    """Stop the task that runs in a waiting task's slot, if that makes room for the waiting one.
+def list_in_way(draft: Draft, task: Task, group: TaskGroup, usage: Usage) -> Iterator[Task]:
+    """Yield the task that runs in a waiting task's slot, if its end makes room for the waiting one.
 
     Args:
         draft: the service's tasks.
@@ -70,6 +67,4 @@ def give_way(draft: Draft, task: Task, group: TaskGroup, usage: Usage) -> None:
         (decision,) = confirm(alone, [old.node_id], draft.nodes.by_id, usage)
         usage.apply(None, old)
         if isinstance(decision, NodeChoice):
-            # Only a tentative task has an old one that is worth the check before its stop.
-            method = Method.START_FIRST if task.is_tentative else Method.STOP_FIRST
-            advance(draft, Replacement(method, Phase.BLOCKED, old, task))
+            yield old

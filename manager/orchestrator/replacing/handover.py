@@ -1,4 +1,4 @@
-"""Reads the phase of each successor that runs or is prepared beside an old task. Pure.
+"""Advances each successor that runs or is prepared beside an old task. Pure.
 
 `serving.py` has the terms.
 """
@@ -11,29 +11,19 @@ from contextlib import contextmanager
 from msgspec.structs import replace
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.replacing.giving_way import has_given_way
+from manager.orchestrator.replacing import phases
 from manager.orchestrator.replacing.procedure import (
-    Replacement,
     advance,
-    read_method,
 )
 from manager.orchestrator.replacing.serving import (
-    find_incumbent,
     find_predecessor,
     is_preflight,
     needs_tentative_successor,
-    outlasts_attempt,
 )
-from manager.orchestrator.replacing.table import Method, Phase
+from manager.orchestrator.replacing.table import Phase
 from manager.orchestrator.rollout import (
-    compute_proven_at,
     is_dirty,
-    is_failing,
-    is_first_batch_observed,
-    is_in_doubt,
     is_paused,
-    is_start_first,
-    keeps_versions,
 )
 from manager.store.replicated import has_only_own_drivers
 from manager.store.taskslots import is_wanted, number_of, slot_of
@@ -43,11 +33,8 @@ from proto.objects import (
     ServiceSpec,
     Task,
 )
-from proto.services.causes import (
-    read_update_report,
-)
 from proto.states import TaskState
-from scheduler import Usage
+from scheduler import TaskGroup, Usage
 
 
 def mark_failed_attempts(draft: Draft) -> None:
@@ -72,13 +59,8 @@ def review_tentative(draft: Draft) -> None:
     assert draft.service is not None
     _mark_overtaken(draft)
     for task in _list_tentative(draft):
-        is_alone = find_predecessor(draft, task) is None
-        if _must_withdraw(draft, task, is_alone=is_alone):
-            advance(draft, Replacement(read_method(draft, task), Phase.OBSOLETE, None, task))
-        elif is_alone and task.status.state is TaskState.RUNNING:
-            proven_at = compute_proven_at(draft, task)
-            phase = Phase.SERVING if proven_at <= draft.now else Phase.MONITORED
-            advance(draft, Replacement(read_method(draft, task), phase, None, task, proven_at))
+        if replacement := phases.read_tentative(draft, task):
+            advance(draft, replacement)
 
 
 def _mark_overtaken(draft: Draft) -> None:
@@ -103,59 +85,20 @@ def _list_tentative(draft: Draft) -> list[Task]:
     return sorted(tasks, key=lambda task: (number_of(task), task.id))
 
 
-def _must_withdraw(draft: Draft, task: Task, *, is_alone: bool) -> bool:
-    assert draft.service is not None
-    if task.status.state < TaskState.RUNNING and is_dirty(draft, task):
-        return True
-    status = draft.service.update_status
-    incumbent = find_incumbent(draft.rows(slot_of(task)))
-    if status is None or not status.state.is_paused:
-        if is_alone:
-            is_in_way = not has_given_way(incumbent) and outlasts_attempt(draft, incumbent)
-        else:  # The order has changed to stop-first, so a preflight takes its place.
-            is_in_way = not is_preflight(task) and not is_start_first(draft.service)
-        return is_in_way and task.status.state < TaskState.ASSIGNED
-    if incumbent.is_tentative:
-        return False
-    if is_preflight(task):
-        # A user's pause lets a handover finish that has begun.
-        has_begun = is_alone and task.status.state is TaskState.READY
-        return not has_begun or read_update_report(status).cause.is_failure
-    return is_alone and (task.status.state < TaskState.RUNNING or bool(status.failure))
-
-
 def advance_pair(draft: Draft, wanted: list[Task]) -> Task:
     """Advance a slot with several wanted tasks; return the one by which an update judges it."""
-    service = draft.service
-    assert service is not None
-    # A task of the present spec is the newest, even if clocks were set back meanwhile.
-    *olds, new = tasks = sorted(wanted, key=lambda task: not is_dirty(draft, task))
-    is_outdated = is_dirty(draft, new)
-    # A slot may move to another node with the version that it has.
-    if is_outdated and not (new.moved_from and keeps_versions(service)):
-        kept = next((task for task in tasks if task.status.state is TaskState.RUNNING), new)
-        return keep_only(draft, kept, tasks, Phase.SUPERSEDED)
-    if not is_outdated and is_failing(service) and olds[0].status.state is TaskState.RUNNING:
-        if not is_dirty(draft, olds[0]):
-            draft.set_tentative(olds[0], is_tentative=False)
-        return keep_only(draft, olds[0], tasks, Phase.FAILING)
-    phase, until = Phase.STARTING, 0.0
-    if new.status.state is TaskState.RUNNING:
-        until = compute_proven_at(draft, new)
-        is_watched = is_first_batch_observed(service) or is_in_doubt(draft)
-        is_monitored = not is_outdated and is_watched and until > draft.now
-        phase = Phase.MONITORED if is_monitored else Phase.SERVING
-    for old in olds:
-        advance(draft, Replacement(read_method(draft, new), phase, old, new, until))
-    return olds[0] if is_outdated and phase is Phase.STARTING else new
+    judged, replacements = phases.read_pair(draft, wanted)
+    if replacements[0].phase is Phase.FAILING and not is_dirty(draft, judged):
+        draft.set_tentative(judged, is_tentative=False)
+    for replacement in replacements:
+        advance(draft, replacement)
+    return judged
 
 
-def keep_only(draft: Draft, kept: Task, tasks: Sequence[Task], phase: Phase) -> Task:
-    """Give up all but one of a slot's wanted tasks, and return that one."""
-    for task in tasks:
-        if task is not kept:
-            advance(draft, Replacement(read_method(draft, task), phase, kept, task))
-    return kept
+def give_way(draft: Draft, task: Task, group: TaskGroup, usage: Usage) -> None:
+    """Stop the task that runs in a waiting task's slot, if that makes room for the waiting one."""
+    for replacement in phases.read_refused(draft, task, group, usage):
+        advance(draft, replacement)
 
 
 def hand_over(draft: Draft) -> None:
@@ -168,11 +111,8 @@ def hand_over(draft: Draft) -> None:
 
 def stop_predecessor(draft: Draft, task: Task) -> None:
     """Stop the task whose place a preflight takes."""
-    assert draft.service is not None
-    if (old := find_predecessor(draft, task)) is not None:
-        is_blocked = is_start_first(draft.service) or task.status.state < TaskState.ASSIGNED
-        phase = Phase.BLOCKED if is_blocked else Phase.PREPARED
-        advance(draft, Replacement(Method.PREPARE_FIRST, phase, old, task))
+    if replacement := phases.read_preflight(draft, task):
+        advance(draft, replacement)
 
 
 def can_prepare_beside(spec: ServiceSpec, places: Sequence[NetworkAddresses]) -> bool:

@@ -25,8 +25,8 @@ from itertools import chain
 import msgspec
 
 from manager.orchestrator.draft import Draft
+from manager.orchestrator.replacing import phases
 from manager.orchestrator.replacing.procedure import (
-    Replacement,
     advance,
     find_later_attempt,
     replace_task,
@@ -41,9 +41,6 @@ from proto.objects import (
     Task,
 )
 from proto.routing.routes import route_labels
-from proto.services.causes import (
-    read_wait_kind,
-)
 from proto.services.choices import DRAIN_TIMEOUT
 from proto.services.restarts import (
     is_ended_by_itself,
@@ -136,14 +133,11 @@ def _give_up(draft: Draft, slots: dict[Slot, list[Task]]) -> str:
             is_needed = len(tasks) == 1 or may_leave_late(draft, tasks[0])
             is_needed = is_needed or task.moved_from in draft.nodes.vacating
             is_needed = is_needed or slot_of(task) in draft.evicting
-            if task.node_id and read_wait_kind(task.status):
-                phase, refusal = Phase.UNPLACEABLE, task.status.err
-            elif is_needed:
-                continue
-            else:
-                phase = Phase.OBSOLETE
-            advance(draft, Replacement(Method.MOVE, phase, None, task))
-            tasks.remove(task)
+            if given_up := phases.read_unplaced_move(task, is_needed=is_needed):
+                if given_up.phase is Phase.UNPLACEABLE:
+                    refusal = task.status.err
+                advance(draft, given_up)
+                tasks.remove(task)
     return refusal
 
 

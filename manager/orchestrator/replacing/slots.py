@@ -12,11 +12,10 @@ from __future__ import annotations
 import msgspec
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.replacing.giving_way import has_given_way
-from manager.orchestrator.replacing.procedure import Replacement, advance, replace_task
+from manager.orchestrator.replacing import phases
+from manager.orchestrator.replacing.procedure import advance, replace_task
 from manager.orchestrator.replacing.serving import (
     find_incumbent,
-    find_predecessor,
     is_renewed,
     outlasts_attempt,
 )
@@ -92,11 +91,8 @@ def release(draft: Draft) -> None:
         for position, task in enumerate(tasks):
             if task.desired_state is not TaskState.READY:
                 continue
-            not_before = draft.times.end(task.created_at, task.not_before)
-            if not_before > draft.now:
-                advance(
-                    draft, Replacement(Method.RESTART, Phase.BACKING_OFF, None, task, not_before)
-                )
+            if delayed := phases.read_delay(draft, task):
+                advance(draft, delayed)
             elif wait and holds_start(draft, wait, task):
                 if Blocks.PLACE in wait.blocks:  # Otherwise it is being prepared meanwhile.
                     draft.show_wait(task, wait)
@@ -104,25 +100,8 @@ def release(draft: Draft) -> None:
             else:
                 awaited = (old for old in tasks[:position] if _is_awaited(draft, old))
                 old = leaving.get(slot) or next(awaited, None)
-                if task.is_tentative:
-                    _release_preflight(draft, task, old)
-                else:
-                    phase = Phase.CLEARED if start_first or old is None else Phase.STOPPING
-                    advance(draft, Replacement(Method.RESTART, phase, old, task))
-
-
-def _release_preflight(draft: Draft, task: Task, old: Task | None) -> None:
-    """Start a prepared task. Unless versions may overlap, its slot has no way back from then on."""
-    assert draft.service is not None
-    is_prepared = task.status.state is TaskState.READY
-    if not is_prepared or draft.has_new_verdict or find_predecessor(draft, task):
-        return
-    incumbent = find_incumbent(draft.rows(slot_of(task)))
-    if is_start_first(draft.service) and not has_given_way(incumbent):
-        advance(draft, Replacement(Method.START_FIRST, Phase.CLEARED, old, task))
-    else:
-        phase = Phase.CLEARED if old is None else Phase.STOPPING
-        advance(draft, Replacement(Method.PREPARE_FIRST, phase, old, task))
+                if ready := phases.read_ready(draft, task, old, may_overlap=start_first):
+                    advance(draft, ready)
 
 
 def _is_awaited(draft: Draft, task: Task) -> bool:

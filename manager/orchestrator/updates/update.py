@@ -27,16 +27,14 @@ from operator import itemgetter
 from msgspec.structs import replace
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.replacing.handover import advance_pair, keep_only
+from manager.orchestrator.replacing import phases
+from manager.orchestrator.replacing.handover import advance_pair
 from manager.orchestrator.replacing.procedure import (
-    Replacement,
     advance,
-    read_method,
     replace_task,
 )
 from manager.orchestrator.replacing.serving import (
     find_incumbent,
-    find_predecessor,
     has_replicated_data,
     is_spare,
     needs_tentative_successor,
@@ -312,7 +310,8 @@ def _switch(
             break
         rows = draft.open(slot)
         old, *_ = wanted = list(filter(is_wanted, rows))
-        keep_only(draft, old, wanted, Phase.SUPERSEDED)
+        for superseded in phases.read_superseded(draft, old, wanted):
+            advance(draft, superseded)
         method = _choose_method(draft, old, is_running=is_running)
         attempt = None if method is Method.STOP_FIRST else _newest_attempt(draft, rows)
         # If the restart policy allows no other attempt, the slot keeps its old task.
@@ -378,8 +377,7 @@ def _complete(draft: Draft, newest: Iterable[Task], spare: list[Task]) -> None:
     if draft.context.keeps_serving and not list_failures(draft):
         draft.service = replace(service, served_version=service.spec_version)
     for task in (task for task in spare if task.is_tentative):
-        old = find_predecessor(draft, task)
-        advance(draft, Replacement(read_method(draft, task), Phase.SPARE, old, task))
+        advance(draft, phases.read_spare(draft, task))
     state = UpdateState.ROLLBACK_COMPLETED if is_rollback(service) else UpdateState.COMPLETED
     if spare:
         detail = f"{len(spare)} of its tasks: {spare[0].status.err}"

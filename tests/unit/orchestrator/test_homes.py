@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from manager.orchestrator.replacing.procedure import EVICTION_SECONDS_MAX
+from manager.orchestrator.replacing.phases import EVICTION_SECONDS_MAX
 from proto.objects import (
     NANOSECONDS,
     Mount,

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from manager.orchestrator.draft import Context, Draft
 from manager.orchestrator.modes import mode_of
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.replacing.procedure import Replacement, advance
+from manager.orchestrator.replacing.phases import Replacement
+from manager.orchestrator.replacing.procedure import advance
 from manager.orchestrator.replacing.table import TRANSITIONS, Action, Method, Phase
 from proto.levels import FEATURE_LEVEL
 from proto.objects import Attempts, TaskStatus

@@ -14,7 +14,7 @@ from manager.dispatcher.outages import Outages
 from manager.dispatcher.statuses import cost
 from manager.orchestrator import storing
 from manager.orchestrator.replacing import slots
-from manager.orchestrator.replacing.procedure import _judge_restart
+from manager.orchestrator.replacing.phases import _judge_restart
 from manager.orchestrator.replacing.serving import outlasts_attempt
 from manager.orchestrator.times import Times
 from manager.orchestrator.updates import update
