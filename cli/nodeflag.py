@@ -6,46 +6,26 @@ from collections.abc import Mapping
 from typing import Any
 
 from cli.commands.common import node_names
-from cli.errors import CommandError, DaemonError
+from cli.errors import CommandError
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from proto.errors import DeniedError
-from proto.images.storenames import RETENTION_PATH
 
 NODE = Flag("node", "string", "Node to act on, through a manager (default: the one that is asked)")
 ALL_NODES = Flag("all-nodes", "", "List those of all nodes, through a manager", "A")
 
 
-def with_node(spec: Spec, *, for_disks: bool = False) -> Spec:
+def with_node(spec: Spec) -> Spec:
     """Give a command the flag. All its requests then have the parameter."""
 
     def run(console: Console, flags: Flags, arguments: list[str]) -> None:
         if NODE.name in flags and flags.is_on(ALL_NODES.name):
             raise CommandError("specify either --node or --all-nodes")
         if NODE.name in flags or flags.is_on(ALL_NODES.name):
-            _check_support(console, for_disks=for_disks)
             node = flags.text(NODE.name) if NODE.name in flags else "*"
             console.engine.common_query = {**console.engine.common_query, NODE.name: node}
         spec.run(console, flags, arguments)
 
     return spec._replace(run=run, flags=(*spec.flags, NODE))
-
-
-def _check_support(console: Console, *, for_disks: bool = False) -> None:
-    """Reject an earlier daemon, which would ignore the parameter and act on its own objects.
-
-    It came later `for_disks`: for the prunes of images and networks.
-    """
-    try:
-        if for_disks:
-            console.engine.get(RETENTION_PATH)
-        else:
-            console.engine.get("/usage/v1/node", {"services": "none"})
-    except DaemonError as error:
-        if error.is_not_found:
-            raise CommandError("this daemon cannot reach other nodes: upgrade swarmd") from None
-        if error.status != DeniedError.http_status:  # Otherwise it has the route.
-            raise
 
 
 def listed(console: Console, path: str, query: Mapping[str, Any]) -> Any:
@@ -54,5 +34,5 @@ def listed(console: Console, path: str, query: Mapping[str, Any]) -> Any:
     if missing := console.engine.unreachable_nodes:
         names = node_names(console)
         shown = ", ".join(names.get(node_id, node_id) for node_id in missing.split(","))
-        console.warn(f"warning: these nodes did not respond, or need an upgrade: {shown}")
+        console.warn(f"warning: these nodes did not respond: {shown}")
     return found

@@ -60,7 +60,7 @@ async def announce_restart(parts: Parts) -> None:
             return
         identity, credentials = parts.life.identity, parts.certificate.credentials
         if not is_stored or identity is None or credentials is None:
-            log.warning("restart_not_announced", reason="the cluster's upgrade is not complete")
+            log.warning("restart_not_announced", reason="the leader has not stored it")
             return
         log.info("restart_announced")
         pids = {task.task_id: task.status.pid for task in agent.tasks if task.has_process}
@@ -159,7 +159,7 @@ class HostShutdown:
             log.info("host_shutdown_announced")
             self._waiting_since = self._clock.monotonic() + ORDER_SECONDS
         else:
-            # An older leader marks the node as DOWN at once, which ends the traffic, too.
+            # The leader then marks the node as DOWN at once, which ends the traffic, too.
             await self._parts.link.stop(is_goodbye=True)
 
     async def _await_tasks(self) -> None:

@@ -11,7 +11,6 @@ from nodeport.peer import identity_of
 from nodeport.served import Group
 from proto.errors import SwarmError
 from proto.ids import NodeID
-from proto.levels import FIRST_LEVEL
 from proto.v1 import managers_pb2, managers_pb2_grpc
 
 
@@ -44,7 +43,7 @@ class ManagersService(managers_pb2_grpc.ManagersServicer):
             node_id,
             checked_port_address(request.address, "the address of the node port"),
             checked_port_address(request.api_address, "the address of the API port"),
-            request.feature_level or FIRST_LEVEL,
+            request.feature_level,
         )
         return managers_pb2.ManagerJoinReply(
             member_id=admission.member_id,

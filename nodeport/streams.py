@@ -41,10 +41,10 @@ async def send_metadata(context: Admits, metadata: tuple[tuple[str, str], ...]) 
         raise UnavailableError("the connection was lost") from error
 
 
-def read_spread(metadata: Iterable[tuple[str, object]]) -> float | None:
-    """Return the seconds that `admit` has sent; None from a manager of version 0.2."""
+def read_spread(metadata: Iterable[tuple[str, object]]) -> float:
+    """Return the seconds that `admit` has sent."""
     texts = (str(value) for key, value in metadata if key == _SPREAD)
-    return next((int(text) / 1000 for text in texts if text.isdecimal()), None)
+    return next((int(text) / 1000 for text in texts if text.isdecimal()), 0.0)
 
 
 def is_admitted(metadata: Iterable[tuple[str, object]]) -> bool:

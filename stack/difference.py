@@ -18,7 +18,6 @@ _CREDENTIAL = re.compile(
     r"(?:pass|passwd|password|secret|token|_key|credentials)=|://[^/:@\s]{0,99}:[^/@\s]{1,999}@",
     re.IGNORECASE,
 )
-_PLACEMENT = ("TaskTemplate", "Placement")
 _FORCED = ("TaskTemplate", "ForceUpdate")
 _REPLICAS = ("Mode", "Replicated", "Replicas")
 _SET_WHEN_ZERO = frozenset({"Replicas", "Init", "StopGracePeriod", "Parallelism"})
@@ -84,11 +83,6 @@ def _may_be_secret(path: Path, value: Any) -> bool:
     if not isinstance(value, str) or not _SETTINGS.intersection(path[:-1]):
         return False
     return _CREDENTIAL.search(f"{path[-1]}={value}") is not None
-
-
-def restarts_tasks(changes: Mapping[Path, tuple[Any, Any]]) -> bool:
-    """Tell whether a change replaces a service's tasks; a new placement only moves some of them."""
-    return any(path[0] == "TaskTemplate" and path[:2] != _PLACEMENT for path in changes)
 
 
 def _fields(value: Any, path: Path = ()) -> Iterator[tuple[Path, Any]]:

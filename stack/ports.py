@@ -48,7 +48,7 @@ def common_address(addresses: Iterable[str]) -> str | None:
 def label_ports(ports: Sequence[Mapping[str, Any]]) -> tuple[dict[str, str], bool]:
     """Return the labels for the addresses of a stack file's ports, and whether they cover all.
 
-    Only the restricted ports are listed, so a node of an earlier version closes no public one.
+    Only the restricted ports are listed.
     """
     addresses = [port.get("host_ip", "") for port in ports]
     if address := common_address(addresses):

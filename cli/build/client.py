@@ -120,8 +120,6 @@ class Build:
 
     def _result_of(self, result: Mapping[str, Any]) -> BuiltImage:
         if "Error" not in result:
-            if self._options.keeps_image and not result["ID"]:
-                raise CommandError("the builder has only exported the files: upgrade its swarmd")
             tags = tuple(result["Tags"])
             return BuiltImage(
                 result["ID"], result["Digest"], tags, result["Published"], result["Note"]

@@ -245,4 +245,4 @@ _PRUNE = Spec(
     (common.FILTER._replace(short=""), Flag("force", "", "Do not prompt for confirmation", "f")),
     "[OPTIONS]",
 )
-PRUNE = with_node(_PRUNE, for_disks=True)
+PRUNE = with_node(_PRUNE)

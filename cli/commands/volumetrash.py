@@ -25,12 +25,7 @@ _PURGED_AT_ONCE = 100
 
 
 def _fetch_trash(console: Console, flags: Flags) -> list[Any]:
-    try:
-        found = console.engine.get(TRASH_PATH, {"node": flags.text("node") or None})
-    except DaemonError as error:
-        if error.is_not_found and "node" not in flags:
-            raise CommandError("this daemon has no trash: upgrade swarmd") from None
-        raise
+    found = console.engine.get(TRASH_PATH, {"node": flags.text("node") or None})
     if silent := ", ".join(found["UnreachableNodes"]):
         console.warn(f"warning: these nodes did not respond, and may have more: {silent}")
     return list(found["Volumes"])
@@ -112,7 +107,7 @@ def report_anonymous(console: Console, remove: Callable[[str], None]) -> Callabl
             mounts = console.engine.get(f"/containers/{quoted(container)}/json")["Mounts"] or []
         remove(container)
         if names := {mount["Name"] for mount in mounts if mount["Type"] == "volume"}:
-            with contextlib.suppress(DaemonError):  # An earlier daemon has no trash.
+            with contextlib.suppress(DaemonError):  # The user may not be allowed to list it.
                 rows = console.engine.get(TRASH_PATH)["Volumes"]
         for row in (row for row in rows if row["Name"] in names and row["Reason"] == "container"):
             console.warn(

@@ -19,8 +19,6 @@ _RESULTS: Mapping[str, str] = {
 def describe_result(deployment: Mapping[str, Any]) -> str:
     """Return the state of a deployment, or that of its rollout unless this has succeeded."""
     state = str(deployment["State"])
-    if "Outcome" not in deployment:  # The manager has an earlier release.
-        return "rollout failed" if deployment["RolloutFailed"] else state
     if state == "unchanged" and deployment["Outcome"] == DeploymentOutcome.FAILED:
         return "unchanged, still failed"
     return _RESULTS.get(deployment["Outcome"], state) if state == "deployed" else state
@@ -28,8 +26,8 @@ def describe_result(deployment: Mapping[str, Any]) -> str:
 
 def is_open(deployment: Mapping[str, Any]) -> bool:
     """Tell whether a deployment's outcome is still to come, without anybody's help."""
-    is_rolling = deployment.get("Outcome") == DeploymentOutcome.ROLLING_OUT
-    return not deployment["FinishedAt"] or is_rolling or bool(deployment.get("IsReturning"))
+    is_rolling = deployment["Outcome"] == DeploymentOutcome.ROLLING_OUT
+    return not deployment["FinishedAt"] or is_rolling or bool(deployment["IsReturning"])
 
 
 def describe_failure(failure: Mapping[str, Any]) -> str:

@@ -34,7 +34,6 @@ def run_rows(service: Mapping[str, Any], *, now: float) -> list[Row]:
         rows.append({"Run": "", "Due": due, "Duration": "", "Outcome": "next"})
     for run in reversed(job["Runs"]):
         is_begun = "JobIteration" in run
-        # A manager of an earlier version does not say when the run began.
         started_at = _at(run.get("StartedAt") or run["DueAt"])
         ended_at = _at(run["EndedAt"]) if "EndedAt" in run else now
         rows.append(

@@ -35,12 +35,12 @@ EVERYWHERE = VIEW._replace(
 
 
 def _describe_use(volume: Mapping[str, Any], nodes: Mapping[str, str]) -> Row:
-    use = volume.get("Use") or {}  # An earlier manager has none.
+    use = volume["Use"]
     return {
         "Node": nodes.get(volume["NodeID"], volume["NodeID"]),
-        "Use": use.get("State", ""),
-        "Services": ", ".join(use.get("Services", ())),
-        **{field: use.get(field, "") for field in ("ID", "UsedAt", "Origin")},
+        "Use": use["State"],
+        "Services": ", ".join(use["Services"]),
+        **{field: use[field] for field in ("ID", "UsedAt", "Origin")},
     }
 
 

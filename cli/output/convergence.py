@@ -252,22 +252,12 @@ class Convergence:
 def _explain_early_end(view: ServiceSnapshot) -> str:
     """Return why a service has no more tasks to wait for; "" if it has."""
     update = view.service.get("UpdateStatus") or {}
-    if any(map(_is_pending, view.tasks)) and _read_cause(update) == "left-pending":
+    if any(map(_is_pending, view.tasks)) and update.get("Cause") == "left-pending":
         return str(update["Message"])
     if view.service.get("RunSkipped"):
         return "the service does not run again before the next deployment that needs it"
     due = _next_run(view.service)
     return "" if due is None else f"the job runs next at {due}"
-
-
-def _read_cause(update: Mapping[str, Any]) -> str:
-    """Return why an update is in its state, which a status of an earlier release does not say."""
-    if "Cause" in update or not update.get("Message"):
-        return str(update.get("Cause", ""))
-    from proto.objects import UpdateState  # noqa: PLC0415 -- only then
-    from proto.services.causes import parse_update_message  # noqa: PLC0415
-
-    return parse_update_message(update["Message"], UpdateState(update["State"])).cause
 
 
 def _is_pending(task: Mapping[str, Any]) -> bool:
@@ -281,7 +271,7 @@ def _asked_pause(update: Mapping[str, Any]) -> Line:
         UpdateStoppedError: the update has paused for another reason.
     """
     state, message = update["State"], update.get("Message", "")
-    if _read_cause(update) == "step-pause":
+    if update.get("Cause") == "step-pause":
         return Line("update", message)
     verb = "rollback" if state == "rollback_paused" else "update"
     raise UpdateStoppedError(f"service {verb} paused: {message}")

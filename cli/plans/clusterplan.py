@@ -31,7 +31,6 @@ class MachineFacts(NamedTuple):
         user: who logs in there.
         address: the address at which it took the SSH connection.
         node_address: that by which nodes reach it; "" if it is not known before the installation.
-        release: the name of its release of Debian or Ubuntu.
         architecture: that of its packages; "" if it has no dpkg.
         is_installed: whether it has Swarm's package.
         swarm: what `swarm info` says there; empty without a daemon.
@@ -42,7 +41,6 @@ class MachineFacts(NamedTuple):
     user: str
     address: str
     node_address: str
-    release: str
     architecture: str
     is_installed: bool
     swarm: dict[str, Any]
@@ -102,7 +100,6 @@ def facts_of(target: str, role: str, output: str) -> MachineFacts:
         found["user"],
         found["address"],
         found.get("interface_address", "") if "interface" in found else found["address"],
-        found["release"],
         found["architecture"],
         is_installed=found["package"] == "installed",
         swarm=json.loads(found["swarm"] or "{}"),
@@ -168,8 +165,7 @@ def _package_for(one: MachineFacts, packages: Sequence[str]) -> str:
             f"{one.target} needs a --package whose name ends in {ending}; "
             f"make deb ARCH={one.architecture} builds it"
         )
-    # Before 0.3, a package fitted only the release in its name.
-    return min(fitting, key=lambda p: (not p.endswith(one.release + ending), "~" in p))
+    return fitting[0]
 
 
 def described(plans: Sequence[MachinePlan]) -> str:

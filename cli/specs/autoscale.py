@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any
 
 from cli.parsing.flags import Flags
@@ -23,18 +22,6 @@ def apply_autoscale(spec: dict[str, Any], flags: Flags) -> None:
     if flags.text("autoscale") != OFF:
         labels[AUTOSCALE] = flags.text("autoscale")
     spec["Labels"] = labels
-    scaling_rule(labels)
-    if "replicas" not in flags:
-        keep_replicas(spec, spec)
-
-
-def keep_replicas(spec: dict[str, Any], former: Mapping[str, Any]) -> None:
-    """Give a spec with a rule the replicas of a former one, as far as its limits allow.
-
-    Raises:
-        InvalidError: the rule cannot be understood.
-    """
-    rule = scaling_rule(spec.get("Labels") or {})
-    new, old = ((one.get("Mode") or {}).get("Replicated") for one in (spec, former))
-    if rule is not None and new is not None and old is not None:
-        new["Replicas"] = rule.within(old.get("Replicas", 1))
+    rule, replicated = scaling_rule(labels), (spec.get("Mode") or {}).get("Replicated")
+    if "replicas" not in flags and rule is not None and replicated is not None:
+        replicated["Replicas"] = rule.within(replicated.get("Replicas", 1))

@@ -2,30 +2,17 @@
 
 from __future__ import annotations
 
-from http import HTTPStatus
 from typing import Any
 
 from cli.connection.transport import Engine, quoted
-from cli.errors import CommandError, DaemonError
+from cli.errors import DaemonError
 from proto.monitoring.alertwire import ALERTS_PATH
 from proto.monitoring.historypaths import NODES_PATH, SERVICES_PATH
-
-_NO_ROUTE = frozenset({HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED})
-_TOO_OLD = "this manager keeps no history: upgrade swarmd on it, or use another manager"
-
-
-def _get(engine: Engine, path: str, query: dict[str, str | None]) -> Any:
-    try:
-        return engine.get(path, query)
-    except DaemonError as error:
-        if error.status in _NO_ROUTE and error.reason == "page not found":
-            raise CommandError(_TOO_OLD) from None
-        raise
 
 
 def fetch_nodes(engine: Engine) -> Any:
     """Return what each node uses now."""
-    return _get(engine, NODES_PATH, {})
+    return engine.get(NODES_PATH)
 
 
 def fetch_history(
@@ -34,7 +21,7 @@ def fetch_history(
     """Return the history of a `node` or a `service`."""
     path = NODES_PATH if kind == "node" else SERVICES_PATH
     query = {"seconds": str(seconds), "services": "1" if with_services else None}
-    return _get(engine, f"{path}/{quoted(reference)}", query)
+    return engine.get(f"{path}/{quoted(reference)}", query)
 
 
 def fetch_alerts(engine: Engine, kind: str, name: str) -> tuple[list[Any], list[str]]:

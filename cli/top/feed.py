@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
-from http import HTTPStatus
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from cli.connection.transport import DuplexStream, filters
-from cli.errors import DaemonError
 from cli.output.logstream import FrameReader, parse_line
 from cli.program import Console
 from cli.top.board import Answers, Questions, Selection
@@ -67,17 +65,9 @@ def _ask(console: QuietConsole, questions: Questions, routed: Sequence[str]) -> 
     nodes = get("/nodes") if questions.nodes else None
     kind, identifier = questions.tasks
     tasks = get("/tasks", {"filters": filters({kind: [identifier]})}) if kind else ()
-    routes = _routes(console, routed) if routed and not console.warning else ()
+    has_routes = routed and not console.warning
+    routes = console.engine.get(ROUTES_PATH, {"service": ",".join(routed)}) if has_routes else ()
     return Answers(found, nodes, tasks, console.warning, console.monotonic - begin, routes)
-
-
-def _routes(console: QuietConsole, services: Sequence[str]) -> Any:
-    try:
-        return console.engine.get(ROUTES_PATH, {"service": ",".join(services)})
-    except DaemonError as error:
-        if error.status not in {HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED}:
-            raise
-        return ()  # The daemon is older than routes.
 
 
 def open_log(console: Console, target: Selection) -> DuplexStream:

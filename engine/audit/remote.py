@@ -57,8 +57,6 @@ async def remote_records(
         async with contextlib.AsyncExitStack() as stack:
             async with asyncio.timeout(SILENCE_SECONDS_MAX):
                 answer = await stack.enter_async_context(asking)
-                if answer.status == HTTPStatus.NOT_FOUND:
-                    raise UnavailableError("its version has no audit log")
                 if answer.status != HTTPStatus.OK:
                     raise UnavailableError(decode_json(await answer.read(), _ErrorBody).message)
             while line := await _next_line(answer.content):

@@ -30,7 +30,7 @@ from engine.build.link import (
     deliver,
     linked,
 )
-from engine.build.rights import PUBLISH, authorized, build_access, check_builder
+from engine.build.rights import PUBLISH, authorized, build_access
 from engine.gate.call import CALL
 from engine.gate.rights import rights_of
 from engine.interfaces.backend import ImageBackend
@@ -204,7 +204,6 @@ async def opened_builder(
     """
     backend = image_backend_of(request)
     if node is not None:
-        check_builder(request, node)
         async with _relayed(request, node) as link:
             yield RemoteBuilder(backend, node, link, tags, request)
         return

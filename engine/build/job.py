@@ -37,7 +37,6 @@ from engine.build.options import Options
 from engine.build.rendezvous import Rendezvous
 from gotext.units import human_size
 from proto.access.collections import COLLECTION_LABEL, ROOT
-from proto.access.imageaccess import FULL_ACCESS
 from proto.deployments.buildwire import is_archive
 from proto.errors import DeniedError, InvalidError, PreconditionError, SwarmError
 from proto.objects import RegistryAuth
@@ -162,10 +161,8 @@ class Job:
     async def __aenter__(self) -> Self:
         """Get the rights of the build, and check its options against them."""
         head, wanted = self._request.head, self.options.request
-        reply = Authorized(access=FULL_ACCESS, may_publish=True)
-        if head.authorizes:
-            call = Authorize(self._label, wanted.tags, wanted.push)
-            reply = decode(await self._request.ask_manager(call), Authorized)
+        call = Authorize(self._label, wanted.tags, wanted.push)
+        reply = decode(await self._request.ask_manager(call), Authorized)
         Outcome(error=reply.error, status=reply.status).check()
         access = reply.access
         assert access is not None
@@ -314,7 +311,7 @@ class Job:
     async def _transfer(self, result: BuildResult) -> BuildResult:
         """Hand the image to the manager that has relayed the build."""
         head, wanted = self._request.head, self.options.request
-        if (wanted.local and not head.copies) or (head.operation == "native" and not wanted.tags):
+        if head.operation == "native" and not wanted.tags:
             return msgspec.structs.replace(result, note=f"The image is only on node {head.node}")
         with self._events.step(f"transferring the image from node {head.node}"):
             call = Publish(result.image_id, wanted.tags, self._label, wanted.local)

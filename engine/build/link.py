@@ -38,8 +38,7 @@ class Head(msgspec.Struct, frozen=True, kw_only=True):
         early: what the client has sent after the request, before the daemon handed it over.
         node: the builder's node if the daemon is on another one, which then publishes the images.
         warning: is shown at the start of each build.
-        authorizes: whether the daemon expects `Authorize`, which earlier versions do not know.
-        copies: whether the daemon knows `Publish.is_local`.
+        authorizes, copies: always true. Only a builder of 0.4 reads them.
         listed, pruned: the collections whose cache the caller may list and prune.
     """
 
@@ -51,8 +50,8 @@ class Head(msgspec.Struct, frozen=True, kw_only=True):
     early: bytes = b""
     node: str = ""
     warning: str = ""
-    authorizes: bool = False
-    copies: bool = False
+    authorizes: bool = True
+    copies: bool = True
     listed: tuple[str, ...] = (ROOT,)
     pruned: tuple[str, ...] = (ROOT,)
 

@@ -14,11 +14,10 @@ from engine.gate.rights import collection_for, rights_of, state_of
 from engine.images.imageaccess import access_in
 from manager.control.images.access import check_name
 from manager.store import View
-from proto.access.collections import COLLECTION_LABEL, ROOT
+from proto.access.collections import COLLECTION_LABEL
 from proto.access.imageaccess import FULL_ACCESS, ImageAccess
-from proto.errors import DeniedError, PreconditionError, SwarmError
+from proto.errors import DeniedError, SwarmError
 from proto.images.storenames import claimed_name
-from proto.levels import ACCESS_LEVEL, IMAGE_STORE_LEVEL
 from proto.objects import Node
 
 PUBLISH = "image.publish"
@@ -50,7 +49,7 @@ def authorized(request: web.Request | None, node: Node | None, asked: Authorize)
     return Authorized(
         access=access,
         may_publish=rights.allows(PUBLISH, access.collection),
-        has_store=view is not None and view.feature_level >= IMAGE_STORE_LEVEL,
+        has_store=view is not None,
         stored_names=tuple(tag for tag in asked.tags if view is not None and _is_stored(view, tag)),
     )
 
@@ -58,11 +57,3 @@ def authorized(request: web.Request | None, node: Node | None, asked: Authorize)
 def _is_stored(view: View, tag: str) -> bool:
     name = claimed_name(tag)
     return name in view.image_tags or name.rpartition(":")[0] in view.repositories
-
-
-def check_builder(request: web.Request, node: Node) -> None:
-    """Refuse a node whose version would build with an administrator's rights, and for `/`."""
-    names_collection = request.query.get("collection", ROOT) not in {"", ROOT}
-    is_needed = names_collection or not rights_of(request).is_admin
-    if is_needed and node.description.engine.feature_level < ACCESS_LEVEL:
-        raise PreconditionError(f"node {node.name} does not know collections: upgrade swarmd on it")

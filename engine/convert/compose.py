@@ -46,14 +46,14 @@ class StackMemory(msgspec.Struct, frozen=True):
         secrets: the names of the secret ones.
         last_used: the names for which the last deployment had values.
         is_deployed: whether the stack has services.
-        project: its meaning and mounts; None if the cluster stores none yet.
+        project: its meaning and mounts.
     """
 
     values: dict[str, str] = {}
     secrets: tuple[str, ...] = ()
     last_used: tuple[str, ...] = ()
     is_deployed: bool = False
-    project: WireStoredProject | None = None
+    project: WireStoredProject = WireStoredProject()
 
 
 class WireProblem(msgspec.Struct, frozen=True, rename="pascal"):

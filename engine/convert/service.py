@@ -70,16 +70,6 @@ def _container_of(spec: Json) -> Json:
     return container
 
 
-def without_default_isolation(service: Json) -> Json:
-    """Remove `Isolation: default` from a service's JSON.
-
-    Clients send back what they get, and a leader below `STACK_LEVEL` would replace the tasks.
-    """
-    if _container_of(service["Spec"])["Isolation"] == DEFAULT_ISOLATION:
-        del _container_of(service["Spec"])["Isolation"]
-    return service
-
-
 def task_spec_to_json(spec: ServiceSpec) -> Json:
     """Convert the template of a service's tasks, as the client sent it."""
     members = as_sent(TaskSpec, to_json(spec.task), spec.left_out, above="TaskTemplate.")

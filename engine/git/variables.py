@@ -11,8 +11,6 @@ from engine.requests import attempt_of, backend_of, body_decoder, flag, json_res
 from manager.control.stacks.variables import change_variables, read_variables
 from proto.deployments.gitwire import VariablesChange, WireVariable, WireVariables
 from proto.deployments.stacks import check_stack_name
-from proto.errors import NotImplementedYetError
-from proto.levels import GIT_LEVEL
 
 
 def get_stack_name(request: web.Request) -> str:
@@ -20,15 +18,8 @@ def get_stack_name(request: web.Request) -> str:
 
     Raises:
         InvalidError: its name is invalid.
-        NotImplementedYetError: the cluster cannot store variables and sources yet.
     """
     check_stack_name(request.match_info["name"])
-    if (level := backend_of(request).control().feature_level) < GIT_LEVEL:
-        raise NotImplementedYetError(
-            f"stack variables and stacks from git require feature level {GIT_LEVEL}, but the "
-            f"cluster has level {level}: finish the upgrade first; swarm doctor lists the nodes "
-            "that still need it"
-        )
     return request.match_info["name"]
 
 

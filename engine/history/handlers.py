@@ -22,8 +22,7 @@ from gotext.timestamps import parse_moment
 from manager.access.places import collection_of_service
 from manager.access.rights import ADMINISTRATOR
 from manager.proxy.table import route_table
-from proto.errors import InvalidError, PreconditionError, SwarmError, UnavailableError
-from proto.levels import HISTORY_LEVEL
+from proto.errors import InvalidError, SwarmError, UnavailableError
 from proto.monitoring.history import TIERS, History, NodeStats, choose_tier
 from proto.monitoring.historypaths import (
     LOCAL_PATH,
@@ -94,11 +93,6 @@ async def measure_local(request: web.Request) -> web.StreamResponse:
 
 async def _fetch(request: web.Request, node: Node, target: str, kind: type[T]) -> T:
     """Ask another node for all that it has; the caller leaves out what the user may not see."""
-    if node.description.engine.feature_level < HISTORY_LEVEL:
-        raise PreconditionError(
-            f"node {node.name} needs feature level {HISTORY_LEVEL} to keep a history: upgrade "
-            "swarmd on it"
-        )
     return await fetched(request, node, target, kind, rights=ADMINISTRATOR)
 
 

@@ -625,7 +625,6 @@ class RelayBackend(CoreBackend, Protocol):
         """Connect with the API of another node, which need not have a task.
 
         Raises:
-            PreconditionError: that node or the cluster is below feature level 6.
             UnavailableError: the node cannot be reached.
         """
 

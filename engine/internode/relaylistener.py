@@ -90,7 +90,7 @@ class RelayListener:
                 raise DeniedError("a relayed connection serves only one request")
             self._used.add(request.transport)
             call = request[CALL]
-            # Managers of earlier versions name no caller.
+            # Requests of the image store name no caller.
             call.principal = Principal("node", name="manager")
             if PRINCIPAL_HEADER in request.headers:
                 call.accept_voucher(request.headers[PRINCIPAL_HEADER])

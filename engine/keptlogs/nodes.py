@@ -19,7 +19,6 @@ from manager.access.rights import ADMINISTRATOR
 from manager.store import View
 from proto.errors import SwarmError, UnavailableError
 from proto.ids import NodeID, TaskID
-from proto.levels import KEPT_LOGS_LEVEL
 from proto.objects import Node, NodeState
 from proto.sessions.keptlogs import (
     LOCAL_LINES_PATH,
@@ -40,7 +39,7 @@ class Inventory(NamedTuple):
 
     Attributes:
         clocks: the time on each node that has answered, by its ID.
-        silent: why the others have not; nodes of earlier versions are in neither.
+        silent: why the others have not.
     """
 
     tasks: list[LoggedTask]
@@ -78,8 +77,7 @@ async def take_inventory(request: web.Request, service: str = "", stack: str = "
             reasons[node.id] = error.message
             raise
 
-    nodes = [n for n in view.nodes if n.description.engine.feature_level >= KEPT_LOGS_LEVEL]
-    answers, silent = await gathered(nodes if backend.kept_logs else (), ask)
+    answers, silent = await gathered(view.nodes if backend.kept_logs else (), ask)
     tasks = [
         task
         for node_id, answer in sorted(answers.items())

@@ -122,21 +122,6 @@ class Search:
         except SwarmError as error:
             self._problems.add(describe_problem(self._request, node_id, error.message))
 
-    async def _search_here(self, task: Task) -> AsyncGenerator[FoundLine]:
-        """Search the log of a task whose node is of an earlier version, and sends all lines."""
-        options, index = self._limit(task.node_id), -1
-        if options.grep or options.until_ns or not (options.stdout and options.stderr):
-            options = replace(options, tail=-1)
-        try:
-            async with aclosing(self.read(task.id, options)) as records:
-                async for _, record in records:
-                    if index < 0:
-                        index = len(self._sources)
-                        self._sources.append(_Source(task, record.details))
-                    yield FoundLine(record.time_ns, index, record.stream, record.data)
-        except SwarmError as error:
-            self._problems.add(error.message)
-
     async def read(self, task_id: TaskID, options: LogOptions) -> Lines:
         """Yield the matching lines of a task that the cluster has, as its node streams them."""
         if task_id not in get_whole_view(self._request).tasks:
@@ -159,17 +144,15 @@ class Search:
 
     async def run(self) -> Lines:
         """Yield the lines that exist, oldest first."""
-        inventory, by_node = self._scope.inventory, dict[str, list[LoggedTask]]()
+        by_node: dict[str, list[LoggedTask]] = {}
         for task in self._logs:
             if task.is_readable and task.size_bytes and is_in_time(task, self._options):
                 by_node.setdefault(task.node_id, []).append(task)
-        asked = {"", *inventory.clocks, *inventory.silent}
         sources = [
             self._search_node(node_id, part)
             for node_id, tasks in by_node.items()
             for part in divide_work(tasks)
         ]
-        sources += [self._search_here(task) for task in self.tasks if task.node_id not in asked]
         tail = Tail(self._options.tail)
         async with aclosing(_merge_by_time(sources if self._options.tail else [])) as lines:
             async for line in lines:

@@ -22,7 +22,6 @@ from manager.proxy.reach import obstacle, proxy_state, service_obstacle
 from manager.proxy.table import Claim, RouteTable, format_url, proxy_settings, route_table
 from manager.store import View
 from proto.ids import ServiceID
-from proto.levels import PROXY_PORTS_LEVEL
 from proto.names import task_name
 from proto.objects import ProxySettings, Service, Task, ownership_of
 from proto.routing.outcomes import RATE_SECONDS, Counts, RouteTask
@@ -86,15 +85,6 @@ def _serving_tasks(view: View, service_id: ServiceID) -> list[Task]:
     return [task for task in tasks if is_known_serving(view, task) and not obstacle(view, task)]
 
 
-def _is_closed(view: View, task: Task, port: int, recent: Traffic) -> bool:
-    """Tell whether a task does not listen. An older node only says so of the task's start."""
-    if port not in read_closed_ports(task.status):
-        return False
-    node = view.nodes.get(task.node_id)
-    is_current = node is not None and node.description.engine.feature_level >= PROXY_PORTS_LEVEL
-    return is_current or recent.errors == recent.requests
-
-
 def _fault(view: View, route: Route, table: RouteTable, *, are_all_closed: bool) -> str:
     """Return why an accepted route gets no answers although its tasks run; "" if it does."""
     served = table.routes[route.name]
@@ -127,8 +117,7 @@ def describe_routes(
                 yield WireRoute(service_id=service.id, service_name=service.spec.name, error=error)
                 continue
             requests = traffic[service.id]
-            recent = requests.traffic.get(route.name, Traffic())
-            closed = sum(_is_closed(view, task, route.port, recent) for task in serving)
+            closed = sum(route.port in read_closed_ports(task.status) for task in serving)
             # The proxy answers a redirect itself.
             are_all_closed = 0 < closed == len(serving) and not route.options.redirect
             fault = error or no_proxy or unreached

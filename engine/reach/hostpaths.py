@@ -20,7 +20,6 @@ from proto.channel.messages import Failed
 from proto.channel.sockets import Channel
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
 from proto.ids import NodeID
-from proto.levels import PROJECTS_LEVEL
 from proto.objects import Node
 from proto.text import printable
 from proto.volumes.hostpaths import PATHS_MAX, PathReport, list_paths
@@ -37,11 +36,7 @@ async def add_paths(request: web.Request, deployment: Deployment) -> Deployment:
     specs = (wanted.spec for wanted in deployment.services)
     paths = sorted({path for spec in specs for path in list_paths(spec, only_written=True)})
     collection = find_collection(view, deployment.stack) or "/"
-    if (
-        not paths
-        or view.feature_level < PROJECTS_LEVEL
-        or not rights_in(view).allows(HOST_ACCESS, collection)
-    ):
+    if not paths or not rights_in(view).allows(HOST_ACCESS, collection):
         return deployment
     reports: dict[NodeID, dict[str, PathReport]] = {}
     turns = asyncio.Semaphore(ASKED_NODES_MAX)
@@ -53,8 +48,7 @@ async def add_paths(request: web.Request, deployment: Deployment) -> Deployment:
         except (SwarmError, OSError) as error:  # The deployment says that the node is silent.
             log.info("paths_not_listed", node_id=node.id, reason=reason_of(error))
 
-    nodes = (node for node in view.nodes if node.description.engine.feature_level >= PROJECTS_LEVEL)
-    await asyncio.gather(*map(ask, filter(can_report, nodes)))
+    await asyncio.gather(*map(ask, filter(can_report, view.nodes)))
     return msgspec.structs.replace(deployment, paths=reports)
 
 

@@ -13,7 +13,6 @@ from manager.store.replicated import find_volume, list_kept_names
 from manager.store.volumes import rows
 from manager.store.volumes.anonymous import list_own
 from proto.ids import NodeID, ServiceID
-from proto.levels import VOLUMES_LEVEL
 from proto.objects import ReplicatedMode, Service, ServiceSpec, VolumeContent, is_global
 from proto.services.choices import KEEP_VOLUMES
 from proto.states import TaskState
@@ -50,7 +49,7 @@ async def refresh_names(
     asked = {*node_ids, *(row.node_id for name in names for row in rows.list_named(view, name))}
     if names and len(view.nodes) <= ASKED_NODES_MAX:
         asked.update(node.id for node in view.nodes)
-    if asked and view.feature_level >= VOLUMES_LEVEL:
+    if asked:
         nodes = filter(None, map(view.nodes.get, sorted(asked)[:ASKED_NODES_MAX]))
         links = volume_backend_of(request).volume_links
         await update_volumes(links, nodes, names)

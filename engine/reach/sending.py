@@ -42,13 +42,11 @@ from manager.trust.policies import policies_for
 from proto.errors import (
     InvalidError,
     NotFoundError,
-    PreconditionError,
     SwarmError,
     UnavailableError,
     reason_of,
 )
 from proto.images.references import parse_reference
-from proto.levels import DISK_LEVEL, REACH_LEVEL
 from proto.objects import Node, StandaloneSpec
 from worker.network.addressing import endpoints_of
 
@@ -63,7 +61,6 @@ NODE_SECONDS_MAX = 5.0
 NODES_AT_ONCE_MAX = 32
 
 _SENT_HEADERS = ("Accept", "Content-Type", "X-Registry-Auth")
-_DISK_ACTIONS = frozenset({"disk.inspect", "image.prune", "network.prune"})
 _VOLUMES, _CONTAINERS = "/volumes", "/containers/json"
 
 
@@ -99,20 +96,7 @@ async def sent_to_named_node(request: web.Request, handler: Handler) -> web.Stre
 
 
 def _mandate(request: web.Request, node: Node, rights: Rights | None = None) -> Mandate:
-    """Return the caller's rights on a node, or the given ones.
-
-    Raises:
-        PreconditionError: the node would ignore them.
-    """
-    level = DISK_LEVEL if declared(request).action in _DISK_ACTIONS else REACH_LEVEL
-    if node.description.engine.feature_level < level:
-        raise PreconditionError(
-            f"node {node.name} needs feature level {level} for this: upgrade swarmd on it"
-        )
-    if declared(request).action == "volume.prune":
-        from engine.reach.volumeuse import refuse_blind_prune  # noqa: PLC0415 -- only for this
-
-        refuse_blind_prune(request, node)
+    """Return the caller's rights on a node, or the given ones."""
     rights = rights_of(request) if rights is None else rights
     return mandate_for(rights, may_schedule=rights.may_schedule(node))
 

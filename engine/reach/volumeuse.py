@@ -14,27 +14,21 @@ from engine.convert.volume import volume_to_json
 from engine.gate.rights import rights_of
 from engine.listing.filters import (
     VOLUME_FILTERS,
-    VOLUME_PRUNE_FILTERS,
     parse_filters,
-    prunes_named,
     select_volumes,
 )
-from engine.requests import BACKEND, api_version_of, backend_of
+from engine.requests import backend_of
 from manager.store import View
 from manager.store.replicated import find_volume
 from manager.store.volumes.rows import get_volume, list_volume_users
-from manager.store.volumes.trash import has_trash
 from manager.store.volumes.usage import (
     LEFT_BEHIND,
     VolumeUse,
     describe_use,
     is_left_copy,
-    list_bound_names,
 )
-from proto.errors import PreconditionError
-from proto.objects import LocalVolume, Node, ReplicatedVolume, VolumeContent
+from proto.objects import LocalVolume, ReplicatedVolume, VolumeContent
 from proto.objects.replication import REPLICATED_DRIVER
-from proto.states import TaskState
 from worker.options.mounts import ANONYMOUS_LABEL
 from worker.volume.record import LOCAL_DRIVER, Volume
 
@@ -62,28 +56,6 @@ async def add_use(request: web.Request, listed: list[Json], silent: Sequence[str
         return volume | {"Use": msgspec.to_builtins(use)}
 
     return await asyncio.to_thread(lambda: list(map(describe, (*listed, *list_silent()))))
-
-
-def refuse_blind_prune(request: web.Request, node: Node) -> None:
-    """Refuse a prune by which a node of an earlier version would delete a service's volume."""
-    filters = parse_filters(request.query.get("filters", ""), VOLUME_PRUNE_FILTERS)
-    if has_trash(node) or not prunes_named(filters, api_version_of(request)):
-        return
-    view, rights = request.app[BACKEND].control().view(), rights_of(request)
-    tasks = view.tasks.find("node_id", node.id)
-    running = {task.service_id for task in tasks if task.status.state is TaskState.RUNNING}
-    for name in list_bound_names(view, node.id):
-        row = get_volume(view, node.id, name)
-        is_held = any(user.id in running for user in list_volume_users(view, row))
-        if (
-            not is_held
-            and row.content is VolumeContent.DATA
-            and rights.allows("volume.prune", row.collection)
-        ):
-            raise PreconditionError(
-                f"node {node.name} would delete volume {name}, whose service does not run: "
-                "upgrade swarmd on it first, or remove the unused volumes by their names"
-            )
 
 
 def _list_stored(view: View, node_id: str) -> Iterator[Volume]:

@@ -20,10 +20,9 @@ from manager.control.registry.access import (
 )
 from manager.store import View
 from manager.store.repositories import find_manifest, images_with_blob, repository_name
-from proto.errors import InvalidError, PreconditionError
+from proto.errors import InvalidError
 from proto.images.references import is_digest
 from proto.images.registry import Destination, check_repository_name
-from proto.levels import REGISTRY_LEVEL
 from proto.objects import ApiToken, ClusterImage, ImageBlob, content_id
 from proto.text import printable
 
@@ -119,11 +118,6 @@ def readable(request: web.Request) -> Readable:
 def writable(request: web.Request) -> Destination:
     """Return the repository in the path if the caller may push to it."""
     view, name = view_in(request), name_in(request)
-    if view.feature_level < REGISTRY_LEVEL:
-        raise PreconditionError(
-            f"pushing requires feature level {REGISTRY_LEVEL}, but the cluster has level "
-            f"{view.feature_level}: finish the upgrade first"
-        )
     try:
         return destination(view, rights_of(request), name)
     except InvalidError as error:

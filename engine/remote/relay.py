@@ -24,7 +24,6 @@ from engine.gate.call import CALL, declared, is_relayed
 from engine.gate.policy import Resource
 from engine.remote.relayupload import ANSWER_BYTES_MAX, put
 from engine.requests import (
-    BACKEND,
     CALLER,
     PEERS,
     STALE,
@@ -39,9 +38,8 @@ from engine.transport.takeover import Answered, detached, keeping_early_input
 from engine.transport.websocket import PROTOCOL, offers_protocol
 from engine.uploads import upload_of
 from nodeport.relay.api import NodeConnection
-from proto.errors import NotFoundError, PreconditionError, UnavailableError
+from proto.errors import NotFoundError, UnavailableError
 from proto.ids import container_id_of
-from proto.levels import ACCESS_LEVEL
 from proto.objects import Task, ownership_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -62,8 +60,6 @@ async def sent_to_node(request: web.Request, handler: Handler) -> web.StreamResp
     call, route = request[CALL], declared(request)
     if call.is_restricted:
         await check_objects(request, route, call.resource)
-    if call.principal.kind == "user":
-        _check_level(request, task)
     return await relayed_to(request, await relay_backend_of(request).connect_node(task))
 
 
@@ -87,16 +83,6 @@ async def relayed_to(
         ) as answer:
             return await passed_back(request, answer)
     return await _converse(request, connection, headers | vouching, body)
-
-
-def _check_level(request: web.Request, task: Task) -> None:
-    """Reject a node that knows no users: it may serve further requests of the connection."""
-    node = request.app[BACKEND].control().view().nodes.get(task.node_id)
-    if node is not None and node.description.engine.feature_level < ACCESS_LEVEL:
-        raise PreconditionError(
-            f"the task's node needs feature level {ACCESS_LEVEL} to serve users: upgrade "
-            "swarmd on it"
-        )
 
 
 @once_per_request

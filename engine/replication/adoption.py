@@ -22,7 +22,6 @@ from proto.access.collections import parse_collection
 from proto.channel.sockets import Channel
 from proto.errors import SwarmError, reason_of
 from proto.ids import NodeID
-from proto.levels import VOLUMES_LEVEL
 from proto.objects import Node, VolumeOperation
 from proto.replication.reports import LeftCopy
 from proto.replication.wire import VolumeChange
@@ -49,8 +48,7 @@ async def fetch_copies(
             log.info("copies_not_listed", node_id=node.id, reason=reason_of(error))
 
     nodes = [backend_of(request).control().nodes.get(change.from_)] if change.from_ else view.nodes
-    able = (node for node in nodes if node.description.engine.feature_level >= VOLUMES_LEVEL)
-    await asyncio.gather(*(ask(node) for node in able if is_up(view, node.id)))
+    await asyncio.gather(*(ask(node) for node in nodes if is_up(view, node.id)))
     return found
 
 

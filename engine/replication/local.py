@@ -6,7 +6,6 @@ import asyncio
 
 import structlog
 from aiohttp import web
-from msgspec.structs import replace
 
 from engine.gate.rights import rights_of
 from engine.replication.adoption import begin_adoption, fetch_copies
@@ -23,7 +22,6 @@ from proto.ids import NodeID
 from proto.names import is_volume_name
 from proto.objects import Node, VolumeOperation
 from proto.objects.replication import DONE, MIGRATE
-from proto.volumes.labellevels import limit_labels
 from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -46,12 +44,7 @@ async def _ask_nodes(request: web.Request) -> local.Inventories:
         except (SwarmError, OSError) as error:
             log.info("volumes_not_listed", node_id=node.id, reason=reason_of(error))
         else:
-            level = node.description.engine.feature_level
-            found[node.id] = [
-                replace(v, labels=limit_labels(v.labels, level))
-                for v in volumes
-                if is_volume_name(v.name) and not v.is_replicated
-            ]
+            found[node.id] = [v for v in volumes if is_volume_name(v.name) and not v.is_replicated]
 
     await asyncio.gather(*(ask(node) for node in view.nodes if is_up(view, node.id)))
     return found
@@ -92,7 +85,7 @@ async def evacuate(request: web.Request) -> web.StreamResponse:
 
     def decide(tx: Transaction, key: str) -> VolumeOperation:
         if node.id not in found:
-            raise PreconditionError(f"node {node.name} does not respond, or needs an upgrade")
+            raise PreconditionError(f"node {node.name} does not respond")
         known = [v for v in found[node.id] if rights.knows("volume", v.collection)]
         if (facts := local.find_evacuee(tx, node, known)) is None:
             return VolumeOperation(id="", kind=MIGRATE, state=DONE)

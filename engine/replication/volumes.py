@@ -108,7 +108,6 @@ async def create(
 
     def change(tx: Transaction, name: str) -> None:
         if (row := find_volume(tx, name)) is None:
-            requests.require_level(tx)
             settings = parse_settings(wanted.options)
             replicated.refuse_local_name(tx, name)
             ownership = requests.describe_ownership(rights, wanted.collection)

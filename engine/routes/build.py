@@ -29,7 +29,6 @@ from manager.access.rights import Rights
 from proto.access.collections import collection_of_node
 from proto.deployments.buildwire import PIECE_BYTES
 from proto.errors import DeniedError, SwarmError, UnavailableError
-from proto.levels import ACCESS_LEVEL
 from proto.objects import Node
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -52,7 +51,7 @@ def _chosen_node(request: web.Request) -> tuple[Node | None, str]:
     control, rights = backend.control(), rights_of(request)
     if not wanted:
         nodes = [node for node in control.nodes.all() if _may_build(rights, node)]
-        return labelled_builder(nodes, backend.node_id, control.cluster.get().feature_level)
+        return labelled_builder(nodes, backend.node_id)
     node = control.nodes.get(wanted)
     if node.id == backend.node_id:
         return None, ""
@@ -62,8 +61,7 @@ def _chosen_node(request: web.Request) -> tuple[Node | None, str]:
 
 def _may_build(rights: Rights, node: Node) -> bool:
     """Tell whether the label of a node moves the caller's builds there."""
-    is_upgraded = node.description.engine.feature_level >= ACCESS_LEVEL
-    return rights.is_admin or (is_upgraded and rights.may_schedule(node))
+    return rights.is_admin or rights.may_schedule(node)
 
 
 def _cache_of(request: web.Request, action: str) -> tuple[str, ...]:
@@ -84,8 +82,6 @@ def _head_of(
         headers={name: _well_formed(headers[name]) for name in _PASSED_HEADERS if name in headers},
         early=early,
         warning=warning,
-        authorizes=True,
-        copies=True,
         listed=_cache_of(request, "build.list"),
         pruned=_cache_of(request, "build.prune"),
     )

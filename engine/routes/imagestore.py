@@ -40,7 +40,7 @@ from engine.requests import (
 from manager.access.actions import SCHEDULE
 from manager.store.repositories import blob_in
 from proto.access.collections import COLLECTION_PARAMETER, ROOT, collection_of_node
-from proto.access.imageaccess import FULL_ACCESS, ImageAccess
+from proto.access.imageaccess import ImageAccess
 from proto.errors import (
     CorruptError,
     DeniedError,
@@ -300,8 +300,7 @@ async def export(request: web.Request) -> web.StreamResponse:
     if calling_node(request):
         raise DeniedError("only a manager may ask this, on a relayed connection")
     try:
-        given = request.query.get("access")  # A manager of an earlier version has no users.
-        access = msgspec.json.decode(given, type=ImageAccess) if given else FULL_ACCESS
+        access = msgspec.json.decode(request.query.get("access", ""), type=ImageAccess)
     except msgspec.MsgspecError as error:
         raise InvalidError(f"invalid parameter access: {error}") from error
     store = image_backend_of(request).cluster_images

@@ -21,7 +21,6 @@ from engine.convert.service import (
     service_spec_to_json,
     service_status_to_json,
     service_to_json,
-    without_default_isolation,
 )
 from engine.fairness.admission import run_in_thread
 from engine.gate.call import CALL
@@ -58,7 +57,6 @@ from manager.control import AuthSource, UpdateOrder
 from manager.control.submission import Creation, Rollback, ServiceResult, Submission, Update
 from proto.errors import InvalidError, NotFoundError
 from proto.ids import NodeID
-from proto.levels import STACK_LEVEL
 from proto.objects import (
     Listener,
     LocalVolume,
@@ -106,12 +104,10 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     )
     services = select_services(visible, filters)
     has_status = flag(request, "status")
-    written, is_former_level = request.app[WRITTEN], control.feature_level < STACK_LEVEL
+    written = request.app[WRITTEN]
 
     def convert(service: Service) -> Json | msgspec.Raw:
         status = control.services.status(service) if has_status else None
-        if is_former_level:
-            return _for_level(control, service_to_json(service, status=status))
         return written.json_of(service, status and service_status_to_json(service, status))
 
     return await list_response(
@@ -127,11 +123,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     control = backend_of(request).control()
     service = control.services.get(request.match_info["id"])
     members = service_to_json(service, insert_defaults=flag(request, "insertDefaults"))
-    return json_response(_for_level(control, members))
-
-
-def _for_level(control: Control, service: Json) -> Json:
-    return service if control.feature_level >= STACK_LEVEL else without_default_isolation(service)
+    return json_response(members)
 
 
 async def history(request: web.Request) -> web.StreamResponse:

@@ -44,7 +44,6 @@ from proto.deployments.projects import WireStoredProject
 from proto.deployments.stacks import DEPLOYMENT_BYTES_MAX, check_stack_name
 from proto.errors import InvalidError
 from proto.ids import NodeID
-from proto.levels import PROJECTS_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import ServiceSpec, StackRevision
 from proto.text import printable, whole_number
@@ -234,16 +233,14 @@ async def _inspect_project(request: web.Request) -> web.StreamResponse:
     found = stacks.inspect_project(_name(request))
     remembered = {mount.volume for mount in found.mounts if mount.volume}
     if names := remembered if found.meaning else set(found.volumes):
+        from engine.reach.copies import describe_copies
         from engine.reach.inventory import refresh_names
 
         # Whoever starts again has just removed them, and expects the data folders to be uploaded.
         await refresh_names(request, names)
         found = stacks.inspect_project(_name(request))
-        if found.feature_level >= PROJECTS_LEVEL:
-            from engine.reach.copies import describe_copies
-
-            copies = await describe_copies(request, _name(request), set(found.volumes))
-            found = msgspec.structs.replace(found, copies=copies)
+        copies = await describe_copies(request, _name(request), set(found.volumes))
+        found = msgspec.structs.replace(found, copies=copies)
     return json_response(found)
 
 

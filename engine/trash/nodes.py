@@ -19,7 +19,7 @@ from engine.requests import BACKEND, backend_of, volume_backend_of
 from engine.trash.choice import Found, find_heir
 from manager.store import View
 from manager.store.replicated import is_up
-from manager.store.volumes.trash import get_trash_seconds, has_trash
+from manager.store.volumes.trash import get_trash_seconds
 from proto.channel.sockets import Channel
 from proto.errors import (
     ConflictError,
@@ -78,7 +78,7 @@ async def find_entries(
             raise UnavailableError("it is down")
         return (await send_order(request, node.id, order)).entries
 
-    nodes = [node for node in await _list_nodes(request, view, node_reference) if has_trash(node)]
+    nodes = await _list_nodes(request, view, node_reference)
     answers, silent = await gathered(nodes, ask)
     found, rights = list[Found](), rights_of(request)
     shown = {node.id for node in visibility_of(request).rows(nodes, node_resource)}
@@ -93,12 +93,11 @@ async def find_entries(
     return found, sorted(node.name for node in nodes if node.id in silent and node.id in shown)
 
 
-async def find_kept_seconds(request: web.Request, node_reference: str) -> float:
-    """Return for how long a node, or every node, would keep a removed volume."""
+def find_kept_seconds(request: web.Request) -> float:
+    """Return for how long a removed volume is kept."""
     if (view := state_of(request)) is None:
         return read_orders(volume_backend_of(request).volumes).trash_seconds
-    nodes = await _list_nodes(request, view, node_reference)
-    return get_trash_seconds(view) if all(map(has_trash, nodes)) else 0.0
+    return get_trash_seconds(view)
 
 
 async def _list_nodes(request: web.Request, view: View, reference: str) -> list[Node]:

@@ -25,7 +25,6 @@ from proto.deployments.projects import WireStoredProject
 from proto.deployments.stacks import check_stack_name
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.images.references import has_host, parse_reference
-from proto.levels import COMPOSE_LEVEL
 
 RESOLVE_SECONDS_MAX = 60.0
 
@@ -44,9 +43,7 @@ async def convert(request: web.Request) -> web.StreamResponse:
     ]
     known = read_variables(view, stack)
     is_deployed = any(map(view.shows, view.services.find("stack", stack)))
-    project = None
-    if view.feature_level >= COMPOSE_LEVEL:
-        project = describe_project(view, stack) if knows_stack(view, stack) else WireStoredProject()
+    project = describe_project(view, stack) if knows_stack(view, stack) else WireStoredProject()
     memory = StackMemory(dict(known.values), known.secrets, known.last_used, is_deployed, project)
     job = msgspec.json.encode((stack, asked, view.require_cluster().spec.allowed, existing, memory))
     async with request.app[SHARED].get(Conversions).turn(principal_of(request).id):

@@ -122,7 +122,7 @@ def converted(
     hidden = secrets | _find_only_secret(manifest, texts.values())
     given = list(_list_given(from_file, hidden, warnings.append))
     _fill_new_secrets(manifest, given, secrets - asked.variables.keys())
-    if is_compose and memory.project:
+    if is_compose:
         plan = plan_project(stack, manifest, _DIRECTORY, memory.project, files.open_folder())
         manifest, project = plan.manifest, WireProject("", plan.mounts, False, plan.replaced_binds)
         problems += plan.problems
@@ -147,7 +147,7 @@ def converted(
 
 
 def _has_compose_meaning(asked: WireCompose, memory: StackMemory) -> bool:
-    meaning = memory.project.meaning if memory.project else "stack"
+    meaning = memory.project.meaning
     return meaning == "compose" if meaning else asked.compose_meaning
 
 

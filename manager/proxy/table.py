@@ -274,8 +274,6 @@ def _served(claims: list[Claim], trusting: Container[ServiceID]) -> ProxyRoute:
     first = claims[0].route
     assert first is not None
     login = next((claim for claim in claims if claim.users or claim.authenticator), claims[0])
-    if login.authenticator:
-        fields["auth"] = "forward-auth"  # See `ProxyRoute.users`.
     return ProxyRoute(
         host=first.host,
         path=first.path,

@@ -1,7 +1,7 @@
 """Removes the images that nothing needs, and under disk pressure the build cache.
 
 In a cluster, an image is removed only after a manager with a quorum has said that nothing names it.
-So a node that is cut off, locked or among older managers removes none.
+So a node that is cut off or locked removes none.
 """
 
 from __future__ import annotations

@@ -90,8 +90,7 @@ class DiskMonitor:
         sent = None
         while True:
             await self.look()
-            if self.reported is not None or sent is not None:
-                # Repeated, since a cluster stores it only from its feature level on.
+            if self.reported != sent:
                 sent = self.reported
                 try:
                     await self._describe_now()

@@ -21,7 +21,6 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX = 5.0, 60.0
 """The pause between measurements doubles while the node's tasks stay the same."""
 _REST_FACTOR = 200
-_REPEAT_SECONDS = 600.0
 
 
 class MemoryWatch:
@@ -39,7 +38,6 @@ class MemoryWatch:
         self._resources = resources
         self._describe_now = describe_now
         self._clock = clock
-        self._sent_at = 0.0
         self._supervisor = Supervisor()
 
     def start(self, recorder: Recorder) -> None:
@@ -65,15 +63,8 @@ class MemoryWatch:
             try:
                 use, total_bytes = await recorder.measure_memory()
                 took = self._clock.monotonic() - began
-                await self._report(use, total_bytes, began)
+                if use.differs_from(self.reported or MemoryUse(), total_bytes):
+                    self.reported = use
+                    await self._describe_now()
             except SwarmError as error:
                 log.debug("memory_not_reported", error=error.message)
-
-    async def _report(self, use: MemoryUse, total_bytes: int, now: float) -> None:
-        if use.differs_from(self.reported or MemoryUse(), total_bytes):
-            self.reported = use
-        elif self.reported is None or now < self._sent_at + _REPEAT_SECONDS:
-            return
-        # Repeated, since a cluster stores it only from its feature level on.
-        self._sent_at = now
-        await self._describe_now()

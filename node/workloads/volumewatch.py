@@ -198,7 +198,6 @@ class VolumeWatch:
                 # `stored` may be outdated, and a volume that returns brings its digest back.
                 is_unsent = is_unsent or self._hash != former
                 took = self._clock.monotonic() - began
-                # Repeated, since a cluster stores it only from its feature level on.
                 if is_unsent or self.digest != self.stored:
                     await self._describe_now()
                     is_unsent = False

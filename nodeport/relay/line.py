@@ -11,7 +11,7 @@ message that this side may send more. A program that writes as much as it reads,
 otherwise stand still.
 
 A message of gRPC costs as much as copying hundreds of kilobytes. So a side that takes data fast
-raises its limit, and both then send fewer and larger pieces. Earlier versions take these as well.
+raises its limit, and both then send fewer and larger pieces.
 """
 
 from __future__ import annotations

@@ -1,10 +1,9 @@
 """The agent's end of a session with the dispatcher, over gRPC.
 
-The client opens its session with any manager that accepts it; one of an earlier version names the
-leader instead. It sends heartbeats as often as the manager asks for, and the node's description
-whenever that changes. It notices a dead manager within two seconds, by pings of the connection and
-by data that is not acknowledged. In a large cluster it pings more rarely. After a session has
-ended, the agent decides when to register again.
+The client opens its session with any manager that accepts it. It sends heartbeats as often as the
+manager asks for, and the node's description whenever that changes. It notices a dead manager within
+two seconds, by pings of the connection and by data that is not acknowledged. In a large cluster it
+pings more rarely. After a session has ended, the agent decides when to register again.
 
 If its manager advises it to move, it opens the next session first, and then ends the present one.
 """
@@ -388,7 +387,7 @@ class DispatcherClient:
             session = self._new_session(peer, assumed)
             spread = await session.connect(timeout, min(assumed, REGISTER_SECONDS_MAX))
             if not self._knows_spread:
-                self._knows_spread, self._spread_seconds = True, spread or 0.0
+                self._knows_spread, self._spread_seconds = True, spread
             if not pings.is_too_slow(assumed, self._spread_seconds):
                 return session, assumed
             await session.close()
@@ -593,8 +592,8 @@ class _ClientSession:
         self._writing = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
 
-    async def connect(self, timeout: float, busy_timeout: float) -> float | None:
-        """Wait until the manager accepts the stream; return the spread that it names, if any.
+    async def connect(self, timeout: float, busy_timeout: float) -> float:
+        """Wait until the manager accepts the stream; return the spread that it names.
 
         A manager that has finished the TLS handshake is busy, not stopped, and gets `busy_timeout`.
         This fails as `open` does.

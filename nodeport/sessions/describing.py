@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 from collections.abc import Awaitable, Callable
 
 from proto.objects import NodeDescription
@@ -16,10 +15,6 @@ troubles."""
 DESCRIBE_ITSELF_SECONDS = 300.0
 """The same on the leader's own node. It is longer, so that an idle machine wakes up less often; the
 node's troubles can be seen at once in its own `info`."""
-
-REPEAT_ROUNDS = 60
-"""After how many comparisons the ports of the node's programs are sent again, changed or not. A
-cluster whose feature level has just risen has not stored them."""
 
 
 async def keep_described(
@@ -34,12 +29,12 @@ async def keep_described(
 
     `pause` replaces the wait between two comparisons; it gets the last description that was sent.
     """
-    for rounds in itertools.count(1):
+    while True:
         if pause is None:
             await asyncio.sleep(DESCRIBE_ITSELF_SECONDS if is_own else DESCRIBE_SECONDS)
         else:
             await pause(told)
         newer = describe()
-        if newer != told or (newer.listeners and rounds % REPEAT_ROUNDS == 0):
+        if newer != told:
             await send(newer)
             told = newer

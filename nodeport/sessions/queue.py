@@ -5,7 +5,7 @@ the leader and the disks. Other nodes wait on their connections: a rejected node
 with another TLS handshake, which costs more than its registration.
 
 The oldest and the newest take turns. Serving only the newest would starve some. Serving only the
-oldest would often be wasted on agents of version 0.2, which give up after seconds.
+oldest would often be wasted on agents that are about to give up.
 """
 
 from __future__ import annotations

@@ -126,7 +126,6 @@ async def open_uplink(
     """Open an uplink to the leader.
 
     Raises:
-        NotImplementedYetError: the leader has an earlier version.
         SwarmError: it cannot be reached, or does not lead.
     """
     limits = ChannelLimits(pause_seconds=MANAGER_PAUSE_SECONDS)

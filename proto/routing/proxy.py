@@ -67,8 +67,6 @@ class ProxyRoute(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         users: the names and crypt(3) hashes for basic authentication; not empty if `options.auth`.
-            But a route with `forward-auth` has that option and no users, so that a proxy which is
-            too old for `forward-auth` admits nobody.
         authenticator: the service that `options.forward_auth` names.
         removes_identity: whether a service of it has `forward-auth` on some route, and so trusts
             the identity headers.

@@ -18,7 +18,7 @@ class ConnectionRequest(msgspec.Struct, frozen=True, kw_only=True):
         task_id: a task that is on the node.
         manager_id: the node ID of the manager.
         address: the address of that manager's node port.
-        node_id: the node, in place of `task_id`; from feature level 6 on.
+        node_id: the node, in place of `task_id`.
     """
 
     id: str

@@ -77,7 +77,7 @@ class _Message(msgspec.Struct, frozen=True, tag=True, omit_defaults=True):
 class Joined(_Message, frozen=True, kw_only=True):
     """A node asks for a session; `is_kept` if it has had it since an earlier uplink.
 
-    `stretch` is the factor on the node's heartbeat period; a host of version 0.2 sends none.
+    `stretch` is the factor on the node's heartbeat period.
     """
 
     key: int
@@ -90,7 +90,7 @@ class Joined(_Message, frozen=True, kw_only=True):
     attempt: int
     state: AgentState
     is_kept: bool = False
-    stretch: int = 0
+    stretch: int
 
 
 class Beats(_Message, frozen=True):

@@ -26,8 +26,7 @@ class LogOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Which lines are wanted.
 
     `tail` is the number of last lines, -1 for all. `since_ns` and `until_ns` are in nanoseconds
-    since the epoch; 0 means no bound. `grep` is a pattern of `proto.containers.logpatterns`, which
-    nodes of earlier versions ignore.
+    since the epoch; 0 means no bound. `grep` is a pattern of `proto.containers.logpatterns`.
     """
 
     follow: bool = False

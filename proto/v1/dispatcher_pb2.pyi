@@ -193,7 +193,7 @@ class Hello(_message.Message):
     state: _builtins.bytes
     """msgpack of proto.assignments.AgentState; empty for its defaults."""
     greeting: _builtins.bytes
-    """msgpack of proto.hosting.Greeting; empty from an agent of an earlier version."""
+    """msgpack of proto.hosting.Greeting."""
     def __init__(
         self,
         *,

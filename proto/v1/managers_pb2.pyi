@@ -32,7 +32,7 @@ class ManagerJoinRequest(_message.Message):
     api_address: _builtins.str
     """host:port of the caller's API port."""
     feature_level: _builtins.int
-    """The highest feature level that the caller knows; 0 stands for the first."""
+    """The highest feature level that the caller knows."""
     def __init__(
         self,
         *,

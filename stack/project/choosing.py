@@ -6,7 +6,6 @@ import posixpath
 from collections.abc import Mapping
 
 from proto.deployments.projects import FILES, HOST, VOLUME, WireMount, WireStoredProject
-from proto.levels import PROJECTS_LEVEL
 from stack.project import guessing
 from stack.project.archive import Folder
 from stack.project.sources import WRITABLE, Source, list_parents
@@ -29,7 +28,6 @@ class Chooser:
         self._folder = folder
         self._volumes = set(stored.volumes)
         self._written = set(stored.copies)
-        self._has_copies = stored.feature_level >= PROJECTS_LEVEL
         self._binds = {
             (service.removeprefix(f"{stack}_"), posixpath.normpath(target)): path
             for service, binds in stored.binds.items()
@@ -98,7 +96,7 @@ class Chooser:
             names = []
         except PermissionError:
             return VOLUME  # A container has created it under its own user.
-        if self._has_copies and set(names) <= guessing.PLACEHOLDERS:
+        if set(names) <= guessing.PLACEHOLDERS:
             # A working copy takes both what tasks write and what the user adds later.
             return VOLUME if guessing.has_data_name(source.name, source.targets) else FILES
         return VOLUME if guessing.is_data_folder(source.name, source.targets, names) else FILES

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from proto.containers.archives import UNPACKED_BYTES_MAX
 from proto.deployments.projects import FILES, VOLUME, WireMount, WireStoredProject
 from proto.errors import InvalidError
-from proto.levels import PROJECTS_LEVEL
 from proto.monitoring.checks import some_of
 from proto.text import printable
 from stack.loading import Manifest
@@ -158,8 +157,6 @@ class DataPlanner:
         """Say why data cannot be streamed to one node; "" if it can."""
         if self._surveyor is None:
             return "only `swarm up` in the project's folder uploads more"
-        if self._stored.feature_level < PROJECTS_LEVEL:
-            return "larger uploads need an upgrade of all managers"
         for volume in self._manifest.get("volumes", {}).values():
             is_plain = volume.get("driver", "local") == "local" and not volume.get("driver_opts")
             if volume.get("name") == mount.volume and (volume.get("external") or not is_plain):

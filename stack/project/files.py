@@ -12,14 +12,12 @@ from msgspec.structs import replace
 from proto.containers.archives import ONCE
 from proto.deployments.projects import FILES, VOLUME, WireMount, WireStoredProject
 from proto.errors import InvalidError
-from proto.levels import PROJECTS_LEVEL
 from proto.monitoring.checks import some_of
 from proto.text import printable
 from proto.volumes.copies import FILE, FOLDER, check_path, is_within, name_copy
 from stack.project import editing, guessing
 from stack.project.archive import Entry, Folder, Packer, join_path, measure_entries
 from stack.project.sources import (
-    EMPTY,
     KEEP,
     REPLACE,
     WRITABLE,
@@ -93,25 +91,16 @@ class FilePlanner:
             return WireMount(source.name, FILES, note="read-only files (none)")
         note = f"read-only files ({measure_entries(entries)})"
         if not source.override and any(use.is_writable for use in source.uses):
-            if self._has_copies:
-                note += f"; if tasks write there, set {format_override(source.name, WRITABLE)}"
-            elif top.is_folder:
-                note += f"; if tasks write there, set {format_override(source.name, VOLUME)}"
+            note += f"; if tasks write there, set {format_override(source.name, WRITABLE)}"
         if not self._follows_mode(source):
             entries = [entry._replace(uid=-1, gid=-1) for entry in entries]
         return WireMount(source.name, FILES, parts=self._pack(source, entries), note=note)
 
-    @property
-    def _has_copies(self) -> bool:
-        return self._stored.feature_level >= PROJECTS_LEVEL
-
     def _follows_mode(self, source: Source) -> bool:
-        return self._has_copies and source.name not in self._stored.read_only_mounts
+        return source.name not in self._stored.read_only_mounts
 
     def _is_copy(self, source: Source, top: Entry | None) -> bool:
         if source.override:
-            if source.override == WRITABLE and not self._has_copies:
-                raise InvalidError(f"`{WRITABLE}` needs an upgrade of all managers")
             return source.override == WRITABLE
         mounted = (source, *list_parents(self._sources, source.path))
         is_written = any(use.is_writable for found in mounted for use in found.uses)
@@ -150,7 +139,7 @@ class FilePlanner:
 
     def _explain_size(self, source: Source, error: InvalidError) -> InvalidError:
         self.is_full = True
-        choice = format_override(source.name, VOLUME if self._has_copies else EMPTY)
+        choice = format_override(source.name, VOLUME)
         return InvalidError(f"{error.message}: COPY them into the image, or for data set {choice}")
 
     def _keep_stored(self, source: Source, mount: WireMount) -> WireMount:

@@ -24,7 +24,6 @@ from proto.objects import VolumeUser
 from proto.services.choices import BACKUP_LABEL
 from proto.system.waiting import until_first
 from proto.volumes.copies import COPY_LABEL
-from proto.volumes.labellevels import limit_labels
 from worker.agent import Agent
 from worker.backups import messages as m
 from worker.backups.binds import describe_binds
@@ -112,10 +111,7 @@ class VolumeBackups:
         host = session.host
         match order:
             case ListVolumes():
-                volumes = [
-                    replace(volume, labels=limit_labels(volume.labels, order.level))
-                    for volume in await jobthread.begin(partial(_list_with_data, host))
-                ]
+                volumes = await jobthread.begin(partial(_list_with_data, host))
                 return _list_volumes(host, volumes)
             case m.ReadMarker():
                 return Text(await jobthread.begin(Path(order.path, MARKER_NAME).read_text))

@@ -38,8 +38,6 @@ _ATTEMPTS_MAX = 10
 _KEYS_MAX = 20
 """restic tries no more."""
 _WHOLE_RANGES = ("", "bytes=0-")
-_ACCEPT = {"accept": LISTING_TYPE}
-"""A leader of version 0.2 has rclone, which lists files only to those who ask for this."""
 _PASSED_HEADERS = ("content-type", "content-range")
 
 
@@ -127,7 +125,7 @@ class Spool:
         async with self._connect() as repository, open_client(repository) as client:
 
             async def fetch(path: str) -> None:
-                self._fetched[path] = bytes((await _request(client, "GET", path, _ACCEPT)).body)
+                self._fetched[path] = bytes((await _request(client, "GET", path, {})).body)
 
             await run_together(*map(fetch, ("/config", "/keys/", "/index/", "/snapshots/")))
             for name in _parse_listing(self._fetched["/keys/"])[:_KEYS_MAX]:
@@ -191,7 +189,7 @@ class Spool:
 
     async def _forward(self, exchange: Exchange, method: str, path: str, span: str) -> None:
         client = await self._get_client()
-        response = await client.request(method, path, _ACCEPT | ({"range": span} if span else {}))
+        response = await client.request(method, path, {"range": span} if span else {})
         headers = [(key, text) for key, text in response.headers.items() if key in _PASSED_HEADERS]
         size = response.headers.get("content-length", 0) if method == "HEAD" else len(response.body)
         exchange.respond(response.status, int(size), *headers)

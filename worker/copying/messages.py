@@ -11,7 +11,7 @@ from proto.objects import VolumeUser
 
 
 class ListVolumes(Message, frozen=True):
-    """Asks for `Inventory`, with the labels that the cluster's feature level knows."""
+    """Asks for `Inventory`. `level` is the cluster's feature level; only nodes of 0.4 read it."""
 
     level: int = 0
 

@@ -18,7 +18,6 @@ from disk.replace import replace_file
 from proto.channel.messages import Progress, Text
 from proto.errors import ConflictError, UnavailableError
 from proto.ids import NodeID
-from proto.services.oldunits import find_volume_rewrites
 from proto.system.paths import path_exists
 from proto.system.waiting import run_together, until_first
 from worker.copying.volumes import UNSCHEDULED, find_obstacle, find_volume
@@ -92,9 +91,7 @@ class Migrations:
             await peer.send(m.Transfer(order.operation_id))
             for volume in volumes:
                 _mark_sent(volume, order.operation_id)
-                # This node does not know the versions of the destination and the leader.
-                labels = {**volume.labels, **find_volume_rewrites(volume.labels)}
-                await peer.send(m.Content(replace(volume, labels=labels)))
+                await peer.send(m.Content(volume))
                 sending = self._send_content(peer, volume, report)
                 await peer.keep_alive(run_together(sending, peer.receive(Text)))
         if self._is_any_used(volumes):

@@ -136,9 +136,9 @@ def _list_channels(console: Console) -> list[Any]:
     try:
         return list(console.engine.get(CHANNELS_PATH))
     except DaemonError as error:
-        if error.status not in {HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN}:
+        if error.status != HTTPStatus.FORBIDDEN:
             raise
-        return []  # An earlier version has none, and a narrowed token may not see them.
+        return []  # A narrowed token may not see them.
 
 
 USER_CREATE, USER_UPDATE = _writers(_USERS, _USER_FLAGS)

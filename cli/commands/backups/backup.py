@@ -112,7 +112,7 @@ def _backup(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 
 def _confirm_backup(console: Console, query: Query, *, is_scheduled: bool) -> None:
-    """Tell the cluster of a backup that is stored; an earlier version has no such route."""
+    """Tell the cluster of a backup that is stored."""
     if query.get("consistency") == "stale":
         return
     try:
@@ -120,8 +120,7 @@ def _confirm_backup(console: Console, query: Query, *, is_scheduled: bool) -> No
             "/backup/v1/confirm", query={"scheduled": "1" if is_scheduled else None}
         )
     except DaemonError as error:
-        if not error.is_not_found:
-            console.warn(f"WARNING: the cluster has not recorded this backup: {error.reason}")
+        console.warn(f"WARNING: the cluster has not recorded this backup: {error.reason}")
 
 
 def _request_backup(
@@ -201,12 +200,7 @@ def _write_with_images(
 
 def _warn_of_missing_images(console: Console, query: Query) -> bool:
     """Name the images that no manager has; return whether there are any."""
-    try:
-        images = console.engine.get(f"{STORE_PATH}/images", query)
-    except DaemonError as error:
-        if error.is_not_found:  # It would ignore the request for images.
-            raise CommandError("this daemon has no image store: omit --images") from error
-        raise
+    images = console.engine.get(f"{STORE_PATH}/images", query)
     missing = [image for image in images if not image["Copies"] and not image.get("InBucket")]
     for image in missing:
         name = f"{image['LastName']}@{image['Digest']}"

@@ -42,24 +42,12 @@ def fetch_key(console: Console, access: dict[str, object], identity: str) -> str
     return _open_key(wrapped, identity).hex()
 
 
-def _read_later_options(flags: Flags) -> dict[str, object]:
-    """Return the fields that earlier daemons reject, if their flags are given."""
-    spec: dict[str, object] = {}
-    if "state" in flags:
-        if not flags.text("state"):
-            raise CommandError("--state is empty")
-        spec["StateID"] = flags.text("state")
-    if flags.is_on("no-images"):
-        spec["NoImages"] = True
-    if flags.is_on("allow-outbound"):
-        spec["AllowOutbound"] = True
-    return spec
-
-
 def restore_from_target(console: Console, flags: Flags) -> None:
     """Restore the state and the images, and follow the restore of the volumes."""
     if "identity" not in flags:
         raise CommandError("--from needs the private key: specify it with --identity FILE")
+    if "state" in flags and not flags.text("state"):
+        raise CommandError("--state is empty")
     identity, access = given_text(flags["identity"]), read_access(flags["from"], flags)
     spec = {
         "Access": access,
@@ -71,12 +59,12 @@ def restore_from_target(console: Console, flags: Flags) -> None:
         "AdvertiseAddr": flags.text("advertise-addr"),
         "DataPathAddr": flags.text("data-path-addr"),
         "Availability": availability(flags) or "",
+        "StateID": flags.text("state"),
+        "NoImages": flags.is_on("no-images"),
+        "AllowOutbound": flags.is_on("allow-outbound"),
     }
-    spec |= _read_later_options(flags)
     dry_run = {"DryRun": True, "Probe": flags.is_on("dry-run")}
     plan = console.engine.post(RECOVERY_PATH, spec | dry_run)
-    if flags.is_on("trial") and "IsIsolated" not in plan:
-        raise CommandError("this daemon cannot isolate the tasks of a trial: upgrade swarmd")
     _print_plan(console, flags, plan, identity)
     if flags.is_on("dry-run"):
         return

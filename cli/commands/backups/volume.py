@@ -41,8 +41,6 @@ _SETS = Listing(
 
 def _convert_backup(console: Console, row: Any, backup: Any) -> Row:
     return {
-        "Condition": "",  # Earlier daemons send neither.
-        "Damage": "",
         **backup,
         "ID": backup["ID"][:_SHORT_ID],
         "Volume": row["Name"],
@@ -55,7 +53,7 @@ def _convert_backup(console: Console, row: Any, backup: Any) -> Row:
         "Verified": ago(console, backup["VerifiedAt"])
         if backup["VerifiedAt"]
         else "no"
-        if backup.get("Damage")
+        if backup["Damage"]
         else "not yet",
     }
 

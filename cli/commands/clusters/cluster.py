@@ -141,18 +141,9 @@ def _update(console: Console, flags: Flags, _arguments: list[str]) -> None:
     before = _is_autolocked(cluster["Spec"])
     spec = merged(cluster["Spec"], _with_certificates(flags))
     put_cluster(console, cluster, spec)
-    # A leader of an earlier release ignores the field.
-    is_ignored = flags.is_on("refuse-harm") and not _refuses_harm(console.engine.get("/swarm"))
-    if not is_ignored:
-        console.line("Swarm updated.")
+    console.line("Swarm updated.")
     if _is_autolocked(spec) and not before:
         _print_unlock(console, _unlock_key(console))
-    if is_ignored:
-        raise CommandError("--refuse-harm was not set: upgrade all managers first, and repeat it")
-
-
-def _refuses_harm(cluster: Any) -> bool:
-    return bool((cluster["Spec"].get("Orchestration") or {}).get("RefuseHarm"))
 
 
 def _is_autolocked(spec: Any) -> bool:

@@ -39,11 +39,11 @@ _DEPLOYMENTS = Listing({name: name.upper() for name in (*_COLUMNS, *_FIELDS, *_N
 
 
 def format_notes(deployment: Any, indent: str = "") -> str:
-    """Return the lines of what a result lists. An older manager lists nothing."""
+    """Return the lines of what a result lists."""
     return "".join(
         f"{indent}{label}: {' '.join(entry.split())}\n"
         for field, label in _NOTES.items()
-        for entry in deployment.get(field, ())
+        for entry in deployment[field]
     )
 
 

@@ -8,7 +8,7 @@ from cli.collectionflag import with_collection
 from cli.commands import common
 from cli.commands.stacks.objects import checked_name, stack_path
 from cli.consent import with_consent
-from cli.errors import CommandError, DaemonError
+from cli.errors import CommandError
 from cli.files.contentfile import STDIN, given_text
 from cli.output.views import Listing
 from cli.parsing.flags import Flag, Flags
@@ -23,12 +23,7 @@ _PREVIEWS = Flag("previews", "", "The variables of the stack's previews, instead
 def _call(console: Console, flags: Flags, stack: str, change: object = None) -> Any:
     path = stack_path(checked_name(stack), "variables")
     query = {"previews": "1" if flags.is_on("previews") else None}
-    try:
-        return console.engine.call("POST" if change else "GET", path, query, body=change)
-    except DaemonError as error:
-        if error.is_not_found and error.reason == "page not found":
-            raise CommandError("this daemon does not keep variables: upgrade swarmd") from error
-        raise
+    return console.engine.call("POST" if change else "GET", path, query, body=change)
 
 
 def _change(console: Console, flags: Flags, stack: str, change: object) -> None:

@@ -465,4 +465,4 @@ _PRUNE = Spec(
     ),
     "[OPTIONS]",
 )
-PRUNE = with_node(_PRUNE, for_disks=True)
+PRUNE = with_node(_PRUNE)

@@ -34,8 +34,8 @@ def _add(console: Console, flags: Flags, arguments: list[str]) -> None:
     url = (
         secrets_from_stdin("URL")[0] if is_from_stdin else ask("URL", "--url-stdin", is_secret=True)
     )
-    logs = {"Logs": True} if flags.is_on("logs") else {}  # Older managers reject the field.
-    created = console.engine.post(CHANNELS_PATH, {"Name": arguments[0], "URL": url.strip(), **logs})
+    body = {"Name": arguments[0], "URL": url.strip(), "Logs": flags.is_on("logs")}
+    created = console.engine.post(CHANNELS_PATH, body)
     console.line(created["SigningKey"] or arguments[0])
     if created["SigningKey"]:
         console.warn("This key signs the webhook's requests. It is shown only once.")

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Mapping
-from http import HTTPStatus
 from typing import Any
 
-from cli.errors import CommandError, DaemonError
+from cli.errors import CommandError
 from cli.formats.audit import FIELDS, HEADER, audit_line
 from cli.output.jsonstream import MessageReader
 from cli.parsing.flags import Flag, Flags
@@ -56,13 +55,8 @@ def _messages(console: Console, flags: Flags) -> Iterator[dict[str, Any]]:
     }
     path = "/audit/v1/node" if flags.is_on("node") else "/audit/v1"
     reader = MessageReader()
-    try:
-        for data in console.engine.stream("GET", path, query):
-            yield from reader.feed(data)
-    except DaemonError as error:
-        if error.status != HTTPStatus.NOT_FOUND:
-            raise
-        raise CommandError("this daemon has no audit log; upgrade swarmd") from None
+    for data in console.engine.stream("GET", path, query):
+        yield from reader.feed(data)
 
 
 def _print(console: Console, record: Mapping[str, Any], form: str) -> None:

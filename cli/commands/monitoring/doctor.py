@@ -52,17 +52,12 @@ def _checks(console: Console, *, of_node: bool) -> Any:
     try:
         return engine.get("/doctor/v1/cluster")
     except DaemonError as error:
-        is_old = error.is_not_found
         unchecked: dict[str, object] = {
-            "Topic": "versions" if is_old else "quorum",
-            "Grade": "warning" if is_old else "failure",
-            "What": "Only this node was checked because the leader "
-            + (
-                "is too old to run cluster checks."
-                if is_old
-                else f"did not respond: {error.reason}."
-            ),
-            "Remedy": "Upgrade it." if is_old else "Run swarm doctor --node on the other managers.",
+            "Topic": "quorum",
+            "Grade": "failure",
+            "What": "Only this node was checked because the leader did not respond: "
+            f"{error.reason}.",
+            "Remedy": "Run swarm doctor --node on the other managers.",
             "Nodes": [],
         }
         return [*engine.get("/checks/v1"), unchecked]

@@ -104,16 +104,10 @@ def _plan_volumes(console: Console, project: Project) -> list[StackVolume]:
 
 def _require_trash(console: Console, volumes: Collection[StackVolume]) -> None:
     for node_id, name in {volume.node_id: volume.name for volume in volumes}.items():
-        try:
-            trash = console.engine.get(TRASH_PATH, {"node": node_id or None})
-        except DaemonError as error:
-            if not error.is_not_found:
-                raise
-            trash = {}
-        if not trash.get("KeptSeconds"):
+        if not console.engine.get(TRASH_PATH, {"node": node_id or None})["KeptSeconds"]:
             raise CommandError(
                 f"nothing was removed: volume {name} would be deleted for good, since the trash "
-                "is off or its node needs an upgrade; run swarm down, and then swarm volume rm"
+                "is off; run swarm down, and then swarm volume rm"
             )
 
 

@@ -34,7 +34,7 @@ class ProjectFolder(NamedTuple):
 
     def check_stack(self, console: Console) -> None:
         """Refuse a stack that has this project's name, but belongs to another."""
-        stored = fetch_project(console, self.stack) or {"Origin": ""}
+        stored = fetch_project(console, self.stack)
         if stored["Origin"] != name_folder(self.directory) and not is_same_project(
             stored["Origin"], find_origin(self.directory), lambda: self._is_deployed(console)
         ):

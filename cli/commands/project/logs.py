@@ -51,9 +51,8 @@ def _logs(console: Console, flags: Flags, arguments: list[str]) -> None:
     # The tasks of a stopped service are removed, but Compose would still show their output.
     chosen = project.select(arguments).values() if project.services and not is_search else ()
     if is_search or not project.services or any(map(is_stopped, chosen)):
-        logged = list_logged(console, flags, {"stack": project.stack})
-        if logged is not None:
-            project, query["removed"] = _add_removed(project, logged), "1"
+        logged = list_logged(console, {"stack": project.stack})
+        project, query["removed"] = _add_removed(project, logged), "1"
     services = project.select(arguments)
     streams = {
         name: _read(console.again().engine, name, service, query)

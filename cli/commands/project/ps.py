@@ -48,14 +48,13 @@ def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 
 def _fetch_details(console: Console, path: str, what: str, query: dict[str, str]) -> list[Any]:
-    """Return a list, or warn that the user or the daemon has none."""
+    """Return a list, or warn that the user may not see it."""
     try:
         return list(console.engine.get(path, query))
     except DaemonError as error:
-        if error.status not in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:
+        if error.status != HTTPStatus.FORBIDDEN:
             raise
-        reason = "upgrade swarmd on all managers" if error.is_not_found else error.reason
-        console.warn(f"warning: the {what} are not known: {reason}")
+        console.warn(f"warning: the {what} are not known: {error.reason}")
         return []
 
 

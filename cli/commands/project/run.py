@@ -22,7 +22,7 @@ from cli.plans.projects import is_stopped, list_dependencies
 from cli.program import Console, Spec
 from proto.errors import SwarmError
 from proto.ids import TaskID, container_id_of
-from proto.services.runwire import LEVEL_PROBLEM, RUNS_PATH
+from proto.services.runwire import RUNS_PATH
 
 _POLL_SECONDS_MIN, _POLL_SECONDS_MAX = 0.02, 0.5
 _QUIET_SECONDS = 2.0
@@ -58,7 +58,7 @@ def _run(console: Console, flags: Flags, arguments: list[str]) -> None:
     project, service = _find_service(console, flags, name)
     if project is not None and not flags.is_on("no-deps"):
         _start_dependencies(console, project, service)
-    run = _create(console, service["ID"], asked)
+    run = console.engine.post(f"{RUNS_PATH}/services/{service['ID']}", asked)
     try:
         task_id = _await_task(console, run, service["Spec"]["Name"])
         code = _converse(console, task_id, has_terminal=has_terminal, has_input=has_input)
@@ -111,16 +111,6 @@ def _start_dependencies(console: Console, project: Project, service: Any) -> Non
         with contextlib.redirect_stdout(sys.stderr):  # The output is the command's alone.
             start_services(console, Flags(quiet=True), project, stopped)
             console.flush()
-
-
-def _create(console: Console, service_id: str, asked: dict[str, Any]) -> Any:
-    try:
-        return console.engine.post(f"{RUNS_PATH}/services/{service_id}", asked)
-    except DaemonError as error:
-        if not error.is_not_found:
-            raise
-        console.engine.get(f"/services/{service_id}")  # Otherwise it is the route that is missing.
-        raise CommandError(LEVEL_PROBLEM) from error
 
 
 def _await_task(console: Console, run: Any, name: str) -> TaskID:

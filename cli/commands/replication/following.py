@@ -6,7 +6,7 @@ from collections.abc import Collection
 from http import HTTPStatus
 from typing import Any
 
-from cli.commands.replication.operations import check_support, follow_operation
+from cli.commands.replication.operations import follow_operation
 from cli.connection.transport import filters
 from cli.errors import CommandError, DaemonError
 from cli.program import Console
@@ -36,7 +36,6 @@ class StackRestore:
 
     def __init__(self, console: Console, stack: str) -> None:
         """Note the state before the rollback."""
-        check_support(console)
         self._console = console
         self._stack = stack
         self._names = _list_stack_mounts(console, stack)
@@ -70,9 +69,9 @@ class DrainedVolumes:
         try:
             self._before = {row["Name"]: row for row in console.engine.get(VOLUMES_PATH)}
         except DaemonError as error:
-            if error.status not in {HTTPStatus.NOT_FOUND, HTTPStatus.FORBIDDEN}:
+            if error.status != HTTPStatus.FORBIDDEN:
                 raise
-            self._before = {}  # The daemon has no such volumes, or shows this user none.
+            self._before = {}  # This user may not list them.
         self._ended = _list_ended(console) if self._before else set()
 
     def _list_names(self, node_ids: Collection[str]) -> list[str]:

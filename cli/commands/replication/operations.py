@@ -6,31 +6,14 @@ from collections.abc import Mapping
 from typing import Any
 
 from cli.commands.backups.progress import JobFollower
-from cli.errors import CommandError, DaemonError
+from cli.errors import CommandError
 from cli.program import Console
 from proto.replication.wire import OPERATIONS_PATH, VOLUMES_PATH
 
 
-def check_support(console: Console) -> None:
-    """Refuse a daemon that has no replicated volumes."""
-    try:
-        console.engine.get(OPERATIONS_PATH, {"id": "none"})
-    except DaemonError as error:
-        if error.is_not_found:
-            raise CommandError(
-                "this daemon cannot replicate or move volumes: upgrade swarmd"
-            ) from None
-        raise
-
-
 def send_change(console: Console, verb: str, body: Mapping[str, object]) -> Any:
     """Send a request about a volume, and return the answer."""
-    try:
-        return console.engine.post(f"{VOLUMES_PATH}/{verb}", body)
-    except DaemonError as error:
-        if error.is_not_found:
-            check_support(console)
-        raise
+    return console.engine.post(f"{VOLUMES_PATH}/{verb}", body)
 
 
 def follow_operation(console: Console, operation: Any) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from cli.commands import common
 from cli.commands.replication.moving import OPTION
-from cli.commands.replication.operations import check_support, follow_operation, send_change
+from cli.commands.replication.operations import follow_operation, send_change
 from cli.errors import CommandError
 from cli.output.views import Listing
 from cli.parsing.flags import Flag, Flags
@@ -23,7 +23,6 @@ def _create(console: Console, _flags: Flags, arguments: list[str]) -> None:
 
 
 def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
-    check_support(console)
     found = console.engine.get(VOLUMES_PATH, {"name": arguments[0]})
     if [volume["Name"] for volume in found] != arguments:
         raise CommandError(f"no replicated volume is named {quoted(arguments[0])}")

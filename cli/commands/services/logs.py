@@ -37,25 +37,14 @@ def read_query(console: Console, flags: Flags) -> dict[str, str | None]:
     }
 
 
-def list_logged(console: Console, flags: Flags, query: Mapping[str, str]) -> list[Any] | None:
-    """Return the newest task with a log of each service; None from a manager that cannot search.
-
-    Raises:
-        CommandError: such a manager would ignore one of the flags.
-    """
-    try:
-        return list(console.engine.get("/logs/v1/tasks", {**query, "limit": "1"})["Tasks"])
-    except DaemonError as error:
-        if not error.is_not_found:
-            raise
-    if flags.is_on("all") or flags.text("grep"):
-        raise CommandError("--all and --grep need version 0.4 on the manager: upgrade swarmd on it")
-    return None
+def list_logged(console: Console, query: Mapping[str, str]) -> list[Any]:
+    """Return the newest task with a log of each service."""
+    return list(console.engine.get("/logs/v1/tasks", {**query, "limit": "1"})["Tasks"])
 
 
 def _find_search(console: Console, flags: Flags, reference: str) -> tuple[str, dict[str, str], int]:
     """Return the path of a search, its further parameters, and the digits of its slots."""
-    logged = list_logged(console, flags, {"service": reference})
+    logged = list_logged(console, {"service": reference})
     query = {"removed": "1"} if flags.is_on("all") else {}
     try:
         path, _, padding = _target(console, reference)

@@ -8,7 +8,6 @@ from typing import Any
 from cli.commands import common
 from cli.commands.routing.certificate import minute_of, warn_about
 from cli.commands.services.service import fetch
-from cli.errors import CommandError
 from cli.output.views import Listing, Row
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
@@ -78,8 +77,6 @@ def _row(route: Any) -> Row:
 
 
 def _list_task_rows(route: Any) -> list[Row]:
-    if "Tasks" not in route:
-        raise CommandError("the leader does not count requests by task: upgrade the managers")
     return [
         {
             "Route": route["Host"] + route["Path"],

@@ -94,9 +94,7 @@ def _checked(engine: Engine, flags: Flags, plan: list[Adoption]) -> list[Adoptio
             try:
                 engine.post(f"/checks/v1/{step.kind}", step.body, headers=_headers(flags, step))
             except DaemonError as error:
-                # An older daemon lacks the route, and refuses only when the object is made.
-                if not error.is_not_found:
-                    return Adoption(step.kind, step.name, "cannot", (error.reason,))
+                return Adoption(step.kind, step.name, "cannot", (error.reason,))
         return step
 
     return without_dependents(list(map(check, plan)))

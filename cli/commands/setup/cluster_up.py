@@ -40,7 +40,6 @@ _CONNECT_SECONDS_MAX = 5.0
 _POLL_SECONDS = 0.1
 
 _SURVEY = f"""
-. /etc/os-release
 if [ -n "$1" ]; then
     printf 'interface=%s\\n' "$1"
     # Without the program `ip`, which comes with the package, the address is not known yet.
@@ -53,7 +52,6 @@ set -- $SSH_CONNECTION
 echo "address=$3"
 echo "user=$(id -un)"
 echo "root=$($root id -u)"
-echo "release=$VERSION_CODENAME"
 echo "architecture=$(dpkg --print-architecture)"
 echo "package=$(dpkg-query -W -f '${{db:Status-Status}}' {PACKAGE})"
 echo "state=$($root ls /var/lib/swarm/node.json)"
@@ -110,7 +108,7 @@ class _ClusterSetup:
                 if not Path(path).is_file():
                     raise CommandError(f"--{name} {path}: no such file")
         if flags.many("compose-file"):
-            from cli.commands.stacks.deploy import check  # noqa: PLC0415 -- takes 80 ms
+            from cli.commands.stacks.files import check  # noqa: PLC0415 -- takes 80 ms
 
             check(self._console, flags, self._stack)
 

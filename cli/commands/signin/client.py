@@ -93,7 +93,6 @@ def _create(console: Console, flags: Flags, arguments: list[str]) -> None:
         more = {"Renew": is_renewal} | ({"User": flags["user"]} if "user" in flags else {})
         answer, files = certified(console.engine, name, flags.get("expiry"), more)
         client_id, user = answer["ID"], answer.get("User", "")
-        _check_bound(flags, user)
         if is_in_folder:
             script = {"env.sh": env_script(client_id, host, str(folder))} if user else {}
             _save(folder, files | script)
@@ -117,12 +116,6 @@ def _user(text: str) -> str:
     if not text:
         raise InvalidError("must name a user")
     return text
-
-
-def _check_bound(flags: Flags, user: str) -> None:
-    """Refuse the administrator's certificate that a manager without users issues instead."""
-    if "user" in flags and not user:
-        raise CommandError("the leader does not support --user: upgrade all managers first")
 
 
 def _refuse_context(name: str) -> None:

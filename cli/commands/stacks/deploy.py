@@ -4,17 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import cache, partial
-from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
-from cli.commands.stacks.files import LoadedStack, check, config, load_stack, with_builds
+from cli.commands.stacks.files import LoadedStack, load_stack, with_builds
 from cli.commands.stacks.inputs import Inputs
 from cli.commands.stacks.objects import checked_name, stack_path
 from cli.commands.stacks.plan import (
-    CHANGES_EXIT_CODE,
-    await_if_asked,
     planned_services,
-    report_dry_run,
     report_plan,
     send_plan,
 )
@@ -22,7 +18,6 @@ from cli.commands.stacks.project import with_project
 from cli.commands.stacks.request import (
     ALWAYS,
     CHANGED,
-    KEPT_VERSION_WARNING,
     NEVER,
     deployment_request,
     is_about_build,
@@ -33,32 +28,12 @@ from cli.errors import CommandError, DaemonError
 from cli.files.contentfile import STDIN
 from cli.parsing.flags import Flags
 from cli.program import Console
-from proto.deployments.outcomes import LEVEL_PROBLEM, OnFailure
-from proto.levels import OUTCOMES_LEVEL
 from stack.conversion import Body, Conversion
-from stack.deployment import SECTIONS
 from stack.hostaccess import allowable
 from stack.warnings import warnings_of
 
 if TYPE_CHECKING:
     from stack.builds import ServiceBuild
-
-__all__ = [
-    "ALWAYS",
-    "CHANGED",
-    "CHANGES_EXIT_CODE",
-    "KEPT_VERSION_WARNING",
-    "NEVER",
-    "SECTIONS",
-    "check",
-    "config",
-    "deploy",
-]
-
-STEPWISE_WARNING = (
-    "warning: this cluster does not support atomic deployments yet, so a failure may leave the "
-    "stack half deployed, and no revision is recorded: upgrade swarmd on all managers"
-)
 
 
 def deploy(console: Console, flags: Flags, stack: str) -> None:
@@ -92,8 +67,6 @@ def _deploy(
 ) -> tuple[str, Mapping[str, str]]:
     """Deploy once; return the stack's name, and its services as `await_stack` takes them."""
     stack, loaded = _load(console, flags, stack, inputs)
-    if flags.text("on-failure") == OnFailure.ROLLBACK and loaded.feature_level < OUTCOMES_LEVEL:
-        raise CommandError(LEVEL_PROBLEM)
     loaded, builds = with_builds(stack, loaded)
     allowed: list[str] = []
     if allowable(loaded.manifest["services"].values()):
@@ -104,13 +77,6 @@ def _deploy(
         console.warn(warning)
     if loaded.project:
         loaded = review_project(console, flags, stack, loaded, conversion, builds=builds)
-    elif not _has_atomic_deployments(console, stack):
-        if builds:
-            raise CommandError(
-                "this cluster cannot build images yet: upgrade swarmd on all managers"
-            )
-        console.warn(STEPWISE_WARNING)
-        return stack, _deploy_stepwise(console, flags, stack, loaded, conversion)
 
     build = cache(partial(_build, console, flags, stack, loaded, builds=builds, inputs=inputs))
     body, unresolved = deployment_request(console, flags, stack, loaded, conversion, build=build)
@@ -146,7 +112,7 @@ def _build(
     try:
         return build_images(console, flags, builds, inputs, stack)
     except CommandError as error:
-        if loaded.feature_level >= OUTCOMES_LEVEL and not flags.is_on("dry-run"):
+        if loaded.project and not flags.is_on("dry-run"):
             _record_failed_build(console, stack, error)
         raise
 
@@ -186,29 +152,3 @@ def _load(console: Console, flags: Flags, stack: str, inputs: Inputs) -> tuple[s
     return stack, with_project(
         console, stack, loaded, origin=origin, inputs=inputs, can_upload=True
     )
-
-
-def _has_atomic_deployments(console: Console, stack: str) -> bool:
-    """Ask before the stack is sent: an older daemon would close the connection on a large one."""
-    try:
-        console.engine.get(stack_path(stack, "revisions"))
-    except DaemonError as error:
-        if error.status not in {HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED}:
-            raise
-        return False
-    return True
-
-
-def _deploy_stepwise(
-    console: Console, flags: Flags, stack: str, loaded: LoadedStack, conversion: Conversion
-) -> Mapping[str, str]:
-    from cli.commands.stacks.stepwise import StepwiseDeployment  # noqa: PLC0415 -- rarely needed
-
-    deployment = StepwiseDeployment(console, flags, stack, loaded, conversion)
-    if flags.is_on("dry-run"):
-        lines = list(deployment.differences())
-        report_dry_run(console, lines, has_changes=bool(lines))
-        return {}
-    deployment.run()
-    await_if_asked(console, flags, stack, deployment.services)
-    return deployment.services

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import codecs
-import math
 import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
@@ -16,15 +15,14 @@ from cli.commands.stacks.objects import checked_name
 from cli.commands.stacks.plan import fetch_project
 from cli.commands.stacks.variables import ClusterVariables
 from cli.errors import CommandError
-from cli.files.contentfile import STDIN, given_text, read_content, read_text
+from cli.files.contentfile import STDIN, given_text, read_text
 from cli.parsing.flags import Flags
 from cli.program import Console
 from proto.containers.hostaccess import ALLOWABLE
 from proto.deployments.stacks import Substitution, check_stack_name
 from proto.errors import InvalidError, SwarmError
 from stack.compose.projectname import find_project_name
-from stack.conversion import Conversion, Wanted
-from stack.deployment import contents_of
+from stack.conversion import Conversion
 from stack.document import read_document
 from stack.dotenv import OptionalDotenv, read_dotenv
 from stack.loading import DOT_ENV, LoadSettings, Manifest, load
@@ -53,7 +51,7 @@ class LoadedStack(NamedTuple):
     """What the files amount to; `texts` has the compose files as they are written, by name.
 
     With Compose's meaning, `project` is the JSON of a `WireProject`, and `problems` are collected
-    so that they can be reported together with the leader's. `feature_level` is the cluster's.
+    so that they can be reported together with the leader's.
     """
 
     manifest: Manifest
@@ -63,7 +61,6 @@ class LoadedStack(NamedTuple):
     stored: ClusterVariables | None = None
     project: dict[str, Any] | None = None
     problems: tuple[str, ...] = ()
-    feature_level: int = 0
     uploads: tuple[Upload, ...] = ()
 
 
@@ -127,11 +124,10 @@ def _find_name(files: Sequence[tuple[str, str]], variables: Mapping[str, str]) -
 
 def _has_compose_meaning(console: Console, stack: str) -> bool:
     try:
-        stored = fetch_project(console, stack) if stack else None
+        return bool(stack) and fetch_project(console, stack)["Meaning"] == "compose"
     except SwarmError:
         # Errors of the files come first. The leader refuses a deployment with the wrong meaning.
         return False
-    return stored is not None and stored["Meaning"] == "compose"
 
 
 def _warner(console: Console) -> Callable[[str], None]:
@@ -317,20 +313,3 @@ def check(console: Console, flags: Flags, stack: str) -> None:
     manifest = with_builds(stack, load_stack(console, flags))[0].manifest
     if faults := list(Conversion(checked_name(stack), manifest).faults()):
         raise CommandError("\n".join(faults))
-
-
-def file_contents(
-    section: str,
-    files: Mapping[str, tuple[Wanted, dict[str, Any]]],
-    variables: Mapping[str, str],
-    bytes_max: float = math.inf,
-) -> dict[str, bytes]:
-    """Read the contents of a stack's own secrets or configs, by name.
-
-    Raises:
-        CommandError: with a line for each file that cannot be read; or they exceed `bytes_max`.
-    """
-    try:
-        return contents_of(section, files, variables, read_content, bytes_max)
-    except InvalidError as error:
-        raise CommandError(error.message) from None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from http import HTTPStatus
 from typing import Any
 
 from cli.commands import common
@@ -18,13 +17,8 @@ CHANGES_EXIT_CODE = 2
 
 
 def fetch_project(console: Console, stack: str) -> Any:
-    """Return the JSON of `WireStoredProject`; None if the cluster has no such stacks yet."""
-    try:
-        return console.engine.get(stack_path(stack, "project"))
-    except DaemonError as error:
-        if error.status not in {HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED}:
-            raise
-        return None
+    """Return the JSON of `WireStoredProject`."""
+    return console.engine.get(stack_path(stack, "project"))
 
 
 def send_plan(
@@ -66,13 +60,15 @@ def report_plan(
     """
     common.print_warnings(console, plan)
     if flags.is_on("dry-run"):
-        has_changes = any(change["Action"] != "run" for change in plan["Changes"])
-        report_dry_run(console, plan_lines(plan["Changes"]), has_changes=has_changes)
+        console.write("".join(f"{line}\n" for line in plan_lines(plan["Changes"])))
+        console.flush()
+        if any(change["Action"] != "run" for change in plan["Changes"]):
+            raise CommandError("", CHANGES_EXIT_CODE)
         return set()
     lines = applied_lines(stack, plan, has_unchanged=not is_up)
     console.write("".join(f"{line}\n" for line in lines))
     console.flush()
-    if not _waits(flags):
+    if flags.get("detach", True) and not flags.is_on("wait"):
         return set()
     from cli.commands.stacks.rollout import RolloutReport  # noqa: PLC0415 -- only for waiting
     from cli.commands.stacks.wait import await_stack  # noqa: PLC0415
@@ -84,26 +80,6 @@ def report_plan(
     return report.with_ports
 
 
-def _waits(flags: Flags) -> bool:
-    return flags.is_on("wait") or not flags.get("detach", True)
-
-
 def planned_services(plan: Mapping[str, Any]) -> dict[str, str]:
     """Return the services of a plan as `await_stack` takes them."""
     return {service["Name"]: service["EarlierUpdate"] for service in plan["Services"]}
-
-
-def report_dry_run(console: Console, lines: Iterable[str], *, has_changes: bool) -> None:
-    """Print a plan, and end with `CHANGES_EXIT_CODE` if it changes the stack."""
-    console.write("".join(f"{line}\n" for line in lines))
-    console.flush()
-    if has_changes:
-        raise CommandError("", CHANGES_EXIT_CODE)
-
-
-def await_if_asked(console: Console, flags: Flags, stack: str, services: Mapping[str, str]) -> None:
-    """Wait with --wait or --detach=false; `services` is as for `await_stack`."""
-    if _waits(flags):
-        from cli.commands.stacks.wait import await_stack  # noqa: PLC0415 -- only for waiting
-
-        await_stack(console, stack, services, quiet=flags.is_on("quiet"))

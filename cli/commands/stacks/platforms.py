@@ -6,7 +6,6 @@ The image for one platform keeps a tag of its own, such as `shop:1-linux-arm64`.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from http import HTTPStatus
 
 from cli.build.options import BuildOptions, BuiltImage
 from cli.errors import CommandError, DaemonError
@@ -37,14 +36,7 @@ def _ask_targets(
     try:
         plan = console.engine.post("/build/v1/platforms", body, query=query)
     except DaemonError as error:
-        if error.status not in {HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED}:
-            raise CommandError(f"service {name}: {error.message}") from error
-        if build.platforms[1:]:
-            raise CommandError(
-                f"service {name}: this cluster cannot build for several platforms yet: upgrade "
-                "swarmd on all managers"
-            ) from error
-        return (BuildTarget(build.settings["platform"], ""),)
+        raise CommandError(f"service {name}: {error.message}") from error
     for warning in plan["Warnings"]:
         console.warn(f"service {name}: {warning}")
     return tuple(BuildTarget(row["Platform"], row["Builder"]) for row in plan["Builds"])

@@ -9,12 +9,9 @@ import msgspec
 from cli.commands.stacks.files import LoadedStack
 from cli.commands.stacks.inputs import Inputs
 from cli.commands.stacks.plan import fetch_project
-from cli.errors import CommandError
 from cli.program import Console
 from proto.deployments.projects import WireProject, WireStoredProject
-from proto.levels import PROJECTS_LEVEL
 from proto.text import printable
-from stack.compose.networking import label_addresses, list_ports
 
 
 def with_project(
@@ -34,11 +31,7 @@ def with_project(
     from cli.commands.stacks.folder import LocalFolder  # noqa: PLC0415 -- only for projects
     from stack.project.planning import plan_project  # noqa: PLC0415 -- the same
 
-    if (answer := stored or fetch_project(console, stack)) is None:
-        raise CommandError(
-            "this cluster has no Compose mode yet: upgrade swarmd on all "
-            "managers, or use `swarm stack deploy`"
-        )
+    answer = stored or fetch_project(console, stack)
     settings, stored = loaded.settings, msgspec.convert(answer, WireStoredProject)
     assert settings is not None
     folder = LocalFolder(root)
@@ -55,17 +48,9 @@ def with_project(
     return loaded._replace(
         manifest=plan.manifest,
         project=msgspec.to_builtins(project),
-        problems=(*loaded.problems, *plan.problems, *_find_upgrades(loaded, stored.feature_level)),
-        feature_level=stored.feature_level,
+        problems=(*loaded.problems, *plan.problems),
         uploads=tuple(plan.uploads),
     )
-
-
-def _find_upgrades(loaded: LoadedStack, level: int) -> Iterator[str]:
-    """Yield what an older cluster would take, and do wrong."""
-    for name, service in loaded.manifest["services"].items() if level < PROJECTS_LEVEL else ():
-        if label_addresses(list_ports(service, loaded.manifest.get("networks", {}))):
-            yield f"service {name}: ports on several addresses need an upgrade of all managers"
 
 
 def describe_mounts(loaded: LoadedStack) -> Iterator[str]:

@@ -15,7 +15,6 @@ from cli.program import Console
 from proto.deployments.stacks import IMAGE_LABEL
 from proto.errors import InvalidError
 from proto.images.storenames import store_name
-from proto.levels import PROJECTS_LEVEL
 from stack.conversion import Body, Conversion
 from stack.deployment import check_size, objects_of
 from stack.stored import describe_lacking, describe_overridden
@@ -84,7 +83,7 @@ def deployment_request(
                 console.warn(f"warning: {line}")
     built = build()
     body["Services"], unresolved = _services(console, flags, stack, specs, built)
-    if loaded.feature_level >= PROJECTS_LEVEL and not flags.has_any("pull", "resolve-image"):
+    if loaded.project and not flags.has_any("pull", "resolve-image"):
         _hold_images(stack, loaded, body["Services"], built)
     try:
         check_size(stack, body)

@@ -10,7 +10,7 @@ from cli.commands.stacks.plan import report_plan, send_plan
 from cli.commands.stacks.stack import DEPLOYING, WITH_REGISTRY_AUTH
 from cli.connection.transport import quoted
 from cli.consent import with_consent
-from cli.errors import CommandError, DaemonError
+from cli.errors import CommandError
 from cli.formats.stack import difference_lines
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
@@ -18,12 +18,7 @@ from cli.program import Console, Spec
 
 def _revisions(console: Console, stack: str) -> list[Any]:
     """Return the revisions of a stack, the newest first; there is at least one."""
-    try:
-        revisions: list[Any] = console.engine.get(stack_path(checked_name(stack), "revisions"))
-    except DaemonError as error:
-        if not error.is_not_found:
-            raise
-        raise CommandError("this daemon does not keep stack revisions: upgrade swarmd") from error
+    revisions: list[Any] = console.engine.get(stack_path(checked_name(stack), "revisions"))
     if not revisions:
         raise CommandError(
             f"stack {stack} has no revisions: it does not exist, or was not deployed by "

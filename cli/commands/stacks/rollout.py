@@ -35,7 +35,7 @@ class RolloutReport:
     def __init__(
         self, console: Console, stack: str, plan: Mapping[str, Any], *, has_addresses: bool
     ) -> None:
-        """Follow the deployment of a plan. That of an older manager has no number and no time."""
+        """Follow the deployment of a plan; an empty plan stands for another kind of change."""
         self._console = console
         self._stack = stack
         self._number: int = plan.get("Deployment", 0)

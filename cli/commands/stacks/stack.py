@@ -21,7 +21,7 @@ from proto.deployments.outcomes import OnFailure
 from proto.errors import InvalidError, SwarmError
 from proto.names import NAMESPACE_LABEL
 
-_NOT_FOLLOWED = frozenset({HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED})
+_NOT_FOLLOWED = frozenset({HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND})
 
 
 _PULLS = {"always": True, "missing": False, "never": False, "policy": False}

@@ -4,16 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import cached_property
-from http import HTTPStatus
 from typing import Any
 
 from cli.commands.stacks.objects import stack_path
-from cli.errors import DaemonError
 from cli.program import Console
 from proto.marks import override
 from stack.stored import StackSource, StoredVariables
-
-_UNSUPPORTED = frozenset({HTTPStatus.NOT_FOUND, HTTPStatus.NOT_IMPLEMENTED})
 
 
 class ClusterVariables(StackSource):
@@ -26,15 +22,10 @@ class ClusterVariables(StackSource):
 
     @cached_property
     def answer(self) -> Any:
-        """The daemon's JSON; None if the cluster keeps no variables."""
+        """The daemon's JSON; None if the stack has no name."""
         if not (name := self._find_name()):
             return None
-        try:
-            return self._console.engine.get(stack_path(name, "variables"))
-        except DaemonError as error:
-            if error.status not in _UNSUPPORTED:
-                raise
-            return None
+        return self._console.engine.get(stack_path(name, "variables"))
 
     @cached_property
     def _stored(self) -> StoredVariables:

@@ -173,6 +173,11 @@ class FakeEngine(KeepsErrors, socketserver.ThreadingUnixStreamServer):
             "POST /volumes/create": fixed(volumes[0], 201),
             "POST /volumes/prune": fixed({"VolumesDeleted": ["data"], "SpaceReclaimed": 1500}),
             "DELETE /volumes/data": fixed(None),
+            "GET /stacks/v1/[^/]+/project": fixed({"Meaning": ""}),
+            "GET /stacks/v1/[^/]+/variables": fixed({"Variables": [], "LastUsed": []}),
+            "POST /stacks/v1/[^/]+/deploy": fixed(
+                {"Changes": [], "Services": [], "Warnings": [], "Restores": 0}
+            ),
             "GET /distribution/.*": lambda _request: error(404, "no registry"),
             "GET /images/json": fixed(load("images")),
             "GET /images/.*/json": fixed(load("image")),

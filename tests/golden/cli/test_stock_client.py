@@ -313,6 +313,7 @@ def test_connects_as_docker_connects(
     assert pruned(expected) == pruned(engine.posted(path).json())
 
 
+DEPLOY_PATH = "/stacks/v1/app/deploy"
 STACK = """
 version: "3.8"
 services: {{web: {{image: "{image}"}}}}
@@ -359,7 +360,10 @@ def test_sends_the_credentials_that_docker_sends(
     (login / "stack.yml").write_text(STACK.format(image=image))
 
     def sent(path: str) -> dict[str, str]:
-        header = engine.posted(path).headers["X-Registry-Auth"]
+        if engine.requests[-1].path == DEPLOY_PATH:
+            header = engine.posted(DEPLOY_PATH).json()["Services"][-1]["RegistryAuth"]
+        else:
+            header = engine.posted(path).headers["X-Registry-Auth"]
         engine.requests.clear()
         found = json.loads(base64.urlsafe_b64decode(header))
         names = ("username", "password", "identitytoken")
@@ -399,7 +403,7 @@ def test_a_deployment_asks_once_for_the_digest_of_an_image(
 
     assert swarm("stack", "deploy", "-c", f"{tmp_path}/stack.yml", "app").code == 0
 
-    created = [one.json() for one in engine.requests if one.path.endswith("/services/create")]
+    created = [service["Spec"] for service in engine.posted(DEPLOY_PATH).json()["Services"]]
     images = [one["TaskTemplate"]["ContainerSpec"]["Image"] for one in created]
     assert images == [f"reg.example/web:1@sha256:{'1' * 64}"] * 2
 
@@ -471,7 +475,7 @@ def test_a_stack_asks_registries_once(
     assert sorted(asked) == [
         f"/distribution/{image}/json" for image in ("away.example/a:1", "db:1", "web:1")
     ]
-    created = [one.json() for one in engine.requests if one.path == "/services/create"]
+    created = [service["Spec"] for service in engine.posted(DEPLOY_PATH).json()["Services"]]
     pinned = [one["TaskTemplate"]["ContainerSpec"]["Image"].partition("@")[2] for one in created]
     assert [bool(digest) for digest in pinned] == [True, True, True, False, False]
 
@@ -562,7 +566,7 @@ def test_a_stack_is_what_docker_makes_of_it(
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """All requests are the same, so that no task restarts when the clients take turns."""
+    """All specs are the same, so that no task restarts when the clients take turns."""
     monkeypatch.setenv("TAG", "7")
     path = tmp_path / "stack.yml"
     path.write_text(text)
@@ -597,12 +601,19 @@ def test_a_stack_is_what_docker_makes_of_it(
     assert {path for path, _ in expected} >= {"/networks/create", "/services/create"}
     mine = swarm(*shlex.split(line))
     assert mine.code == 0, mine.err
-    made = created()
+    deployment = engine.posted(DEPLOY_PATH).json()
+    deployment["Services"] = [service["Spec"] for service in deployment["Services"]]
+    made = {
+        (f"/{kind.lower()}/create", spec["Name"]): flat(pruned(spec))
+        for kind in ("Networks", "Secrets", "Configs", "Services")
+        for spec in deployment[kind]
+    }
     differing = {
         f"{name}{field}": (theirs.get(field), made.get(name, {}).get(field))
         for name, theirs in expected.items()
         for field in sorted(theirs.keys() | made.get(name, {}).keys())
-        # Docker's client ignores `depends_on`.
+        # Docker's client ignores `depends_on`, and our leader looks the IDs up.
+        if not field.endswith(("SecretID", "ConfigID"))
         if theirs.get(field) != made.get(name, {}).get(field) and field != DEPENDENCIES
     }
     assert differing == {}

@@ -341,15 +341,15 @@ async def test_forward_auth_names_only_a_service_that_the_team_may_use(teams):
     assert route_table(teams.view).routes["example.com"].removes_identity
 
 
-async def test_forward_auth_closes_the_route_on_an_older_proxy(world):
-    """That sees basic authentication without users, also if a newer service names some."""
+async def test_forward_auth_wins_over_the_users_of_a_newer_service(world):
+    """The route has one way to log in."""
     await world.control.secrets.create(FileSpec(name="users", data=USERS))
     await world.control.services.create(routed("sso", "sso.test:90"))
     await world.control.services.create(routed("web", "a.test:80,forward-auth=sso:90"))
     newer = Service(id="z" * 25, spec=routed("next", "a.test:80,weight=1,auth=users"))
     await world.store.update(lambda tx: tx.create(newer))
     route = route_table(world.view).routes["a.test"]
-    assert (bool(route.options.auth), route.users, len(route.backends)) == (True, (), 2)
+    assert (route.authenticator.service_name, route.users, len(route.backends)) == ("sso", (), 2)
 
 
 async def test_forward_auth_in_a_stack_does_not_depend_on_the_order(world):

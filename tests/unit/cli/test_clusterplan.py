@@ -7,12 +7,12 @@ import pytest
 from cli.plans.clusterplan import described, facts_of, host_of, plan, targets
 from proto.errors import SwarmError
 
-PACKAGES = ["dist/s_1~trixie_amd64.deb", "dist/s_1~bookworm_amd64.deb"]
+PACKAGES = ["dist/s_1_riscv64.deb", "dist/s_1_amd64.deb"]
 
 
 def machine(name, role="manager", **found):
     """Read what a machine prints; a bare one unless something else is said."""
-    bare = {"address": name, "user": "root", "root": 0, "release": "bookworm"}
+    bare = {"address": name, "user": "root", "root": 0}
     bare |= {"architecture": "amd64", "package": "", "swarm": ""}
     lines = [f"{key}={value}" for key, value in (bare | found).items()]
     return facts_of(name, role, "\n".join(["Welcome!", *lines]))
@@ -24,19 +24,12 @@ def member(name, role="manager", *, of="x", state="active"):
     return machine(name, role, package="installed", swarm=json.dumps(swarm))
 
 
-def test_ubuntu_gets_a_package_of_its_architecture():
-    """One without a release in its name is preferred."""
-    ubuntu = [machine("a", release="noble")]
-    assert plan(ubuntu, PACKAGES)[0].package == PACKAGES[0]
-    assert plan(ubuntu, [*PACKAGES, "s_1_arm64.deb", "s_1_amd64.deb"])[0].package == "s_1_amd64.deb"
-
-
-def test_each_machine_gets_the_package_of_its_release():
+def test_each_machine_gets_the_package_of_its_architecture():
     """The first manager creates the swarm."""
-    text = described(plan([machine("w", "worker", release="trixie"), machine("a")], PACKAGES))
+    text = described(plan([machine("w", "worker", architecture="riscv64"), machine("a")], PACKAGES))
     assert [" ".join(line.split()) for line in text.splitlines()[1:]] == [
-        "a a manager install s_1~bookworm_amd64.deb, create the swarm",
-        "w w worker install s_1~trixie_amd64.deb, join",
+        "a a manager install s_1_amd64.deb, create the swarm",
+        "w w worker install s_1_riscv64.deb, join",
     ]
 
 

@@ -178,7 +178,8 @@ def test_a_paused_update_ends_the_watch(state: str, message: str) -> None:
 def test_a_pause_that_was_asked_for_is_no_error() -> None:
     """The step of an update that ends with a pause has been reached."""
     message = f"{UPDATE_PAUSED_AS_ASKED}, 1 of 3 tasks are updated"
-    asked = service({"Replicated": {"Replicas": 3}}, {"State": "paused", "Message": message})
+    status = {"State": "paused", "Message": message, "Cause": "step-pause"}
+    asked = service({"Replicated": {"Replicas": 3}}, status)
     step = Convergence("web").observe(ServiceSnapshot(asked, [], NODES), 0)
     assert step.is_done
     assert texts(step.lines) == [f"update: {message}"]

@@ -3,9 +3,7 @@
 import asyncio
 import base64
 import socket
-import sys
 import zlib
-from pathlib import Path
 
 import pytest
 from aiohttp.test_utils import make_mocked_request
@@ -101,22 +99,3 @@ def test_a_mandate_opens_only_the_routes_that_reach_nodes():
     request[CALL] = Call(next(route for route in ROUTES if route.path == "/swarm/leave"))
     with pytest.raises(DeniedError, match="does not serve this request"):
         accept_mandate(request, header_of(Mandate(is_admin=True)))
-
-
-async def test_the_command_line_sends_no_node_to_a_daemon_that_would_ignore_it(tmp_path):
-    """That daemon would remove its own volume."""
-    requests = []
-
-    async def respond(reader, writer):
-        requests.append((await reader.readuntil(b"\r\n\r\n")).split()[0])
-        writer.write(b"HTTP/1.1 404 Not Found\r\nContent-Length: 2\r\n\r\n{}")
-        writer.close()
-
-    async with await asyncio.start_unix_server(respond, tmp_path / "s"):
-        program = Path(sys.executable).with_name("swarm")
-        command = ("-H", f"unix://{tmp_path}/s", "volume", "rm", "--node", "w1", "data")
-        process = await asyncio.create_subprocess_exec(
-            program, *command, stderr=asyncio.subprocess.PIPE
-        )
-        _, error = await process.communicate()
-    assert (requests, b"upgrade swarmd" in error) == ([b"GET"], True)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stack.difference import changes_of, lines_of, restarts_tasks
+from stack.difference import changes_of, lines_of
 
 SPEC = {
     "Name": "web",
@@ -40,14 +40,6 @@ def test_each_field_has_its_line() -> None:
         'TaskTemplate.ContainerSpec.Image: "web:1" becomes "web:2"',
         'TaskTemplate.Placement.Constraints.node.role: "node.role==worker" is removed',
     ]
-    assert restarts_tasks(changes)
-
-
-def test_labels_replicas_and_placement_replace_no_task() -> None:
-    """As the managers decide it."""
-    changes = changes_of(SPEC, {**SPEC, "Labels": {}, "Mode": {"Replicated": {"Replicas": 5}}})
-    assert len(changes) == 2
-    assert not restarts_tasks(changes)
 
 
 def test_values_that_look_like_credentials_are_hidden():

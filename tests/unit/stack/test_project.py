@@ -53,8 +53,8 @@ def unpack(found):
         ("./db:/app/db", "db/schema.rb", "files"),
         ("./dashboards:/var/lib/grafana/dashboards", "dashboards/a.json", "files"),
         (".:/data", "db.sqlite3", "files"),
-        ("./anything:/x", "", "volume"),
-        ("./anything:/x", "anything/.gitkeep", "volume"),
+        ("./anything:/x", "", "files"),
+        ("./anything:/x", "anything/.gitkeep", "files"),
         ("./db:/app/db", "db/app.sqlite db/app.sqlite-wal", "volume"),
         ("./db:/var/lib/mysql", "db/a", "volume"),
         ("./pg:/x", "pg/PG_VERSION", "volume"),
@@ -72,9 +72,9 @@ def test_first_choice(tmp_path, mount, files, kind):
 
 def test_only_an_override_changes_the_stored_choice(tmp_path):
     """The plan says that the folder's new content is left out."""
-    first = plan(tmp_path, "./site:/x")
+    first = plan(tmp_path, "./site:/x", overrides={"site": "volume"})
     second = plan(tmp_path, "./site:/x", setup="mkdir site; echo>site/a", stored=remember(first))
-    assert second.manifest == first.manifest
+    assert second.manifest["services"] == first.manifest["services"]
     assert "not uploaded" in second.mounts[0].note
     third = plan(tmp_path, "./site:/x", stored=remember(second), overrides={"site/": "files"})
     assert set(unpack(third)) == {"", "/a"}
@@ -82,7 +82,7 @@ def test_only_an_override_changes_the_stored_choice(tmp_path):
 
 def test_volume_of_a_removed_stack_is_used_again(tmp_path):
     """Although the folder now looks like files."""
-    volume = plan(tmp_path, "./site:/x").mounts[0].volume
+    volume = plan(tmp_path, "./site:/x", overrides={"site": "volume"}).mounts[0].volume
     stored = WireStoredProject(volumes=[volume])
     (mount,) = plan(tmp_path, "./site:/x", setup="mkdir site; echo>site/a", stored=stored).mounts
     assert (mount.volume, mount.parts) == (volume, [])

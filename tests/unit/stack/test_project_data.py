@@ -10,11 +10,10 @@ from msgspec.structs import replace
 
 from cli.commands.stacks.datafolder import LocalSurveyor
 from proto.deployments.projects import WireMount, WireStoredProject
-from proto.levels import PROJECTS_LEVEL
 from stack.project.sources import Source
 from tests.unit.stack import test_project
 
-CURRENT = WireStoredProject(feature_level=PROJECTS_LEVEL)
+CURRENT = WireStoredProject()
 
 
 def plan(path, *mounts, stored=CURRENT, **more):
@@ -38,15 +37,6 @@ def test_folder_of_which_nothing_travels_is_no_upload(tmp_path):
     """The cluster would wait for its data."""
     found = plan(tmp_path, "./data:/x", setup="mkdir data; mkfifo data/pipe")
     assert (found.problems, found.uploads, "pipe" in found.warnings[0]) == ([], [], True)
-
-
-def test_older_cluster_takes_a_seed_or_nothing(tmp_path):
-    """A folder that does not fit is not started empty."""
-    older = WireStoredProject(feature_level=PROJECTS_LEVEL - 1)
-    small = plan(tmp_path, "./data:/x", setup="mkdir data; echo > data/a", stored=older)
-    assert (small.uploads, set(test_project.unpack(small))) == ([], {"", "/a"})
-    large = plan(tmp_path, "./data:/x", setup="truncate -s 1G data/b", stored=older)
-    assert "upgrade of all managers" in large.problems[0]
 
 
 def test_empty_folder_keeps_its_mode(tmp_path):

@@ -8,14 +8,11 @@ from msgspec.structs import replace
 
 from cli.commands.stacks.folder import LocalFolder
 from proto.deployments.projects import CopyState, WireStoredProject
-from proto.levels import PROJECTS_LEVEL
 from proto.volumes.copies import digest_content, find_family
 from stack.project.archive import Entry
 from stack.project.editing import plan_edits
 from stack.project.texts import TextFolder
 from tests.unit.stack.test_project import plan, remember, unpack
-
-NEW = WireStoredProject(feature_level=PROJECTS_LEVEL)
 
 
 @pytest.mark.parametrize(
@@ -32,16 +29,17 @@ NEW = WireStoredProject(feature_level=PROJECTS_LEVEL)
 )
 def test_the_mode_decides(tmp_path, mount, setup, subpath):
     """Only variables and keys stay in memory."""
-    (found,) = plan(tmp_path, mount, setup=setup, stored=NEW).mounts
+    (found,) = plan(tmp_path, mount, setup=setup).mounts
     assert (found.kind, found.subpath, bool(found.volume)) == ("files", subpath, bool(subpath))
 
 
 def test_files_of_an_earlier_release_stay_as_they_are(tmp_path):
     """Byte for byte, whoever owns them, until the file asks."""
-    first = plan(tmp_path, "./site:/x", setup="mkdir site; echo x > site/a")
+    stored = WireStoredProject(read_only_mounts=["./site"])
+    first = plan(tmp_path, "./site:/x", setup="mkdir site; echo x > site/a", stored=stored)
     if not os.geteuid():
         os.chown(tmp_path / "site/a", 33, 33)
-    stored = replace(remember(first), feature_level=PROJECTS_LEVEL, read_only_mounts=["./site"])
+    stored = replace(remember(first), read_only_mounts=["./site"])
     assert plan(tmp_path, "./site:/x", stored=stored).manifest == first.manifest
     asked = plan(tmp_path, "./site:/x", stored=stored, overrides={"./site": "writable"})
     assert asked.mounts[0].volume
@@ -50,9 +48,9 @@ def test_files_of_an_earlier_release_stay_as_they_are(tmp_path):
 def test_a_paste_or_a_silent_node_keeps_the_files_and_their_keys(tmp_path):
     """The services are the same as before."""
     setup = "mkdir site; echo x > site/a; echo k > site/a.key; echo e > site/.env"
-    first = plan(tmp_path, "./site:/x", setup=setup, stored=NEW)
+    first = plan(tmp_path, "./site:/x", setup=setup)
     assert (unpack(first)["/a.key"].size, "left out: .env" in first.warnings[0]) == (0, True)
-    stored = replace(remember(first), feature_level=PROJECTS_LEVEL)
+    stored = remember(first)
     pasted = plan(tmp_path, "./site:/x", stored=stored, folder=TextFolder({}))
     stored = replace(stored, copies={find_family(first.mounts[0].volume): CopyState()})
     silent = plan(tmp_path, "./site:/x", stored=stored, setup="echo y > site/a")
@@ -80,8 +78,8 @@ def test_the_laptops_data_stays_there(ignored, left_out):
 
 def test_a_clone_without_the_keys_keeps_them(tmp_path):
     """An empty file removes one."""
-    first = plan(tmp_path, "./site:/x", setup="mkdir site; echo k > site/a.key", stored=NEW)
-    stored = replace(remember(first), feature_level=PROJECTS_LEVEL)
+    first = plan(tmp_path, "./site:/x", setup="mkdir site; echo k > site/a.key")
+    stored = remember(first)
     second = plan(tmp_path, "./site:/x", setup="mv site/a.key site/b", stored=stored)
     assert (second.mounts[1], "tasks keep theirs" in second.warnings[0]) == (first.mounts[1], True)
     assert len(plan(tmp_path, "./site:/x", setup="touch site/a.key", stored=stored).mounts) == 1
@@ -106,9 +104,7 @@ def test_renamed_files_and_new_folders_arrive_beside_data():
 
 def test_a_name_that_is_not_utf8_is_refused(tmp_path):
     """A node could not record it."""
-    found = plan(
-        tmp_path, "./site:/x", setup="mkdir site; touch site/$(printf 'a\\377')", stored=NEW
-    )
+    found = plan(tmp_path, "./site:/x", setup="mkdir site; touch site/$(printf 'a\\377')")
     assert '"a?" is not UTF-8' in found.problems[0]
 
 

@@ -29,9 +29,9 @@ export class ApiError extends Error {
   }
 }
 
-/** Whether an error says that an object does not exist, or cannot at the cluster's feature level. */
+/** Whether an error says that an object does not exist. */
 export function isAbsence(error: unknown): boolean {
-  return error instanceof ApiError && [404, 501].includes(error.status);
+  return error instanceof ApiError && error.status === 404;
 }
 
 /** Counts the responses with status 401, after which the session has to be checked. */

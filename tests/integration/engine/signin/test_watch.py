@@ -153,12 +153,6 @@ async def test_a_secret_whose_file_is_not_sent_again_stays(web):
     assert other.json()["Deployment"] is None
 
 
-async def test_a_node_that_would_ignore_the_callers_rights_is_not_asked(web):
-    """The row of w1 has the first feature level."""
-    answer = await web.ask("DELETE", "/volumes/data?node=w1", by=await web.user("alice"))
-    assert "needs feature level 8" in answer.message
-
-
 async def test_no_node_is_asked_without_a_quorum(web, monkeypatch):
     """The manager could not know that the user's rights still count."""
     monkeypatch.setattr(quorum, "PAUSE_SECONDS_MAX", 0)

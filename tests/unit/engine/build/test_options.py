@@ -16,8 +16,7 @@ from engine.build.link import Head
 from engine.build.options import options_of_query, registry_config_of
 from engine.build.placement import NO_BUILDER, labelled_builder
 from proto.errors import SwarmError
-from proto.levels import IMAGE_STORE_LEVEL
-from proto.objects import EngineDescription, Node, NodeDescription, NodeSpec, NodeState, NodeStatus
+from proto.objects import Node, NodeSpec, NodeState, NodeStatus
 from proto.v1 import buildkit_pb2 as pb
 from worker.build.api import StepFinished, StepOutput
 
@@ -108,24 +107,22 @@ def test_other_outputs_are_rejected(solve):
         exporter_of(solve)
 
 
-def node(node_id, label="true", state=NodeState.READY, level=IMAGE_STORE_LEVEL):
+def node(node_id, label="true", state=NodeState.READY):
     """Return a node with a value for the builder label."""
     return Node(
         id=node_id,
         spec=NodeSpec(labels={"swarm.builder": label}),
         status=NodeStatus(state=state),
-        description=NodeDescription(engine=EngineDescription(feature_level=level)),
     )
 
 
 def test_the_label_chooses_a_node_that_can_build():
     """The manager builds if it has the label, or if no such node is ready."""
-    unfit = [node("a", state=NodeState.DOWN), node("b", level=1), node("c", "false")]
+    unfit = [node("a", state=NodeState.DOWN), node("c", "false")]
     nodes = [*unfit, node("e"), node("d")]
-    assert labelled_builder(nodes, "c", IMAGE_STORE_LEVEL) == (node("d"), "")
-    assert labelled_builder(nodes, "e", IMAGE_STORE_LEVEL) == (None, "")
-    assert labelled_builder(nodes, "c", IMAGE_STORE_LEVEL - 1) == (None, NO_BUILDER)
-    assert labelled_builder(unfit, "c", IMAGE_STORE_LEVEL) == (None, NO_BUILDER)
+    assert labelled_builder(nodes, "c") == (node("d"), "")
+    assert labelled_builder(nodes, "e") == (None, "")
+    assert labelled_builder(unfit, "c") == (None, NO_BUILDER)
 
 
 async def test_output_for_a_slow_client_is_bounded():

@@ -26,8 +26,7 @@ const ADVICE: Record<string, string> = {
   "backup-late": "Backups has the jobs and their errors. Back up again there.",
   "backup-failed": "Backups has the error. Fix its cause, and back up again there.",
   "backup-damaged": "Under Backups, choose Verify, back up again, and delete the damaged ones.",
-  "backup-missing":
-    "If its node runs an earlier version, upgrade it. Otherwise Back up everything, under Backups, says why.",
+  "backup-missing": "Back up everything, under Backups, says why.",
   "drill-failed": "Backups has the error. Fix its cause, and run another drill there.",
   "restore-waiting": "Restore another backup on the volume's page, or cancel the restore there.",
   "volume-unavailable": COPIES,

@@ -1,6 +1,6 @@
 // Checks a new application, and opens the dialog that creates it.
 
-import { get, isAbsence, post } from "@/api/client";
+import { post } from "@/api/client";
 import { consent } from "@/api/consent";
 import type { Problem, Review, Variable } from "@/api/wire";
 import { openAction } from "@/components/action";
@@ -70,21 +70,10 @@ async function readVariables(application: Application, stored: Variable[]): Prom
   return all;
 }
 
-/** Until all managers are upgraded, a cluster has neither Compose's meaning nor reviews. */
-async function supportsProjects(name: string): Promise<boolean> {
-  try {
-    return Boolean(await get(path`/stacks/v1/${name}/project`));
-  } catch (error) {
-    if (isAbsence(error)) return false;
-    throw error;
-  }
-}
-
 const hasValue = ({ Secret, Value }: Variable) => !Secret || Value;
 
 async function prepareGit(application: Application, variables: Variable[]): Promise<Creation> {
   const { name, collection, git, token, branch, directory, files, service, port } = application;
-  const isCompose = await supportsProjects(name);
   const host = application.host.trim().replace(/^https?:\/\/|\/$/g, "");
   const defaults = readValues();
   const values = changedValues(defaults, {
@@ -97,13 +86,13 @@ async function prepareGit(application: Application, variables: Variable[]): Prom
     service,
     port,
     files,
-    compose: checked(isCompose),
+    compose: checked(true),
     "report-status": application.reportStatus,
   });
   const asked = { Source: buildRequest(values), Variables: variables.filter(hasValue) };
-  const review = isCompose
-    ? await post<Review>(path`/stacks/v1/${name}/review`, asked, { query: { collection } })
-    : undefined;
+  const review = await post<Review>(path`/stacks/v1/${name}/review`, asked, {
+    query: { collection },
+  });
   return {
     description: "The cluster builds and deploys the newest commit now, and each new one after it.",
     variables,
@@ -112,10 +101,10 @@ async function prepareGit(application: Application, variables: Variable[]): Prom
       Branch: branch,
       Directory: directory,
       "Host name": host,
-      Commit: review?.Commit && `${shortCommit(review.Commit)} ${review.Subject}`,
-      "Host keys": review?.HostKeys.join("\n"),
-      "Compose files": review?.Files.join(", "),
-      Mounts: review?.Mounts.join("\n"),
+      Commit: review.Commit && `${shortCommit(review.Commit)} ${review.Subject}`,
+      "Host keys": review.HostKeys.join("\n"),
+      "Compose files": review.Files.join(", "),
+      Mounts: review.Mounts.join("\n"),
     },
     review,
     command: formatFollowCommand(name, values, collection),

@@ -2,12 +2,12 @@
 
 import type { GitDeployment, Source } from "@/api/wire";
 
-/** What a result lists besides its state, a line each. An older manager sends no such lists. */
+/** What a result lists besides its state, a line each. */
 export function listNotes(row: GitDeployment): string[] {
-  const list = (title: string, entries: string[] = []) =>
+  const list = (title: string, entries: string[]) =>
     entries.length > 0 ? [`${title}: ${entries.join(", ")}`] : [];
   return [
-    ...(row.Warnings ?? []).map((warning) => `Warning: ${warning}`),
+    ...row.Warnings.map((warning) => `Warning: ${warning}`),
     ...list("Removed services", row.RemovedServices),
     ...list("Volumes left behind", row.LeftVolumes),
     ...list("Opened ports", row.OpenedPorts),

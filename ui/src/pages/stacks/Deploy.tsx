@@ -159,7 +159,7 @@ export async function newestRevision(name: string): Promise<Revision | undefined
   try {
     return (await get<Revision[]>(path`/stacks/v1/${name}/revisions`))[0];
   } catch (error) {
-    if (error instanceof ApiError && [403, 404].includes(error.status)) return undefined;
+    if (error instanceof ApiError && error.status === 403) return undefined;
     throw error;
   }
 }

@@ -11,7 +11,7 @@ export const TRASH = "/volumes/v1/trash";
 export const TRASH_NOTE =
   "Its data goes to the trash, for two days by default, unless it belongs to a preview, has mount options or a plugin, or its node has no trash. Otherwise only a backup can restore it.";
 
-/** Removes a volume, and says whether that can be taken back. An earlier node reports nothing. */
+/** Removes a volume, and says whether that can be taken back. */
 export async function removeVolume(name: string, node?: string): Promise<string> {
   const removal = await del<Removal | undefined>(path`/volumes/${name}`, {
     query: { node, report: true },
