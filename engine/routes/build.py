@@ -20,7 +20,7 @@ from engine.gate.call import CALL, note_failure
 from engine.gate.rights import rights_of
 from engine.gate.route import UPLOAD, Doc, Route
 from engine.gate.targets import whole
-from engine.requests import STREAMS, asked_of, backend_of, json_response
+from engine.requests import BACKEND, STREAMS, asked_of, backend_of, json_response
 from engine.transport.frames import JSON_LINES_TYPE, error_line
 from engine.transport.takeover import Answered, detached
 from engine.uploads import upload_of
@@ -260,10 +260,11 @@ async def choose_platforms(request: web.Request) -> web.StreamResponse:
 
     wanted = await asked_of(request, PlatformsRequest)
     backend, rights = backend_of(request), rights_of(request)
-    nodes = backend.control().nodes
+    # This manager builds also for callers who may not see it.
+    own = request.app[BACKEND].control().nodes.get(backend.node_id)
     plan = plan_platforms(
-        [node for node in nodes.all() if _may_build(rights, node)],
-        _chosen_node(request)[0] or nodes.get(backend.node_id),
+        [node for node in backend.control().nodes.all() if _may_build(rights, node)],
+        _chosen_node(request)[0] or own,
         wanted.platforms,
         wanted.constraints,
     )
