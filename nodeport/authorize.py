@@ -23,11 +23,10 @@ import structlog
 from grpc import aio
 from typing_extensions import override
 
-from manager.store import Store
 from nodeport.endpoints import Guard
 from nodeport.errors import abort
 from nodeport.peer import Calls, identity_of
-from nodeport.standing import OpenCalls, check_row
+from nodeport.standing import OpenCalls, Store, check_row
 from nodeport.throttle import Throttle
 from pki.identity import MANAGERS, NODES, CertificateIdentity, check_identity
 from proto.clock import Clock

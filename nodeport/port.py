@@ -23,7 +23,6 @@ from nodeport.endpoints import (
     secure_server,
     server_credentials,
 )
-from nodeport.raft.link import report_bug
 from pki.identity import Credentials, CredentialsSource
 from proto.errors import SwarmError, UnavailableError, reason_of
 from raft.limits import Limits
@@ -149,3 +148,11 @@ class ListeningPort:
                 is_logged = True
             else:
                 return
+
+
+def report_bug(task: asyncio.Task[None]) -> None:
+    """Report a bug to the event loop's exception handler: the member needs all its streams."""
+    if not task.cancelled() and (error := task.exception()) is not None:
+        task.get_loop().call_exception_handler(
+            {"message": f"{task.get_name()} failed", "exception": error, "task": task}
+        )

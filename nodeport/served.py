@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 import msgspec
 
 from nodeport.admission import Admission
 from nodeport.peer import Calls
 from nodeport.relay.api import Offers
+from nodeport.standing import Store
 from proto.errors import SwarmError
 from proto.ids import NodeID, TaskID
 from proto.monitoring.usage import TaskUsage
@@ -22,9 +23,6 @@ from proto.sessions.connections import TaskRequest
 from proto.sessions.hosting import FromHost, FromLeader, Greeting
 from proto.sessions.logs import LogRecord, LogRequest
 from proto.sessions.managers import ManagerPeer
-
-if TYPE_CHECKING:
-    from manager.store import Store
 
 Answer = Callable[[str], None]
 """Called with the reason why a task's output is not available now, or with "" when the task's node

@@ -13,12 +13,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from types import TracebackType
+from typing import Protocol, runtime_checkable
 
 import structlog
 
-from manager.store.tables import View
-from manager.store.watch import Event, Resync, Watch
 from pki.identity import CertificateIdentity
 from proto.clock import Clock
 from proto.errors import DeniedError, RemovedError, SwarmError, UnavailableError, copy_error
@@ -29,6 +29,72 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 LOOK_SECONDS_MAX = 5.0
 """How many seconds after the end of its certificate a stream is ended at the latest."""
+
+
+class Nodes(Protocol):
+    """The table of nodes."""
+
+    def get(self, row_id: str) -> Node | None:
+        """Return the node with this ID."""
+
+    def __contains__(self, row_id: str) -> bool: ...
+
+    def __len__(self) -> int: ...
+
+
+class View(Protocol):
+    """The part of the cluster's state that says who belongs to it."""
+
+    @property
+    def cluster(self) -> Cluster | None:
+        """The cluster's row; None on a manager that has not received the state yet."""
+
+    @property
+    def nodes(self) -> Nodes:
+        """Its nodes."""
+
+
+@runtime_checkable
+class Change(Protocol):
+    """The change of a row. Any other event of a watch says that changes were missed."""
+
+    old: object
+    new: object
+
+
+class Watch(Protocol):
+    """The events of the store, from when its context is entered."""
+
+    async def __aenter__(self) -> object: ...
+
+    async def __aexit__(
+        self,
+        exc_type: type[BaseException] | None,
+        exc: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None: ...
+
+    async def __anext__(self) -> Iterable[object]: ...
+
+    def drain(self) -> Iterable[object]:
+        """Return the events that are queued, without waiting."""
+
+
+class Store(Protocol):
+    """What the node port needs of a manager's store."""
+
+    @property
+    def term(self) -> int:
+        """The term in which this manager leads; 0 if it does not."""
+
+    def view(self) -> View:
+        """Return the committed state as this manager knows it."""
+
+    async def newest(self) -> View:
+        """Return a state with all that was committed before this call; only on the leader."""
+
+    def watch(self, kind: type[Node], /) -> Watch:
+        """Return a watch on the nodes."""
 
 
 def check_row(view: View, node_id: NodeID, *, as_manager: bool, is_newest: bool) -> None:
@@ -158,9 +224,9 @@ class OpenCalls:
                     self.look_at_dates()
                     looked_at = self._clock.monotonic()
 
-    def _sort(self, events: tuple[Event, ...]) -> None:
+    def _sort(self, events: Iterable[object]) -> None:
         for event in events:
-            if isinstance(event, Resync):
+            if not isinstance(event, Change):
                 self.look()
                 return
             row = event.old if event.new is None else event.new

@@ -21,6 +21,7 @@ import structlog
 from grpc import aio
 
 from nodeport.endpoints import secure_channel
+from nodeport.port import report_bug
 from nodeport.raft.outbox import Outbox
 from nodeport.reachability import is_refused
 from nodeport.throttle import Throttle
@@ -244,14 +245,6 @@ class Stream:
         """Wait until the peer has read everything, so that no message is lost or out of order."""
         await call.done_writing()
         await outcome_of(call, self._shared.limits.connect_seconds_max)
-
-
-def report_bug(task: asyncio.Task[None]) -> None:
-    """Report a bug to the event loop's exception handler: the member needs all its streams."""
-    if not task.cancelled() and (error := task.exception()) is not None:
-        task.get_loop().call_exception_handler(
-            {"message": f"{task.get_name()} failed", "exception": error, "task": task}
-        )
 
 
 async def wait_accepted(call: AnyCall, target: Target, limits: Limits) -> bool:
