@@ -32,6 +32,6 @@ nav:
       - Data: [volumes.md, replicated-volumes.md, backups.md, backup-targets.md, backup-drills.md]
       - Images: [images.md, build.md, registry.md, scanning.md, signing.md]
       - Users: [access.md, sign-in.md, audit.md, security.md]
-      - Running a cluster: [troubleshooting.md, operations.md, alerts.md, monitoring.md, disk-space.md, failures.md, upgrade.md]
+      - Running a cluster: [troubleshooting.md, operations.md, alerts.md, monitoring.md, disk-space.md, failures.md]
       - Coming from Docker: [differences.md, traefik.md]
       - Size and speed: [limits.md, scale.md, figures.md, architecture.md]

@@ -1,8 +1,9 @@
-"""Replacing the whole content of a small file in one step; the call blocks for the disk."""
+"""Replacing the whole content of a file in one step; the call blocks for the disk."""
 
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Iterable
 from pathlib import Path
 
 from disk.files import Files, RealFiles, write_all
@@ -12,7 +13,7 @@ TEMPORARY = ".tmp"
 
 def replace_file(
     path: Path,
-    data: bytes,
+    data: bytes | Iterable[bytes],
     *,
     files: Files | None = None,
     mode: int = 0o600,
@@ -24,7 +25,7 @@ def replace_file(
 
     Args:
         path: the file, which need not exist.
-        data: the new content.
+        data: the new content, whole or in parts.
         files: the file system; the machine's own if not given.
         mode: the file's permissions.
         temporary: the path to which the content is written first, on the same file system; by
@@ -40,7 +41,7 @@ def replace_file(
         files.remove(partial)
     file = files.create(partial, mode)
     try:
-        write_all(file, [data])
+        write_all(file, [data] if isinstance(data, bytes) else data)
         file.sync()
         file.close()
         files.rename(partial, path)

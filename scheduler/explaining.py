@@ -110,14 +110,7 @@ def _in_detail(
         case filters.NO_CONSTRAINT:
             failed = next(each for each in constraints if not each.matches(one.node))
             return f"{failed} is not satisfied: {_actual(one.node, failed.key)}"
-        case (
-            filters.NO_PLUGIN
-            | filters.NO_PLATFORM
-            | filters.NO_IMAGE_STORE
-            | filters.NO_FEATURE_LEVEL
-            | filters.NOT_PERMITTED
-            | filters.NO_ACCESS_LEVEL
-        ):
+        case filters.NO_PLUGIN | filters.NO_PLATFORM | filters.NOT_PERMITTED:
             return _unfit(one.node, group.spec, refusal)
         case filters.NO_RESOURCES:
             return _shortage(one, group)
@@ -134,16 +127,8 @@ def _unfit(node: Node, spec: TaskSpec, refusal: str) -> str:
     if refusal == filters.NO_PLUGIN:
         missing = needed_plugins(spec).difference(node.description.engine.plugins)
         return f"it has no volume plugin {', '.join(sorted(name for _, name in missing))}"
-    if refusal == filters.NO_IMAGE_STORE:
-        return "its swarmd is too old to fetch the image from the cluster's store"
-    if refusal == filters.NO_FEATURE_LEVEL:
-        return (
-            f"its swarmd is too old: the task needs feature level {filters.find_task_level(spec)}"
-        )
     if refusal == filters.NOT_PERMITTED:
         return "the user who deployed the service lacked the permission node.schedule on it"
-    if refusal == filters.NO_ACCESS_LEVEL:
-        return "its swarmd is too old to keep collections apart"
     own = node.description.platform
     return f"it is {own.os}/{own.architecture}, but the image is for {_platforms(spec)}"
 

@@ -12,7 +12,6 @@ from collections.abc import Mapping
 
 from proto.ids import NodeID, ServiceID
 from proto.objects import FailureCause, Task
-from proto.services.causes import read_failure_cause
 from proto.states import TaskState
 
 FAILURES = 5
@@ -39,7 +38,7 @@ class FailureCounts:
             return
         if old is not None and old.status.state in _FAILED:
             return
-        if read_failure_cause(new.status) is FailureCause.UNMONITORED:
+        if new.status.failure is FailureCause.UNMONITORED:
             return  # One power failure ends all tasks, and the node should get its share again.
         at = new.status.timestamp
         if len(self._times) >= _KEPT_MAX:

@@ -12,9 +12,7 @@ import msgspec
 from proto.access.collections import SHARED, SYSTEM, collection_of_node, is_within_any
 from proto.errors import InvalidError
 from proto.ids import NodeID, ServiceID, TaskID
-from proto.images.imagestore import level_for_image
 from proto.images.platform import architecture_of, os_of
-from proto.levels import ACCESS_LEVEL, FEATURE_LEVEL, REPLICATION_LEVEL
 from proto.objects import (
     GenericResource,
     Node,
@@ -61,10 +59,7 @@ NO_CONSTRAINT = "scheduling constraints not satisfied"
 HOST_PORT_TAKEN = "host-mode port already in use"
 NO_PLATFORM = "unsupported platform"
 NO_PLUGIN = "missing plugin"
-NO_IMAGE_STORE = "swarmd too old for the image store"
-NO_FEATURE_LEVEL = "swarmd too old for this service"
 NOT_PERMITTED = "missing permission node.schedule"
-NO_ACCESS_LEVEL = "swarmd too old for collections"
 MAX_REPLICAS = "max replicas per node limit exceed"
 
 
@@ -174,8 +169,8 @@ def lasting_refusal(node: Node, spec: TaskSpec, constraints: Sequence[Constraint
     These are the conditions that stay the same while a group is placed.
     """
     # This comes first, so that the answer says no more about a node that the author cannot see.
-    if spec.ownership is not None and not may_use_node(spec, node):
-        return NO_ACCESS_LEVEL if _is_permitted(spec.ownership, node) else NOT_PERMITTED
+    if not may_use_node(spec, node):
+        return NOT_PERMITTED
     is_ready = node.status.state is NodeState.READY
     if not is_ready or node.spec.availability is not NodeAvailability.ACTIVE:
         return NODE_UNAVAILABLE
@@ -183,36 +178,13 @@ def lasting_refusal(node: Node, spec: TaskSpec, constraints: Sequence[Constraint
         return NO_PLUGIN
     if not all(constraint.matches(node) for constraint in constraints):
         return NO_CONSTRAINT
-    if not has_platform(spec, node):
-        return NO_PLATFORM
-    return find_version_refusal(spec, node)
-
-
-def find_version_refusal(spec: TaskSpec, node: Node) -> str | None:
-    """Return why a node's swarmd is too old for a task; None if it is not."""
-    if not can_fetch_image(spec, node):
-        return NO_IMAGE_STORE
-    level = node.description.engine.feature_level
-    return NO_FEATURE_LEVEL if level < FEATURE_LEVEL and level < find_task_level(spec) else None
-
-
-def find_task_level(spec: TaskSpec) -> int:
-    """Return the feature level that a node needs for the labels of a task's container."""
-    if not spec.container.labels:
-        return 0
-    from proto.containers.nodelevel import find_node_level  # noqa: PLC0415 -- late
-
-    return find_node_level(spec.container)
+    return None if has_platform(spec, node) else NO_PLATFORM
 
 
 def may_use_node(spec: TaskSpec, node: Node) -> bool:
-    """Tell whether the author of a template may place it on a node, and the node can enforce it."""
+    """Tell whether the author of a template may place it on a node."""
     ownership = spec.ownership
-    if ownership is None:
-        return True
-    engine = node.description.engine
-    is_permitted = _is_permitted(ownership, node) or is_only_kept(spec, node)
-    return engine.feature_level >= ACCESS_LEVEL and is_permitted
+    return ownership is None or _is_permitted(ownership, node) or is_only_kept(spec, node)
 
 
 def is_only_kept(spec: TaskSpec, node: Node) -> bool:
@@ -233,11 +205,6 @@ def _is_permitted(ownership: Ownership, node: Node) -> bool:
     return is_within_any(collection, ownership.nodes)
 
 
-def can_fetch_image(spec: TaskSpec, node: Node) -> bool:
-    """Tell whether a node knows the cluster's image store, if a task's image comes from there."""
-    return node.description.engine.feature_level >= level_for_image(spec.container)
-
-
 def needed_plugins(spec: TaskSpec) -> frozenset[tuple[str, str]]:
     """Return the plugins that a task's volumes need, by type and name as nodes report them."""
     return frozenset(
@@ -252,7 +219,7 @@ def _has_drivers(spec: TaskSpec, node: Node) -> bool:
     missing = needed_plugins(spec).difference(engine.plugins)
     if missing != {("Volume", REPLICATED_DRIVER)}:
         return not missing
-    return engine.feature_level >= REPLICATION_LEVEL and names_replicated_driver(spec)
+    return names_replicated_driver(spec)
 
 
 def names_replicated_driver(spec: TaskSpec) -> bool:

@@ -11,11 +11,9 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from proto.ids import NodeID
-from proto.images.storenames import STORE_LABEL
 from proto.objects import Node, Platform, TaskSpec
 from scheduler.filters import (
     constraints_of,
-    find_task_level,
     is_only_kept,
     lasting_refusal,
     names_replicated_driver,
@@ -25,7 +23,7 @@ from scheduler.filters import (
 KINDS_MAX = 1000
 """For how many kinds of specs the answer is kept."""
 
-_Key = tuple[tuple[str, ...], tuple[Platform, ...], object, str | None, object, int]
+_Key = tuple[tuple[str, ...], tuple[Platform, ...], object, object]
 
 
 class Suitable(msgspec.Struct, frozen=True):
@@ -60,12 +58,10 @@ class Fleet:
     def suitable(self, spec: TaskSpec) -> Suitable:
         """Return the nodes that pass the filters whose answer does not depend on other tasks."""
         plugins = needed_plugins(spec), names_replicated_driver(spec)
-        source = spec.container.labels.get(STORE_LABEL)
         placement, ownership = spec.placement, spec.ownership
         kept = tuple(node.id for node in self._keeping if is_only_kept(spec, node))
         permitted = ownership and (ownership.nodes, ownership.has_default_nodes, kept)
-        level = find_task_level(spec)
-        key = (placement.constraints, placement.platforms, plugins, source, permitted, level)
+        key = (placement.constraints, placement.platforms, plugins, permitted)
         found = self._kinds.get(key)
         if found is None:
             if len(self._kinds) >= KINDS_MAX:

@@ -27,7 +27,6 @@ from scheduler.filters import (
     Candidate,
     TaskGroup,
     constraints_of,
-    find_version_refusal,
     first_refusal,
     has_platform,
     lasting_refusal,
@@ -166,11 +165,7 @@ def suits(spec: TaskSpec, node: Node) -> bool:
 
     The node's state and availability do not matter here.
     """
-    return (
-        meets_constraints(spec, node)
-        and has_platform(spec, node)
-        and find_version_refusal(spec, node) is None
-    )
+    return meets_constraints(spec, node) and has_platform(spec, node)
 
 
 def _explain(reasons: Counter[str]) -> str:

@@ -41,7 +41,6 @@ from proto.services.applicationwire import (
     WireRemedy,
     convert_state,
 )
-from proto.services.causes import read_wait_kind
 from proto.services.schedules import schedule_of
 from proto.services.states import (
     DeliveryFacts,
@@ -194,7 +193,7 @@ class _Survey:
         self.passes_left -= 1
         if self.passes_left < 0:
             tasks = filter(is_wanted, self.view.tasks.find("service_id", service.id))
-            kinds = ((read_wait_kind(task.status), task.status.err) for task in tasks)
+            kinds = ((task.status.wait, task.status.err) for task in tasks)
             return [
                 (kind, replace_hidden_names(error, self.hidden) if signals.shows_tasks else "")
                 for kind, error in kinds

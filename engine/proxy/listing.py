@@ -28,7 +28,6 @@ from proto.routing.outcomes import RATE_SECONDS, Counts, RouteTask
 from proto.routing.proxywire import WireRoute, WireRouteTask, WireTraffic
 from proto.routing.routes import Route, option_words
 from proto.routing.traffic import Traffic
-from proto.services.causes import read_closed_ports
 
 _DISABLED = "the proxy is not enabled: an administrator can run swarm proxy enable"
 _NO_PROXY = "the proxy runs on no node: an administrator sees why with swarm proxy status"
@@ -82,7 +81,7 @@ def _may_run(view: View, settings: ProxySettings) -> bool:
 
 def _serving_tasks(view: View, service_id: ServiceID) -> list[Task]:
     tasks = view.tasks.find("service_id", service_id)
-    return [task for task in tasks if is_known_serving(view, task) and not obstacle(view, task)]
+    return [task for task in tasks if is_known_serving(view, task) and not obstacle(task)]
 
 
 def _fault(view: View, route: Route, table: RouteTable, *, are_all_closed: bool) -> str:
@@ -117,7 +116,7 @@ def describe_routes(
                 yield WireRoute(service_id=service.id, service_name=service.spec.name, error=error)
                 continue
             requests = traffic[service.id]
-            closed = sum(route.port in read_closed_ports(task.status) for task in serving)
+            closed = sum(route.port in task.status.closed_ports for task in serving)
             # The proxy answers a redirect itself.
             are_all_closed = 0 < closed == len(serving) and not route.options.redirect
             fault = error or no_proxy or unreached

@@ -24,7 +24,6 @@ from proto.objects import (
     is_job,
 )
 from proto.routing.routes import Route, read_routes
-from proto.services.causes import read_closed_ports, read_departure
 from proto.services.choices import is_stopped
 from proto.services.restarts import STABLE_SECONDS
 from proto.states import TaskState
@@ -43,7 +42,7 @@ def is_in_maintenance(node: Node) -> bool:
     if node.spec.availability is NodeAvailability.DRAIN:
         return True
     if node.status.state is NodeState.DOWN:
-        return read_departure(node.status) is not None
+        return node.status.departure is not None
     return node.absence is not None and node.absence.departure is not None
 
 
@@ -160,11 +159,7 @@ def _is_suspect(task: Task, absent: Mapping[NodeID, Node]) -> bool:
         was_restarted = task.attempts is not None and task.attempts.restarts > 0
         return was_restarted and status.state is TaskState.COMPLETE
     has_failed_before = task.attempts is not None and task.attempts.failures > 0
-    return (
-        status.state is not TaskState.RUNNING
-        or has_failed_before
-        or bool(read_closed_ports(status))
-    )
+    return status.state is not TaskState.RUNNING or has_failed_before or bool(status.closed_ports)
 
 
 def _assess_service(view: View, service: Service, absent: Mapping[NodeID, Node]) -> Health:
@@ -220,7 +215,7 @@ def _is_needed(view: View, service: Service, newest: Task, absent: Mapping[NodeI
 
 
 def _is_well(view: View, task: Task) -> bool:
-    return is_known_serving(view, task) and not read_closed_ports(task.status)
+    return is_known_serving(view, task) and not task.status.closed_ports
 
 
 def _find_dark_routes(view: View, service: Service) -> tuple[str, ...]:
@@ -248,8 +243,8 @@ def _has_server(view: View, name: str) -> bool:
 def _is_served(view: View, route: Route, service_ids: Iterable[str]) -> bool:
     return any(
         is_known_serving(view, task)
-        and not obstacle(view, task)
-        and route.port not in read_closed_ports(task.status)
+        and not obstacle(task)
+        and route.port not in task.status.closed_ports
         for service_id in service_ids
         for task in view.tasks.find("service_id", ServiceID(service_id))
     )

@@ -67,12 +67,10 @@ class Tracker:
         silences: Collection[AlertSilence],
         conditions: Iterable[Condition],
         now: Moment,
-        *,
-        marks_recoveries: bool = False,
     ) -> list[Alert]:
         """Return the alerts that are new or have changed. It may be repeated if they are lost.
 
-        With `marks_recoveries`, an alert that stays open without its problem says so.
+        An alert that stays open without its problem says so.
         """
         active = {row.key: row for row in alerts if not row.resolved_at}
         holding = {condition.key: condition for condition in conditions}
@@ -101,7 +99,7 @@ class Tracker:
                 room -= 1
                 changed.append(self._create_alert(condition, wait.start.wall))
         gone = [row for key, row in sorted(active.items()) if key not in holding]
-        return changed + self._end_alerts(gone, alerts, silences, now, marks=marks_recoveries)
+        return changed + self._end_alerts(gone, alerts, silences, now)
 
     def _end_alerts(
         self,
@@ -109,8 +107,6 @@ class Tracker:
         alerts: Collection[Alert],
         silences: Collection[AlertSilence],
         now: Moment,
-        *,
-        marks: bool,
     ) -> list[Alert]:
         """Return those of the alerts without a condition that are resolved or marked now."""
         changed = []
@@ -121,7 +117,7 @@ class Tracker:
             if _has_cleared(since, now, flaps=flaps[row.key]):
                 is_muted = row.is_muted or bool(find_silence_end(silences, row, since.wall))
                 changed.append(replace(row, resolved_at=since.wall, is_muted=is_muted))
-            elif marks and not row.has_recovered and _has_cleared(since, now, flaps=0):
+            elif not row.has_recovered and _has_cleared(since, now, flaps=0):
                 changed.append(replace(row, has_recovered=True))
         return changed
 

@@ -27,9 +27,6 @@ from proto.objects import (
     Task,
 )
 
-_BRIDGE_LEVEL = 5
-"""The feature level from which every manager knows that `bridge` is no network of the store."""
-
 
 def allocate_endpoint(
     view: View,
@@ -98,11 +95,6 @@ def with_network_ids(view: View, spec: ServiceSpec) -> ServiceSpec:
     """
     networks: list[NetworkAttachmentConfig] = []
     for asked in spec.task.networks:
-        if asked.target == BRIDGE_NETWORK.id and view.feature_level < _BRIDGE_LEVEL:
-            raise InvalidError(
-                "services can use network bridge once all managers are upgraded: omit it, since "
-                "every task has external connectivity"
-            )
         if asked.target == GWBRIDGE_NAME:
             raise InvalidError(
                 f"network {asked.target} is local to each node and cannot be used with services: "

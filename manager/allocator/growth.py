@@ -3,9 +3,6 @@
 Only an overlay network whose IPv4 subnet came from the cluster's address pool grows. The new subnet
 is appended to `Network.subnets`. A task or VIP still has one IPv4 address, in any of them, and each
 node gives its containers on-link routes to the other subnets, so no task restarts.
-
-Earlier versions expect one subnet for each IP version, and add no routes. So no network grows while
-such a version runs on any node.
 """
 
 from __future__ import annotations
@@ -19,13 +16,11 @@ from manager.allocator.subnets import free_subnets, network_capacity
 from manager.store import Transaction, View
 from proto.errors import ResourceExhaustedError
 from proto.ids import NetworkID
-from proto.levels import GROWTH_LEVEL
 from proto.networking.subnets import completed_subnet
 from proto.objects import (
     OVERLAY,
     EndpointMode,
     Network,
-    Node,
     ReplicatedJobMode,
     ReplicatedMode,
     ServiceSpec,
@@ -46,21 +41,9 @@ def obstacle(view: View, network: Network) -> str:
         return larger
     if ipv4_count(network) >= SUBNETS_MAX:
         return f"{larger} (it has the maximum of {SUBNETS_MAX} subnets)"
-    if view.feature_level < GROWTH_LEVEL or outdated_nodes(view):
-        return "upgrade swarmd on all nodes, after which the network gains another subnet"
     if next(free_subnets(view), None) is None:
         return f"{larger} (the cluster's address pool has no free subnet)"
     return ""
-
-
-def outdated_nodes(view: View) -> list[Node]:
-    """Return the nodes whose containers reach only their own subnet of a network."""
-    return [
-        node
-        for node in view.nodes
-        # A node that has never connected has no description.
-        if node.description.hostname and node.description.engine.feature_level < GROWTH_LEVEL
-    ]
 
 
 def grow(tx: Transaction, network_id: NetworkID) -> Network | None:

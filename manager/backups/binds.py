@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from gotext import template
 from gotext.placeholders import task_fields
 from manager.store import View
-from proto.levels import BIND_BACKUPS_LEVEL
 from proto.objects import BackupSet, Node, Service, Task, ownership_of
 from proto.objects.backups import is_bind_name
 from proto.states import TaskState
@@ -58,7 +57,6 @@ def _list_paths(view: View, service: Service, source: str, node: Node) -> set[st
 
 
 def _describe_service_binds(view: View, node: Node) -> Iterator[VolumeFacts]:
-    is_old = node.description.engine.feature_level < BIND_BACKUPS_LEVEL
     for service in sorted(filter(has_included_binds, view.services), key=lambda s: s.spec.name):
         for mount in (mount for mount in list_service_binds(service) if mount.labels):
             for path in sorted(_list_paths(view, service, mount.source, node)):
@@ -67,7 +65,6 @@ def _describe_service_binds(view: View, node: Node) -> Iterator[VolumeFacts]:
                     created_at=0.0,
                     collection=ownership_of(service.spec.task).collection,
                     labels=mount.labels,
-                    obstacle="its node cannot back up bind mounts: upgrade swarmd on it" * is_old,
                 )
 
 

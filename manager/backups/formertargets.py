@@ -12,7 +12,6 @@ from manager.backups.users import match_users
 from manager.store import Transaction, View
 from manager.store.backups import get_keys, get_target
 from proto.ids import NodeID
-from proto.levels import FORMER_TARGETS_LEVEL
 from proto.objects import BackupKeys, BackupSet
 from proto.objects.backups import FormerTarget
 
@@ -29,7 +28,7 @@ def list_former(view: View) -> tuple[FormerTarget, ...]:
 def remember_target(view: View, successor: BackupKeys) -> BackupKeys:
     """Return the keys of a new target, which remember the present one."""
     keys, target = get_keys(view), get_target(view)
-    if keys is None or view.feature_level < FORMER_TARGETS_LEVEL:
+    if keys is None:
         return successor
     left = FormerTarget(keys.key, keys.lineage, keys.owner, target.url if target else "")
     former = (other for other in (left, *keys.former) if other.key != successor.key)

@@ -17,7 +17,6 @@ from manager.store.interruptions.lifecycle import is_awaited
 from proto.backoff import compute_pause
 from proto.errors import PreconditionError, ResourceExhaustedError
 from proto.ids import new_id
-from proto.levels import RESTORES_LEVEL
 from proto.objects import BackupJob, BackupSet
 from proto.objects.backups import (
     BACKUP,
@@ -271,8 +270,7 @@ def record_error(tx: Transaction, job_id: str, error: str) -> None:
         return
     end_job(tx, job_id, error, is_failed=True)
     if (row := tx.table(BackupSet).get(job.set_id)) is not None:
-        stored = error if tx.feature_level >= RESTORES_LEVEL else ""
-        tx.update(replace(row, verify_attempted_at=tx.now, check_error=stored))
+        tx.update(replace(row, verify_attempted_at=tx.now, check_error=error))
 
 
 def record_failure(tx: Transaction, job_id: str, error: str) -> None:

@@ -17,7 +17,6 @@ from manager.store.interruptions.successors import list_needed
 from manager.store.replicated import list_kept_names
 from proto.errors import PreconditionError
 from proto.ids import ServiceID
-from proto.levels import VOLUMES_LEVEL
 from proto.objects import BackupEntry, BackupSet, Node
 from proto.volumes.backuplabels import PAUSE, STOP, parse_schedule
 
@@ -28,9 +27,7 @@ TOGETHER_MAX = 64
 def list_together(view: View, row: BackupSet) -> list[BackupSet]:
     """Return the sets that a node can back up at one moment with this one, which is among them."""
     node = view.nodes.get(row.node_id)
-    if node is None or node.description.engine.feature_level < VOLUMES_LEVEL:
-        return [row]
-    if find_schedule(view, row) is None:
+    if node is None or find_schedule(view, row) is None:
         return [row]
     linked = _list_linked(
         view, row, list_sets_on(view, node.id), lambda other: bool(find_schedule(view, other))

@@ -8,11 +8,10 @@ from manager.backups.sets import list_services
 from manager.store import Transaction, View
 from manager.store.replicated import find_volume, is_up
 from manager.store.volume_places import move_homes
-from manager.store.volumes import legacy, rows
+from manager.store.volumes import rows
 from manager.store.volumes.bindings import bind_slot
-from manager.store.volumes.slots import BoundVolume, find_bound_nodes, list_current_users
+from manager.store.volumes.slots import BoundVolume, list_current_users
 from proto.ids import NodeID
-from proto.levels import VOLUMES_LEVEL
 from proto.monitoring.checks import some_of
 from proto.objects import BackupSet, LocalVolume, VolumeContent, VolumeUser
 
@@ -26,8 +25,7 @@ def is_bound_set(view: View, row: BackupSet) -> bool:
         return False
     if any(binding.slots for binding in volume.bindings):
         return any(rows.list_active_slots(view, volume, binding) for binding in volume.bindings)
-    is_used = bool(list_current_users(view, row.node_id, row.name, row.users))
-    return is_used or row.node_id in legacy.list_left_nodes(view, row.name)
+    return bool(list_current_users(view, row.node_id, row.name, row.users))
 
 
 def list_outdated(view: View, sets: Sequence[BackupSet]) -> list[BackupSet]:
@@ -61,11 +59,6 @@ def follow_records(tx: Transaction, state: View, records: Sequence[BackupSet]) -
 def _bind_user(tx: Transaction, row: BackupSet, user: VolumeUser) -> None:
     service = tx.services.get(user.service_id)
     if service is None:
-        return
-    if tx.feature_level < VOLUMES_LEVEL:
-        source = find_bound_nodes(tx, service, row.name).get(user.slot, row.node_id)
-        if source != row.node_id:
-            move_homes(tx, row.name, [user], source, row.node_id)
         return
     for source_name in rows.list_sources(tx, service.spec.task):
         if rows.expand_for_slot(source_name, service.spec, service.id, user.slot) == row.name:

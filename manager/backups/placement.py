@@ -17,7 +17,6 @@ from manager.store.volume_places import move_homes
 from manager.store.volumes.bindings import record_content
 from manager.store.volumes.rows import get_volume
 from proto.ids import NodeID, new_id
-from proto.levels import BACKUPS_LEVEL
 from proto.objects import BackupJob, BackupSet, Node, NodeState, TaskSpec, VolumeContent
 from proto.objects.backups import RESTORE
 from proto.storedtimes import has_elapsed
@@ -35,7 +34,7 @@ def choose_node(view: View, rows: Sequence[BackupSet]) -> Node | str:
     It fits all their services and has no volume of their names. One with the former hostname is
     preferred, and then the one with the fewest volumes.
     """
-    nodes = [n for n in view.nodes if n.description.engine.feature_level >= BACKUPS_LEVEL]
+    nodes = list(view.nodes)
     fitting = set(eligible(TaskSpec(), nodes))
     for service in (service for row in rows for service in list_services(view, row)):
         task, candidates = service.spec.task, [node for node in nodes if node.id in fitting]

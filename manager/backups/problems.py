@@ -17,7 +17,6 @@ from manager.doctor.lapses import BACKUP_GRACE_SECONDS
 from manager.store import View
 from manager.store.backups import awaits_takeover, get_target, is_isolated
 from proto.ids import NodeID
-from proto.levels import BACKUPS_LEVEL, RESTORES_LEVEL
 from proto.monitoring.checks import Check, some_of
 from proto.objects import BackupSet
 from proto.objects.backups import CLUSTER_SET_ID
@@ -47,13 +46,12 @@ def find_problems(view: View, now: float) -> Iterator[Problem]:
     for row in sorted(view.table(BackupSet), key=lambda row: (row.name, row.id)):
         yield from find_set_problems(view, row, now)
     for service, node in () if awaits_takeover(view) else find_unlisted(view):
-        is_old = node.description.engine.feature_level < BACKUPS_LEVEL
         yield Problem(
             *(UNLISTED, f"{service.id}/{node.id}", f"service/{service.spec.name}"),
             *(collection_of_service(service), node.id),
             f"The volumes of service {service.spec.name} on {node.name} are not backed up",
             "Their data is lost with that node.",
-            "Upgrade swarmd on that node." if is_old else "Run swarm backup-target run to see why.",
+            "Run swarm backup-target run to see why.",
         )
 
 
@@ -189,6 +187,6 @@ def _check_restores(view: View) -> Iterator[Check]:
             when = rfc3339(int(row.restored_at))
             yield Check("backups", "ok", f"A backup of {row.title} was last restored at {when}.")
     untried = [row.title for row in rows if not row.restored_at]
-    if untried and view.feature_level >= RESTORES_LEVEL:
+    if untried:
         what = f"No backup was ever restored of {some_of(untried)}."
         yield Check("backups", "advice", what, "Rehearse it with swarm backup-target drill.")

@@ -23,20 +23,15 @@ from manager.control.references import find_node
 from manager.control.replicated import forget_copies, is_lost
 from manager.store import Transaction, View, backups
 from manager.store.backups import get_keys, get_target
-from manager.store.levels import check_storable
-from manager.store.purgeright import grant_purge
 from manager.store.replicated import store_volume
 from manager.store.trials import find_way_out
 from manager.store.volume_homes import is_excluded
 from manager.store.volumes.slots import list_current_users
-from manager.store.volumes.upgrade import convert_homes
 from proto.access.collections import SYSTEM, is_within_any
-from proto.errors import InvalidError, NotFoundError, PreconditionError, with_message
+from proto.errors import InvalidError, NotFoundError, with_message
 from proto.ids import NodeID
-from proto.levels import FEATURE_LEVEL, TRASH_LEVEL, VOLUMES_LEVEL
 from proto.objects import (
     BackupEntry,
-    BackupKeys,
     BackupSet,
     BackupTarget,
     Node,
@@ -93,7 +88,6 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
     keys = get_keys(tx)
     assert keys is not None
     keys = replace(keys, is_isolated=is_isolated)
-    _raise_level(tx, state, (target, keys, *records))
     tx.update(keys)
     former = get_target(tx)
     assert former is not None
@@ -156,22 +150,6 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
         ),
     )
     return Recovery(view, labels, plan)
-
-
-def _raise_level(
-    tx: Transaction, state: View, rows: Sequence[BackupSet | BackupTarget | BackupKeys]
-) -> None:
-    """Let a state from before an upgrade hold later rows; its only manager has this version."""
-    try:
-        for row in rows:
-            check_storable(row, state.feature_level)
-    except PreconditionError:
-        tx.update(replace(tx.require_cluster(), feature_level=FEATURE_LEVEL))
-        tx.allow_parts()
-        if state.feature_level < VOLUMES_LEVEL:
-            convert_homes(tx, state)
-        if state.feature_level < TRASH_LEVEL:
-            grant_purge(tx)
 
 
 def note_image_damage(view: View, error: str, now: float) -> View:

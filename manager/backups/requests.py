@@ -35,7 +35,6 @@ from manager.store.volumes.rows import get_volume
 from manager.store.volumes.slots import find_bound_nodes
 from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
 from proto.ids import NodeID, new_id
-from proto.levels import BIND_BACKUPS_LEVEL
 from proto.names import check_volume_name
 from proto.objects import (
     BackupEntry,
@@ -181,11 +180,6 @@ def plan_restore(
         raise ConflictError(f"volume {name} is replicated: restore it on its owner {owner.name}")
     if node.id != row.node_id and not rights.may_schedule(node):
         raise denial(rights.name, SCHEDULE, "that node")
-    if row.is_bind and node.description.engine.feature_level < BIND_BACKUPS_LEVEL:
-        raise PreconditionError(
-            f"node {node.name} cannot restore bind mounts: upgrade swarmd on it, or name another "
-            "with --node"
-        )
     if node.status.state is NodeState.DOWN:
         raise PreconditionError(
             f"node {node.name} is down: if it is gone for good, name another one with --node"

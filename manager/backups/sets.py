@@ -14,13 +14,11 @@ from manager.store.volumes.rows import list_templates
 from manager.store.volumes.slots import list_bound_users, list_current_users
 from proto.errors import InvalidError
 from proto.ids import NodeID, new_id
-from proto.levels import BIND_BACKUPS_LEVEL
 from proto.objects import BackupSet, Node, Service
 from proto.objects.backups import CLUSTER_SET_ID, is_bind_name
 from proto.services.schedules import Schedule
 from proto.text import printable
 from proto.volumes.backuplabels import ENABLED, BackupPolicy, parse_policy, parse_schedule
-from proto.volumes.labellevels import limit_labels
 from proto.world import SecureRandom
 from worker.copying.messages import VolumeFacts
 
@@ -116,7 +114,7 @@ def record_volume(
         return
     found = dict.fromkeys((*facts.users, *list_bound_users(tx, node.id, facts.name)))
     users = list_current_users(tx, node.id, facts.name, list(found))
-    names = facts.containers[:USERS_MAX] if tx.feature_level >= BIND_BACKUPS_LEVEL else ()
+    names = facts.containers[:USERS_MAX]
     containers = tuple(printable(name, _NAME_CHARACTERS_MAX) for name in names)
     if row is None:
         if not (users or containers or is_wanted or facts.labels.get(ENABLED.label) == "true"):
@@ -140,7 +138,7 @@ def describe_volume(row: BackupSet, node: Node, facts: VolumeFacts) -> BackupSet
         node_name=node.name,
         volume_created_at=facts.created_at,
         collection=facts.collection,
-        labels=limit_labels(facts.labels, node.description.engine.feature_level),
+        labels=facts.labels,
         obstacle=facts.obstacle,
         is_present=True,
     )

@@ -66,7 +66,7 @@ def stop_tasks(
     require_restart(tx, stopped)
     running = [task for task in stopped if task.status.state is TaskState.RUNNING]
     for job in filter(None, map(tx.table(BackupJob).get, job_ids)):
-        tx.update(replace(job, interruption=begin_interruption(tx, running, job.interruption)))
+        tx.update(replace(job, interruption=begin_interruption(running, job.interruption)))
     for task in stopped:
         tx.update(stop_task(task, StopReason.BACKUP))
 

@@ -11,8 +11,7 @@ from manager.backups.jobs import RUNNING_MAX, awaits_tasks, choose_runnable, lis
 from manager.store import Transaction, View
 from manager.store.backups import get_target
 from proto.access.collections import is_within_any
-from proto.errors import InvalidError, PreconditionError
-from proto.levels import RESTORES_LEVEL
+from proto.errors import InvalidError
 from proto.objects import BackupJob
 from proto.objects.backups import PRUNE, QUEUED, REMOVE, RESTORE, RUNNING
 
@@ -33,10 +32,6 @@ def choose_stall_seconds(view: View, wanted: float | None) -> float:
         return target.stall_seconds if (target := get_target(view)) else 0.0
     if not _STALL_SECONDS_LEAST <= wanted <= _STALL_SECONDS_MOST:
         raise InvalidError("the stall timeout must be from 5s to 7d")
-    if view.feature_level < RESTORES_LEVEL:
-        raise PreconditionError(
-            f"a stall timeout needs feature level {RESTORES_LEVEL}: upgrade all managers"
-        )
     return wanted
 
 

@@ -13,7 +13,6 @@ from manager.store.volumes.resolve import name_usable_node
 from manager.store.volumes.slots import BoundVolume
 from proto.errors import PreconditionError
 from proto.ids import TaskID
-from proto.levels import COMPOSE_LEVEL
 from proto.names import NAMESPACE_LABEL, clean_target
 from proto.objects import (
     LocalVolume,
@@ -25,7 +24,6 @@ from proto.objects import (
     ownership_of,
 )
 from proto.services.choices import KEEP_VOLUMES
-from proto.states import TaskState
 from proto.volumes.anonymous import (
     ADOPTS_LABEL,
     DECLARED,
@@ -164,13 +162,6 @@ def check_switch(view: View, service: Service, spec: ServiceSpec) -> None:
     if KEEP_VOLUMES not in spec.task.container.labels:
         return
     mounts = {clean_target(mount.target): mount for mount in spec.task.container.mounts}
-    for task in view.tasks.find("service_id", service.id):
-        node = view.nodes.get(task.node_id) if task.status.state is TaskState.RUNNING else None
-        if node is not None and node.description.engine.feature_level < COMPOSE_LEVEL:
-            raise PreconditionError(
-                f"node {name_usable_node(view, spec.task, node.id)} is too old to hand over the "
-                "anonymous volumes of its task: upgrade swarmd there first"
-            )
     adopted = list_adopted(service.spec)
     for row, _ in _list_unnamed(view, service):
         mount = mounts.get(clean_target(row.target))  # None if files are mounted there.

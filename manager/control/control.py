@@ -137,11 +137,6 @@ class Control:
         """Return the committed state."""
         return self._store.view()
 
-    @property
-    def feature_level(self) -> int:
-        """The cluster's feature level, as this manager knows it."""
-        return self._store.view().feature_level
-
     @cached_property
     def stacks(self) -> StackControl:
         """The deployments and revisions of stacks; their code is loaded at the first use."""

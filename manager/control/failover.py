@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from manager.access.caller import rights_in
 from manager.store import View
-from manager.store.replicated import list_data_names, list_mounted, supports_replication
+from manager.store.replicated import list_data_names, list_mounted
 from manager.store.volume_groups import find_linked
 from proto.objects import Service, is_job
 from proto.services.restarts import is_moved
@@ -52,8 +52,7 @@ def list_obstacles(view: View, service: Service) -> Iterator[Obstacle]:
 
 
 def _count_nodes(view: View, services: Sequence[Service]) -> int:
-    nodes = filter(supports_replication, view.nodes)
-    return sum(all(suits(service.spec.task, node) for service in services) for node in nodes)
+    return sum(all(suits(service.spec.task, node) for service in services) for node in view.nodes)
 
 
 def _name_service(view: View, service: Service, subject: Service) -> str:

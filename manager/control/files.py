@@ -38,7 +38,6 @@ from manager.store.history import list_needed_specs
 from manager.store.revisions import forget_removed_stack
 from proto.errors import InvalidError, NotImplementedYetError, PreconditionError
 from proto.ids import new_id
-from proto.levels import CONSEQUENCES_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Config,
@@ -275,7 +274,7 @@ class FileControl(Generic[F]):
         """
         row = tx.table(self._row).get(file_id)
         assert row is not None
-        if NAMESPACE_LABEL in row.spec.labels and tx.feature_level >= CONSEQUENCES_LEVEL:
+        if NAMESPACE_LABEL in row.spec.labels:
             digest = row.superseded_digest or derive_digest(
                 row, content_of(tx, row.id, row.content)
             )

@@ -1,18 +1,17 @@
-"""Raises the cluster's feature level when its nodes have been upgraded. Works on the leader."""
+"""Raises the cluster's feature level when its managers have been upgraded. Works on the leader."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
-import msgspec
 import structlog
 
 from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import DONE, Result
 from manager.store import Store, Transaction
-from manager.store.levels import holding_back
+from manager.store.levels import list_old_managers
 from proto.ids import NodeID
-from proto.levels import FEATURE_LEVEL, TRASH_LEVEL, VOLUMES_LEVEL
+from proto.levels import FEATURE_LEVEL
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -21,22 +20,14 @@ LOOK_SECONDS = 1.0
 
 
 async def raise_level(store: Store, has_session: Callable[[NodeID], bool]) -> None:
-    """Raise the level one by one, and return when it is the highest that this version knows."""
+    """Convert the state once all managers have this version, and return."""
 
     def change(tx: Transaction) -> bool:
-        level = tx.feature_level + 1
-        if level > FEATURE_LEVEL or holding_back(tx.nodes, level, has_session):
+        if tx.feature_level == FEATURE_LEVEL or list_old_managers(tx.nodes, has_session):
             return False
-        before = tx.to_view()
-        tx.update(msgspec.structs.replace(tx.require_cluster(), feature_level=level))
-        if level == VOLUMES_LEVEL:
-            from manager.store.volumes.upgrade import convert_homes  # noqa: PLC0415 -- only once
+        from manager.store.migrations.table import convert_state  # noqa: PLC0415 -- only once
 
-            convert_homes(tx, before)
-        if level == TRASH_LEVEL:
-            from manager.store.purgeright import grant_purge  # noqa: PLC0415 -- only once
-
-            grant_purge(tx)
+        convert_state(tx, FEATURE_LEVEL)
         return True
 
     async def reconcile() -> Result:

@@ -20,7 +20,7 @@ from manager.store import Store, Transaction, View
 from manager.store.imagecopies import awaited_images, staying_managers
 from proto.errors import PreconditionError
 from proto.ids import NodeID
-from proto.levels import DEMOTION_TIME_LEVEL, check_node_level
+from proto.levels import check_node_level
 from proto.objects import (
     Cluster,
     LocalVolume,
@@ -106,7 +106,7 @@ class NodeControl:
             engine = node.description.engine
             # A node that has not described itself yet is checked when it joins the managers.
             if spec.role > node.spec.role and engine.version:
-                check_node_level(node.name, engine.feature_level, tx.feature_level, is_manager=True)
+                check_node_level(node.name, engine.feature_level, tx.feature_level)
             before = settle_nodes(tx)
             tx.update(changed, is_asked_for=True)
             return check_evictions(before, tx, force=force)
@@ -205,8 +205,7 @@ def demote_others(tx: Transaction, manager_id: NodeID) -> None:
 def write_role(tx: Transaction, node: Node, role: NodeRole) -> None:
     """Store a node's actual role, and the time of a demotion."""
     manager_status = node.manager_status if role is NodeRole.MANAGER else None
-    is_demoted = role is NodeRole.WORKER and node.role is NodeRole.MANAGER
-    if is_demoted and tx.feature_level >= DEMOTION_TIME_LEVEL:
+    if role is NodeRole.WORKER and node.role is NodeRole.MANAGER:
         node = msgspec.structs.replace(node, demoted_at=tx.now)
     tx.update(msgspec.structs.replace(node, role=role, manager_status=manager_status))
 
@@ -226,10 +225,16 @@ def with_removed(cluster: Cluster, node: Node, *, now: float) -> tuple[RemovedNo
 
 def forget_states(tx: Transaction) -> None:
     """Mark the nodes of a restored cluster as UNKNOWN, so that their silence is no outage."""
+    replace = msgspec.structs.replace
     for node in tx.nodes:
+        description = node.description
+        if node.is_outdated:  # It may be lost, and must not hold its tasks for ever.
+            description = replace(description, engine=replace(description.engine, version=""))
+        changed = replace(node, description=description)
         if node.status.state is not NodeState.DOWN:
-            status = msgspec.structs.replace(node.status, state=NodeState.UNKNOWN, message="")
-            tx.update(msgspec.structs.replace(node, status=status, absence=None, delay=None))
+            status = replace(node.status, state=NodeState.UNKNOWN, message="")
+            changed = replace(changed, status=status, absence=None, delay=None)
+        tx.update(changed)
 
 
 def _follow_moved_volumes(tx: Transaction, leaving: Node) -> None:

@@ -16,7 +16,6 @@ from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import IDLE, Result
 from manager.store import Store, Transaction, View
 from proto.access.collections import SYSTEM, collection_of_node
-from proto.levels import KEPT_VOLUMES_LEVEL
 from proto.objects import AccessSettings, Account, Cluster, Node
 from proto.system.pacing import rest_after
 
@@ -28,8 +27,6 @@ def mark_node(view: View, node: Node, opened: Container[str]) -> Node:
     """Return a node with its marks, given the collections whose nodes are open."""
     collection, settings = collection_of_node(node), view.access_settings
     marked = msgspec.structs.replace(node, is_open=collection in opened)
-    if view.feature_level < KEPT_VOLUMES_LEVEL:
-        return marked
     is_default = settings.schedules_on_shared and not settings.schedules_on_managers
     closes_at_join = is_default and collection == SYSTEM
     kept: tuple[tuple[str, str], ...] = ()

@@ -29,7 +29,6 @@ from manager.store.replicated import (
     list_users,
     store_volume,
 )
-from manager.store.volumes.legacy import list_left_nodes
 from proto.access.collections import is_within
 from proto.access.volumeaccess import VolumeAccess
 from proto.errors import ConflictError, InvalidError, PreconditionError
@@ -52,7 +51,6 @@ from proto.objects.replication import NO_NODE, REMOVED, REPLICATED_DRIVER, RESTO
 from proto.replication import snapshots
 from proto.replication.options import parse_settings
 from proto.services.choices import backup_labels_in
-from proto.volumes.labellevels import require_label_level
 
 VOLUMES_MAX = 500
 """How many replicated volumes a cluster may have."""
@@ -89,7 +87,6 @@ def create_volume(
         SwarmError: the name is invalid or taken, or a limit or a quota is exceeded.
     """
     check_volume_name(name)
-    require_label_level(labels, tx.feature_level)
     if len(name) > NAME_CHARACTERS_MAX:
         raise InvalidError(
             f"a replicated volume's name has at most {NAME_CHARACTERS_MAX} characters"
@@ -98,11 +95,9 @@ def create_volume(
         raise name_taken(name)
     if len(tx.table(ReplicatedVolume)) >= VOLUMES_MAX:
         raise PreconditionError(f"a cluster has at most {VOLUMES_MAX} replicated volumes")
-    # A removed service may have left a local volume of this name. Its node then says so.
-    homes = (node_id for node_id in list_left_nodes(tx, name) if node_id in tx.nodes)
     row = ReplicatedVolume(
         id=derive_id(tx, name),
-        owner=min(homes, default=NO_NODE),
+        owner=NO_NODE,
         name=name,
         collection=ownership.collection,
         labels=labels,
@@ -246,7 +241,6 @@ def _admit_mount(tx: Transaction, service: Service, mount: Mount, known: Sequenc
 
 def set_backup_labels(tx: Transaction, name: str, labels: Mapping[str, str]) -> None:
     """Replace a volume's backup labels, if `labels` has any or declares it for a stack."""
-    require_label_level(labels, tx.feature_level)
     row, wanted = find_volume(tx, name), backup_labels_in(labels)
     if row is not None and (wanted or NAMESPACE_LABEL in labels):
         kept = row.labels.items() - backup_labels_in(row.labels).items()
@@ -358,7 +352,7 @@ def begin_restore(
         names=tuple(row.name for row, _ in pairs),
         collection=pairs[0][0].collection,
         serials=serials,
-        interruption=begin_interruption(tx, list_running(tx, users)),
+        interruption=begin_interruption(list_running(tx, users)),
         message="stopping the tasks",
     )
     return tx.create(operation)

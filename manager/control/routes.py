@@ -18,7 +18,6 @@ from manager.store import View
 from manager.store.sources import find_preview_of
 from proto.errors import DeniedError, InvalidError, PreconditionError
 from proto.ids import ServiceID
-from proto.levels import NO_REUSE_LEVEL, RESPONSE_OPTIONS_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import Config, File, Service, ServiceSpec, ownership_of
 from proto.routing.routes import PAGE_BYTES_MAX, Route, read_routes, route_labels
@@ -33,39 +32,15 @@ def admit_routes(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> N
     Raises:
         DeniedError: the caller may not route a host, or use a secret.
         InvalidError: a route is invalid.
-        PreconditionError: an older node could not read one of its options.
     """
     if not route_labels(spec.labels):
         return
     _check_rights(view, spec, former)
-    for route in _routes(spec) if view.feature_level < RESPONSE_OPTIONS_LEVEL else ():
-        if route.options.shapes_responses or route.protocol == "https" or route.shares_auth:
-            raise PreconditionError(
-                f"route {route.name}: its options need feature level {RESPONSE_OPTIONS_LEVEL}: "
-                "upgrade swarmd on all managers first"
-            )
-    _check_reuse(view, spec, former)
     # Docker's client creates the services of a stack in any order.
     refuse_new_errors(view, spec, former, awaits_services=NAMESPACE_LABEL in spec.labels)
     _check_pages(view, spec, former)
     if problems := _certificate_problems(view, spec) - _certificate_problems(view, former):
         raise InvalidError(min(problems))
-
-
-def _check_reuse(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> None:
-    """Reject a new `no-reuse` that an older manager could not read, or an older proxy ignore."""
-    names = {route.name for route in _routes(spec) if route.options.avoids_reuse}
-    if former is not None:
-        names -= {route.name for route in _routes(former) if route.options.avoids_reuse}
-    if not names:
-        return
-    # A node that has not described itself yet has no level.
-    engines = (node.description.engine for node in view.nodes if node.description.hostname)
-    if min([view.feature_level, *(engine.feature_level for engine in engines)]) < NO_REUSE_LEVEL:
-        raise PreconditionError(
-            f"route {min(names)}: option no-reuse needs feature level {NO_REUSE_LEVEL}: upgrade "
-            "swarmd on all nodes first, or use timeout=29s"
-        )
 
 
 def refuse_new_errors(

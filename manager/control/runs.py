@@ -26,7 +26,6 @@ from manager.store.runs import is_active, list_runs, list_writers
 from manager.store.volumes.resolve import ServiceVolumes, name_usable_node
 from proto.errors import ConflictError, NotFoundError, PreconditionError
 from proto.ids import ServiceID, TaskID
-from proto.levels import RUN_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.networking.fixed_addresses import IPV4_OPTION, IPV6_OPTION
 from proto.objects import (
@@ -48,7 +47,6 @@ from proto.objects import (
 )
 from proto.objects.replication import NO_NODE
 from proto.services.choices import RUN_LABEL
-from proto.services.runwire import LEVEL_PROBLEM
 from proto.states import TaskState
 from proto.text import quoted
 from scheduler import Needs, Usage, eligible, group_of, obstacle_on
@@ -122,8 +120,6 @@ def _check_service(view: View, service: Service) -> None:
     name = service.spec.name
     what = f"service {quoted(name)}"
     rights_in(view).require("container.exec", collection_of_service(service), what)
-    if view.feature_level < RUN_LEVEL:
-        raise PreconditionError(LEVEL_PROBLEM)
     if service.run_of:
         raise PreconditionError(f"{name} is itself a command of swarm run: use swarm exec")
     if view.services.count("run_of", service.id) >= RUNS_MAX:
@@ -181,13 +177,12 @@ def _locate(view: View, service: Service, task: TaskSpec) -> tuple[int, Node | N
     nodes = [node for node in view.nodes if not _find_obstacle(view, service, task, node)]
     if not nodes:
         raise PreconditionError(
-            f"no available node with this version of swarmd can run a task of service {name}: "
-            f"see swarm service explain {name}"
+            f"no available node can run a task of service {name}: see swarm service explain {name}"
         )
     container = task.container
     has_files = any(mount.type != "tmpfs" for mount in container.mounts)
     has_placeholders = any("{{" in text for text in (container.hostname, *container.env))
-    if not (has_files or has_placeholders or any(map(_is_outdated, view.nodes))):
+    if not (has_files or has_placeholders):
         return slot, None
     # Bind mounts and the volumes of a global service are where its tasks have run.
     tasks = sorted(
@@ -199,13 +194,7 @@ def _locate(view: View, service: Service, task: TaskSpec) -> tuple[int, Node | N
     return slot, max(nodes, key=lambda node: (ranks.get(node.id, -1), node.id))
 
 
-def _is_outdated(node: Node) -> bool:
-    return node.description.engine.feature_level < RUN_LEVEL
-
-
 def _find_obstacle(view: View, service: Service, task: TaskSpec, node: Node) -> str:
-    if _is_outdated(node):
-        return "upgrade swarmd on it first"
     if is_up(view, node.id) and eligible(task, [node]):
         return ""
     group = group_of(replace(service, spec=ServiceSpec(task=task)))

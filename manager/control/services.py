@@ -32,7 +32,6 @@ from manager.control.submission import (
     Submission,
     Update,
     is_already_applied,
-    record_request,
 )
 from manager.control.support import refuse_unsupported
 from manager.control.task_counts import TaskCounts
@@ -48,7 +47,6 @@ from manager.store.volume_places import has_volumes, leave_data
 from proto.access.collections import ROOT
 from proto.errors import InvalidError
 from proto.ids import NodeID, ServiceID, new_id
-from proto.levels import SERVING_LEVEL
 from proto.objects import (
     Listener,
     Node,
@@ -63,7 +61,6 @@ from proto.objects import (
 )
 from proto.objects.replication import REPLICATED_DRIVER
 from proto.system.pacing import Breaks
-from proto.volumes.labellevels import require_spec_level
 from scheduler import NodeAnswer
 
 if TYPE_CHECKING:
@@ -83,7 +80,6 @@ def write_update(tx: Transaction, service: Service, *, is_deployment: bool = Fal
     former = tx.services.get(service.id)
     assert former is not None
     warnings = check_disruption(tx, service, former)
-    require_spec_level(service.spec, former.spec, tx.feature_level)
     _admit_volumes(tx, service, former, is_deployment=is_deployment)
     end_conflicting(tx, service, former)
     service = _end_following(tx, _note_versions(tx, service, former), former)
@@ -110,7 +106,7 @@ def _end_following(view: View, service: Service, former: Service) -> Service:
 
 def _note_versions(tx: Transaction, service: Service, former: Service) -> Service:
     """Return a changed service with the version that has served, or whose run is skipped."""
-    if tx.feature_level < SERVING_LEVEL or service.spec_version == former.spec_version:
+    if service.spec_version == former.spec_version:
         return service
     if service.is_one_off:
         return skip_needless_run(tx, service, former)
@@ -122,7 +118,6 @@ def _note_versions(tx: Transaction, service: Service, former: Service) -> Servic
 def write_creation(tx: Transaction, service: Service, *, is_deployment: bool = False) -> list[str]:
     """Store a new service with its first spec version; the rest is as in `write_update`."""
     warnings = check_disruption(tx, service, None)
-    require_spec_level(service.spec, None, tx.feature_level)
     _admit_volumes(tx, service, None, is_deployment=is_deployment)
     end_conflicting(tx, service, None)
     service = tx.create(service)
@@ -271,7 +266,7 @@ class ServiceControl:
             service, former, effects = write(tx)
             warnings, spec = [*(review.warnings if review else ()), *effects], service.spec
             if not isinstance(change, Rollback):
-                warnings += source_notes(lambda: tx.nodes, spec, former)
+                warnings += source_notes(spec, former)
                 spec = msgspec.structs.replace(change.spec, name=spec.name)
             warnings += advice.warn_of_spec(tx, spec)
             if service.endpoint.ports:
@@ -450,7 +445,7 @@ def _update_service(tx: Transaction, change: Update, review: Review | None) -> _
     )
     refuse_disallowed(tx, with_ownership(spec, owned.task.ownership), service.spec)
     updated = changes.updated(tx, service, owned, version=tx.version, registry_auth=auth)
-    updated = record_request(tx, change, updated)
+    updated = msgspec.structs.replace(updated, request_id=change.request_id)
     return _Written(updated, service.spec, write_update(tx, updated))
 
 

@@ -12,7 +12,6 @@ from manager.store import View
 from proto.ids import ServiceID
 from proto.images.imagestore import stored_digest
 from proto.images.references import with_tag
-from proto.levels import REQUEST_ID_LEVEL
 from proto.objects import RegistryAuth, Service, ServiceSpec, TrustPolicy, with_ownership
 
 
@@ -65,13 +64,6 @@ class ServiceResult(msgspec.Struct, frozen=True):
 
     id: ServiceID
     warnings: list[str]
-
-
-def record_request(view: View, update: Update, service: Service) -> Service:
-    """Return an updated service with the ID of the request, if the cluster can store that."""
-    if view.feature_level < REQUEST_ID_LEVEL:
-        return service
-    return replace(service, request_id=update.request_id)
 
 
 def is_already_applied(view: View, update: Update, service: Service) -> bool:

@@ -324,9 +324,7 @@ def check_version(noun: str, row: Object, version: int) -> None:
     Raises:
         SequenceConflictError: the message has both versions.
     """
-    oldest = row.version
-    if isinstance(row, ObservedObject) and row.asked_version:  # 0: written by an older swarmd
-        oldest = row.asked_version
+    oldest = row.asked_version if isinstance(row, ObservedObject) else row.version
     if not oldest <= version <= row.version:
         raise SequenceConflictError(noun, row.id, version, row.version)
 

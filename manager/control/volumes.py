@@ -15,7 +15,6 @@ from manager.store.volumes.sharing import list_nodes, list_peers, list_shared_da
 from manager.store.volumes.trash import describe_anonymous, describe_fate
 from manager.store.volumes.usage import format_last_use
 from proto.ids import NodeID
-from proto.levels import VOLUMES_LEVEL
 from proto.monitoring.checks import some_of
 from proto.objects import (
     LocalVolume,
@@ -239,12 +238,6 @@ def list_anonymous_losses(
         if row.target and binding.slots and has_data and row.name not in adopted:
             node = name_usable_node(view, wanted, row.node_id)
             places.setdefault(row.target, []).append(f"{row.name} on node {node}")
-    for old in filter(None, map(view.nodes.get, sorted(replaced))):
-        if old.description.engine.feature_level < VOLUMES_LEVEL:  # It reports no volumes.
-            for mount in former.spec.task.container.mounts:
-                if mount.type == "volume" and not mount.source:
-                    node = name_usable_node(view, wanted, old.id)
-                    places.setdefault(mount.target, []).append(f"on node {node}")
     collection = ownership_of(former.spec.task).collection
     ends = sorted({describe_fate(view, node_id, collection) for node_id in replaced})
     fate = "new tasks start without it, and it is" if service else "it is"

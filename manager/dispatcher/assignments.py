@@ -28,7 +28,6 @@ from proto.routing.routes import route_labels
 from proto.services.choices import DRAIN_TIMEOUT
 from proto.sessions.assignments import Assignment, AssignmentChanges, CompleteAssignments
 from proto.states import TaskState
-from proto.volumes.labellevels import limit_spec
 from scheduler import Difference, difference_of
 
 # Source: swarmkit manager/dispatcher/dispatcher.go (modificationBatchLimit).
@@ -223,8 +222,6 @@ def _assignment(view: View, task: Task) -> Assignment:
     row = view.spec_versions.get(spec_version_id(task.service_id, task.spec_version))
     assert row is not None, "a spec version is kept while a task names it"
     spec = row.spec
-    if (node := view.nodes.get(task.node_id)) is not None:
-        spec = limit_spec(spec, node.description.engine.feature_level)
     service = find_reachable(view, task.service_id)
     is_present = service is not None and service.spec_version == task.spec_version
     if service and service.spec.labels != spec.labels:

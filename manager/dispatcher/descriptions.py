@@ -11,12 +11,6 @@ from nodeport.claims import checked_description
 from proto.errors import InvalidError, RemovedError
 from proto.ids import NodeID
 from proto.levels import (
-    DISK_LEVEL,
-    LISTENERS_LEVEL,
-    OUTAGES_LEVEL,
-    PROXY_LEVEL,
-    PROXY_PORTS_LEVEL,
-    VOLUMES_LEVEL,
     check_node_level,
 )
 from proto.objects import Node, NodeDescription, NodeState, NodeStatus
@@ -40,28 +34,16 @@ def accepted(node_id: NodeID, description: NodeDescription) -> NodeDescription:
 def _with_own_key(
     tx: Transaction, node_id: NodeID, description: NodeDescription
 ) -> NodeDescription:
-    """Leave out a tunnel's key that another node has: packets for that one would go elsewhere.
-
-    The ports of the node's programs are left out too, until the cluster can store them.
-    """
+    """Leave out a tunnel's key that another node has: packets for that one would go elsewhere."""
 
     def own(key: str) -> str:
         is_own = all(other == node_id for other in tx.nodes.find_ids("tunnel_key", key))
         return key if key and is_own else ""
 
-    proxy = description.proxy if tx.feature_level >= PROXY_LEVEL else None
-    if proxy is not None and tx.feature_level < PROXY_PORTS_LEVEL:
-        proxy = msgspec.structs.replace(proxy, ports=())
     return msgspec.structs.replace(
         description,
         tunnel_key=own(description.tunnel_key),
         spare_tunnel_key=own(description.spare_tunnel_key),
-        listeners=description.listeners if tx.feature_level >= LISTENERS_LEVEL else (),
-        proxy=proxy,
-        disk=description.disk if tx.feature_level >= DISK_LEVEL else None,
-        volumes_digest=description.volumes_digest if tx.feature_level >= VOLUMES_LEVEL else "",
-        memory=description.memory if tx.feature_level >= OUTAGES_LEVEL else None,
-        left_copies=description.left_copies if tx.feature_level >= VOLUMES_LEVEL else (),
     )
 
 
@@ -78,8 +60,8 @@ def registration(
         node = tx.nodes.get(node_id)
         if node is None:
             raise RemovedError(node_id)
-        level = asked.engine.feature_level
-        check_node_level(asked.hostname, level, tx.feature_level, is_manager=False)
+        if asked.engine.is_outdated:
+            check_node_level(asked.hostname, asked.engine.feature_level)
         description = _with_own_key(tx, node_id, asked)
         status = NodeStatus(
             state=NodeState.READY,

@@ -134,7 +134,6 @@ class HeldNodes(msgspec.Struct, frozen=True):
     node_ids: tuple[NodeID, ...]
     until: float
     is_lost: bool
-    is_silent: bool
 
 
 class SilentNodes(msgspec.Struct, frozen=True):
@@ -155,6 +154,14 @@ class NodeDelayed(msgspec.Struct, frozen=True):
 
     node_id: NodeID
     seconds: float
+
+
+class OutdatedNode(msgspec.Struct, frozen=True):
+    """A node has tried to register with a swarmd that is too old."""
+
+    node_id: NodeID
+    version: str
+    level: int
 
 
 class LostSessions(msgspec.Struct, frozen=True):
@@ -194,6 +201,7 @@ Write = (
     | SilentNodes
     | NodeHeard
     | NodeDelayed
+    | OutdatedNode
     | LostSessions
     | LostTasks
     | UnconfirmedStops

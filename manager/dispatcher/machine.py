@@ -61,6 +61,7 @@ from manager.dispatcher.events import (
     NodeFailures,
     NodeHeard,
     Open,
+    OutdatedNode,
     PassAnswer,
     ReadyToSend,
     Refuse,
@@ -117,7 +118,6 @@ from proto.errors import (
     UnavailableError,
 )
 from proto.ids import NodeID, ServiceID, TaskID, new_id
-from proto.levels import ABSENCE_LEVEL
 from proto.networking.examination import ExaminationRequest
 from proto.objects import Cluster, Node, NodeRole, NodeState, Task, root_certificates_pem
 from proto.objects.absence import DOWN_REASONS
@@ -500,7 +500,7 @@ class DispatcherMachine:
 
     def _note_delay(self, node_id: NodeID, seconds: float, now: float) -> None:
         node = self._view.nodes.get(node_id)
-        if node is None or self._view.feature_level < ABSENCE_LEVEL:
+        if node is None:
             return
         if self._slowness.note(node, seconds, now, now + self._wall_offset):
             self._out.append(StoreWrite(NOBODY, NodeDelayed(node_id, seconds)))
@@ -540,16 +540,19 @@ class DispatcherMachine:
                         self._detector.row_changed(node, now)
             case LostSessions() | LostTasks() | UnconfirmedStops() | TargetsWanted():
                 pass
-            case HeldNodes() | SilentNodes() | NodeHeard() | NodeDelayed():
+            case HeldNodes() | SilentNodes() | NodeHeard() | NodeDelayed() | OutdatedNode():
                 pass
             case _:
                 assert_never(event.write)
 
     def _not_stored(self, event: WriteFailed, now: float) -> None:  # noqa: C901, PLR0912 -- a table
         match event.write:
-            case Registration():
+            case Registration(node_id=node_id):
                 self._registration_ended(event.write)
                 self._out.append(Refuse(event.call, event.error))
+                if (engine := event.write.description.engine).is_outdated:
+                    outdated = OutdatedNode(node_id, engine.version, engine.feature_level)
+                    self._out.append(StoreWrite(NOBODY, outdated))
             case DescriptionReport() | AttachmentReport() | StatusReport():
                 self._out.append(Refuse(event.call, event.error))
             case NodeFailures(node_ids=node_ids):
@@ -567,7 +570,7 @@ class DispatcherMachine:
             case HeldNodes(node_ids=node_ids):
                 for node_id in node_ids:
                     self._detector.hasten(node_id, now + RETRY_SECONDS)
-            case SilentNodes() | NodeDelayed():
+            case SilentNodes() | NodeDelayed() | OutdatedNode():
                 pass  # The detector goes on without them.
             case UnconfirmedStops():
                 pass  # It is in the log, and only helps to understand an update.
@@ -1146,8 +1149,6 @@ class DispatcherMachine:
     def _extra_time(self, now: float) -> Callable[[NodeID], float]:
         """Return the function that gives a silent node's time beyond the fixed timeout."""
         view, facts = self._view, self._facts
-        if view.feature_level < ABSENCE_LEVEL:
-            return lambda _: 0.0
         of_node = self._slowness.extra_time(now, leader=facts.own_id, nodes=len(view.nodes))
 
         def extra(node_id: NodeID) -> float:

@@ -3,8 +3,7 @@
 Every node is sent every port that is published in mode ingress, with the number of tasks that serve
 it on each node. It distributes connections to the nodes in proportion to these numbers.
 
-Consecutive ports of a service are one entry. An earlier version would publish only the first of
-them, so each port has its own entry while the cluster has such a node.
+Consecutive ports of a service are one entry.
 """
 
 from __future__ import annotations
@@ -17,12 +16,11 @@ from operator import attrgetter
 import msgspec
 
 from manager.dispatcher.versioned_map import VersionedMap
-from manager.store.retiring import find_reachable, list_reachable
+from manager.store.retiring import list_reachable
 from manager.store.tables import View
 from proto.ids import NodeID, ServiceID, TaskID
-from proto.levels import PORT_RANGES_LEVEL
 from proto.networking.networks import RANGE_PORTS_MIN, MeshPort, NetworkUpdate, Shortening
-from proto.objects import Node, NodeState, PortMode, Service, Task
+from proto.objects import NodeState, PortMode, Service, Task
 from proto.services.choices import client_source
 from proto.services.portaddresses import read_addresses
 from proto.states import TaskState
@@ -57,7 +55,6 @@ class MeshPorts:
         self._changing: set[ServiceID] = set()
         self._former: set[ServiceID] = set()
         self._unsettled: View | None = None
-        self._outdated = {node.id for node in view.nodes if _is_outdated(node)}
         for service in list_reachable(view):
             checkpoint()
             self.put_service(view, service)
@@ -74,7 +71,7 @@ class MeshPorts:
             self._changing.add(service.id)
         if self._changing or self._former:
             self._unsettled = view
-        published = {} if is_gone else _ports_of(service, as_ranges=not self._outdated)
+        published = {} if is_gone else _ports_of(service)
         if published == self._published.get(service.id, {}):
             return
         self._stale.add(service.id)
@@ -84,16 +81,6 @@ class MeshPorts:
             self._serving[service.id], self._dead[service.id] = {}, {}
             for task in view.tasks.find("service_id", service.id):
                 self.put_task(view, task)
-
-    def put_node(self, view: View, node: Node, *, is_gone: bool = False) -> None:
-        """Record that a node was created, changed or removed."""
-        had_outdated = bool(self._outdated)
-        self._outdated.discard(node.id)
-        if not is_gone and _is_outdated(node):
-            self._outdated.add(node.id)
-        for service_id in sorted(self._published) if had_outdated != bool(self._outdated) else ():
-            if (service := find_reachable(view, service_id)) is not None:
-                self.put_service(view, service)
 
     def put_task(self, view: View, task: Task, *, is_gone: bool = False) -> None:
         """Record that a task was created, changed or removed."""
@@ -121,7 +108,7 @@ class MeshPorts:
         self._former, self._unsettled = set(), None
         services = filter(None, map(view.services.get, sorted(self._changing)))
         for service, tasks in find_former_ports(view, services, is_serving):
-            ports = _ports_of(service, as_ranges=not self._outdated)
+            ports = _ports_of(service)
             # The state may be ahead of the recorded changes, in which a service still has the port.
             if all(ports.keys().isdisjoint(other.keys()) for other in self._published.values()):
                 self._former.add(service.id)
@@ -196,11 +183,7 @@ def _may_have_former_ports(view: View, service: Service) -> bool:
     return any(spec.endpoint and spec.endpoint != service.spec.endpoint for spec in specs)
 
 
-def _is_outdated(node: Node) -> bool:
-    return node.description.engine.feature_level < PORT_RANGES_LEVEL
-
-
-def _ports_of(service: Service, *, as_ranges: bool) -> dict[PortKey, MeshPort]:
+def _ports_of(service: Service) -> dict[PortKey, MeshPort]:
     ports = [port for port in service.endpoint.ports if port.publish_mode is PortMode.INGRESS]
     if not ports:
         return {}
@@ -218,7 +201,7 @@ def _ports_of(service: Service, *, as_ranges: bool) -> dict[PortKey, MeshPort]:
     source = client_source(service.spec.labels)
     found: dict[PortKey, MeshPort] = {}
     for start, stop in itertools.pairwise((0, *starts, len(ports))):
-        count = stop - start if as_ranges and stop - start >= RANGE_PORTS_MIN else 1
+        count = stop - start if stop - start >= RANGE_PORTS_MIN else 1
         for port in ports[start:stop:count]:
             found[port.published_port, port.protocol] = MeshPort(
                 published_port=port.published_port,

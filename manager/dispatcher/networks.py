@@ -226,7 +226,6 @@ class NetworkDirectory:
                 self._mesh.put_service(self._view, service, is_gone=is_gone)
                 return self._put_service(service, is_gone=is_gone)
             case Node():
-                self._mesh.put_node(self._view, row, is_gone=is_gone)
                 tasks = self._view.tasks.find("node_id", row.id)
                 touched = {one for task in tasks for one in self._record(task, is_gone=False)}
                 return touched | self._put_attachments(row, is_gone=is_gone)

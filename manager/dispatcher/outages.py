@@ -20,7 +20,6 @@ from manager.dispatcher.detector import Expired, FailureDetector
 from manager.dispatcher.events import ClusterFacts, HeldNodes, NodeFailures, Write
 from manager.store.tables import View
 from proto.ids import NodeID
-from proto.levels import OUTAGES_LEVEL
 from proto.objects import Node, NodeAvailability, NodeState
 from proto.services.choices import OUTAGE_WAIT
 from proto.sessions.spread import return_seconds
@@ -157,10 +156,8 @@ class Outages:
             if is_lost:
                 self._detector.defer(node_id, until)
             held.setdefault((until, is_lost), []).append(node_id)
-        # A node of an earlier version cannot find out for itself whom it reaches.
-        is_silent = bool(held) and any(map(_is_outdated, facts.view.nodes))
         writes: list[Write] = [
-            HeldNodes(tuple(node_ids), facts.wall + until - now, is_lost, is_silent)
+            HeldNodes(tuple(node_ids), facts.wall + until - now, is_lost)
             for (until, is_lost), node_ids in held.items()
         ]
         return [*writes, NodeFailures(tuple(late), _NOT_BACK, is_outage=True)] if late else writes
@@ -174,7 +171,7 @@ def _list_others(facts: ClusterFacts) -> list[Node]:
 
 def _compute_wait(view: View) -> float:
     """Return for how long a member is held; 0 if the cluster does not wait."""
-    if view.cluster is None or view.feature_level < OUTAGES_LEVEL:
+    if view.cluster is None:
         return 0.0
     seconds = OUTAGE_WAIT.of(view.cluster.spec.labels)
     return seconds and seconds + RECONNECT_SECONDS + return_seconds(len(view.nodes))
@@ -188,8 +185,3 @@ def _is_unannounced(node: Node | None) -> bool:
 
 def _is_drained(node: Node | None) -> bool:
     return node is not None and node.spec.availability is NodeAvailability.DRAIN
-
-
-def _is_outdated(node: Node) -> bool:
-    is_ready = node.status.state is NodeState.READY
-    return is_ready and node.description.engine.feature_level < OUTAGES_LEVEL

@@ -319,7 +319,7 @@ class ProxyDirectory:
     def _routed(self, task: Task) -> _RoutedTask | None:
         view, ports = self._view, self._ports.get(task.service_id)
         is_there = TaskState.ASSIGNED <= task.status.state <= TaskState.RUNNING
-        if not (ports and is_there and task.node_id in view.nodes) or reach.obstacle(view, task):
+        if not (ports and is_there and task.node_id in view.nodes) or reach.obstacle(task):
             return None
         row = view.table(ProxyTargets).get(task.node_id)
         numbers = {} if row is None else row.numbers

@@ -10,7 +10,15 @@ import msgspec
 
 from manager.allocator.attachments import attach_containers
 from manager.allocator.targets import allocate_targets
-from manager.dispatcher.absences import announce, mark_heard, mark_held, mark_silent, store_delay
+from manager.dispatcher.absences import (
+    announce,
+    hold_outdated,
+    mark_heard,
+    mark_held,
+    mark_outdated,
+    mark_silent,
+    store_delay,
+)
 from manager.dispatcher.descriptions import redescription, registration
 from manager.dispatcher.draining import LateNodes
 from manager.dispatcher.events import (
@@ -22,6 +30,7 @@ from manager.dispatcher.events import (
     NodeDelayed,
     NodeFailures,
     NodeHeard,
+    OutdatedNode,
     Registration,
     SilentNodes,
     StatusReport,
@@ -83,6 +92,8 @@ def operations_of(  # noqa: C901, PLR0911, PLR0912 -- a table
             return [partial(mark_heard, node_id=write.node_id, ended=write.ended)]
         case NodeDelayed():
             return [partial(store_delay, node_id=write.node_id, seconds=write.seconds)]
+        case OutdatedNode():
+            return [partial(mark_outdated, rejected=write)]
         case LostSessions():
             return [
                 partial(
@@ -145,13 +156,16 @@ def mark_down(
     """Mark a node as DOWN, unless it has come back meanwhile.
 
     Returns:
-        Whether the node is DOWN now, or was removed from the cluster.
+        Whether its failure is settled: it is DOWN, too old to report, or removed from the cluster.
     """
     node = tx.nodes.get(node_id)
     if node is None:
         return True
     if is_present(node_id):
         return False
+    if node.is_outdated and not node.is_shutting_down:
+        hold_outdated(tx, node)
+        return True
     departure = None if node.absence is None else node.absence.departure
     if departure is not None:
         reason = DOWN_REASONS[departure]  # Also if it was announced to another leader.

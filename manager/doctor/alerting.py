@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from manager.store import View
 from proto.access.collections import ROOT
-from proto.levels import ALERTS_LEVEL
 from proto.monitoring.checks import Check
 from proto.objects import AlertChannel, AlertSettings
 
@@ -18,8 +17,6 @@ def describe_channel_remedy(channel: AlertChannel) -> str:
 
 def check_alerting(view: View) -> Iterator[Check]:
     """Yield the checks of `swarm doctor`."""
-    if view.feature_level < ALERTS_LEVEL:
-        return
     channels = sorted(view.table(AlertChannel), key=lambda channel: channel.name)
     for channel in (channel for channel in channels if channel.error):
         what = f"The channel {channel.name} gets no alerts: {channel.error}."

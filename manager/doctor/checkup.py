@@ -22,7 +22,6 @@ from nodeport.claims import checked_text
 from proto.clock import Clock
 from proto.errors import NotLeaderError, SwarmError, reason_of
 from proto.ids import NodeID
-from proto.levels import MACHINE_CHECKS_LEVEL
 from proto.monitoring.checks import Check, or_else_ok
 from proto.networking.examination import MachineExamination, MachineReport
 from proto.objects import OVERLAY, Node, PrivateCA
@@ -109,7 +108,6 @@ async def check_cluster(
         *cluster.security_checks(view),
         *check_exposure(view),
         *check_workers(view),
-        *cluster.growth_checks(view),
         *cluster.check_families(nodes),
         *image_checks(view),
         *await _certificate_checks(view, clock.wall()),
@@ -134,9 +132,6 @@ async def _certificate_checks(view: View, now: float) -> list[Check]:
 
 
 async def _of_node(node: Node, examine: Examine, clock: Clock) -> list[Check]:
-    if node.description.engine.feature_level < MACHINE_CHECKS_LEVEL:
-        # It would end its session at a request that it cannot read.
-        return [Check("node", "warning", "Its swarmd is too old to run checks.", "Upgrade swarmd.")]
     begun = clock.wall()
     try:
         async with asyncio.timeout(ANSWER_SECONDS_MAX):

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from manager.allocator.growth import ipv4_count, outdated_nodes
 from manager.authority.families import group_by_family
 from manager.doctor.findings import CLOCK_SECONDS_MAX, TIME_SERVICE
 from manager.store import View
-from manager.store.levels import holding_back
+from manager.store.levels import list_old_managers
 from pki.chain import load_certificates
 from proto.ids import NodeID
 from proto.levels import FEATURE_LEVEL
@@ -81,7 +80,7 @@ def version_checks(view: View, has_session: Callable[[NodeID], bool]) -> Iterato
     """Say whether an upgrade is unfinished, and which nodes it waits for."""
     level = view.feature_level
     is_behind = level < FEATURE_LEVEL
-    holding = names_of(holding_back(view.nodes, level + 1, has_session)) if is_behind else ()
+    holding = names_of(list_old_managers(view.nodes, has_session)) if is_behind else ()
     if is_behind and not holding:
         what = f"The cluster has feature level {level}, and is about to raise it."
         yield Check("versions", "warning", what, "Run swarm doctor again in a moment.")
@@ -93,6 +92,10 @@ def version_checks(view: View, has_session: Callable[[NodeID], bool]) -> Iterato
             "Upgrade, start or unlock swarmd on them, or remove them.",
             holding,
         )
+    if outdated := [node for node in view.nodes if node.is_outdated]:
+        what = "Their swarmd is too old for this cluster, so their tasks are not managed."
+        remedy = "Upgrade swarmd on them, or remove them with swarm node rm --force."
+        yield Check("versions", "failure", what, remedy, names_of(outdated))
     versions: dict[tuple[str, int], list[Node]] = {}
     for node in view.nodes:
         engine = node.description.engine
@@ -105,14 +108,6 @@ def version_checks(view: View, has_session: Callable[[NodeID], bool]) -> Iterato
         else:
             remedy = "Upgrade all nodes to the same version, managers first."
             yield Check("versions", "warning", what, remedy, names_of(nodes))
-
-
-def growth_checks(view: View) -> Iterator[Check]:
-    """Name the nodes of an earlier version that have joined after a network gained a subnet."""
-    grown = sorted(network.spec.name for network in view.networks if ipv4_count(network) > 1)
-    if grown and (nodes := outdated_nodes(view)):
-        what = f"Tasks on these nodes reach only one of the subnets of {some_of(grown)}."
-        yield Check("networks", "failure", what, "Upgrade swarmd on them.", names_of(nodes))
 
 
 def check_families(nodes: Iterable[Node]) -> Iterator[Check]:

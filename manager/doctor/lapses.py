@@ -15,7 +15,6 @@ from manager.doctor.cluster import names_of
 from manager.store import Transaction, View
 from manager.store.backups import get_target
 from pki.chain import load_certificates
-from proto.levels import ALERTS_LEVEL
 from proto.monitoring.checks import Check, some_of
 from proto.objects import NANOSECONDS, BackupStatus, Node, NodeState
 from proto.objects.alerts import BACKUP_STATUS_ID
@@ -108,9 +107,7 @@ def get_backup_status(view: View) -> BackupStatus | None:
 
 
 def record_backup(tx: Transaction, *, is_scheduled: bool) -> None:
-    """Note that a client has stored a backup. A cluster that is being upgraded cannot."""
-    if tx.feature_level < ALERTS_LEVEL:
-        return
+    """Note that a client has stored a backup."""
     row = msgspec.structs.replace(
         get_backup_status(tx) or tx.create(BackupStatus()), last_at=tx.now
     )
@@ -133,8 +130,7 @@ def check_lapses(view: View, now: float) -> Iterator[Check]:
         yield check
     status = get_backup_status(view)
     # A backup target has checks of its own.
-    is_expected = get_target(view) is None or find_backup_deadline(status) is not None
-    if view.feature_level >= ALERTS_LEVEL and is_expected:
+    if get_target(view) is None or find_backup_deadline(status) is not None:
         yield _check_backup(status, now)
 
 

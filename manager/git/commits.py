@@ -14,7 +14,6 @@ from manager.store.backups import awaits_takeover
 from manager.store.sources import get_source
 from proto.deployments.gitwire import DEPLOYED, FORCE, REDEPLOY, RUNNING, CommitResult
 from proto.errors import DeniedError, PreconditionError
-from proto.levels import SERVING_LEVEL
 from proto.objects import (
     GitDeployment,
     Service,
@@ -69,8 +68,7 @@ class CommitSteps:
     def record(self, tx: Transaction, revision: int) -> None:
         """Mark the commit as deployed."""
         row, source = self._find(tx)
-        if tx.feature_level >= SERVING_LEVEL:
-            row = add_changes(row, self._before, list(tx.services.find("stack", source.id)))
+        row = add_changes(row, self._before, list(tx.services.find("stack", source.id)))
         if row.cause in {REDEPLOY, FORCE}:
             _retry_failed_updates(tx, source.id)
         tx.update(replace(row, state=DEPLOYED, revision=revision))

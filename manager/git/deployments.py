@@ -30,7 +30,6 @@ from proto.deployments.gitwire import (
     UNCHANGED,
     JobOutcome,
 )
-from proto.levels import COMPOSE_LEVEL, SERVING_LEVEL
 from proto.objects import GitDeployment, NodeState, StackSource
 
 SOURCES_MAX = 1_000
@@ -139,11 +138,12 @@ def finish(
         row = replace(row, state=FAILED, error=error)
         if is_temporary and source.retries < RETRIES_MAX:
             tx.update(replace(source, pending=source.pending or RETRY))
-    if tx.feature_level >= SERVING_LEVEL:
-        row = replace(row, warnings=shorten_list(outcome.warnings))
-    if tx.feature_level >= COMPOSE_LEVEL:
-        mounts = outcome.mounts if row.revision else ()
-        row = replace(row, files=shorten_list(outcome.files), mounts=shorten_list(mounts))
+    row = replace(
+        row,
+        warnings=shorten_list(outcome.warnings),
+        files=shorten_list(outcome.files),
+        mounts=shorten_list(outcome.mounts if row.revision else ()),
+    )
     tx.update(replace(row, finished_at=tx.now))
     if source.spec.previews and row.cause == FOLLOW:
         wake(tx, row.stack)  # Previews wait for the stack's host.

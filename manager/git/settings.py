@@ -13,7 +13,6 @@ from manager.access.resolve import rights_of_account
 from manager.control.access.lookup import refuse_full
 from manager.control.admission import check_deployment_place, knows_stack, require_on_stack
 from manager.control.stacks.holders import require_source_rights
-from manager.control.stacks.projects import LEVEL_PROBLEM
 from manager.control.stacks.rollouts import check_on_failure
 from manager.control.stacks.variables import STACKS_COLLECTION, get_variables, store_variables
 from manager.git import accounts, previews, statuses
@@ -31,7 +30,6 @@ from proto.access.collections import ROOT, parse_collection
 from proto.deployments.gitwire import FOLLOW, FORCE, REDEPLOY, FollowChange
 from proto.deployments.outcomes import ROLLBACK, OnFailure
 from proto.errors import InvalidError, PreconditionError
-from proto.levels import COMPOSE_LEVEL, OUTCOMES_LEVEL
 from proto.objects import GitCredentials, SourceSpec, StackSource
 from proto.text import quoted
 from proto.world import SecureRandom
@@ -73,8 +71,7 @@ def follow(
     if old is not None and old.parent:
         raise PreconditionError(f"stack {stack} is a preview: change stack {old.parent} instead")
     spec = apply_change(SourceSpec() if old is None else old.spec, change)
-    _check_level(tx, spec)
-    check_on_failure(tx, stack, change.on_failure or OnFailure.REVERT)
+    _check_on_failure(tx, stack, spec, change)
     if old is None:
         old = _create_source(tx, stack, rng)
     require_source_rights(tx, old)
@@ -101,17 +98,6 @@ def follow(
             previews.end_preview(tx, preview)
     statuses.retry_failed(tx, stack)
     wake(tx, stack, clears_error=True)
-
-
-def _check_level(view: View, spec: SourceSpec) -> None:
-    if spec.compose and view.feature_level < COMPOSE_LEVEL:
-        raise PreconditionError(LEVEL_PROBLEM)
-    if spec.report_status and view.feature_level < OUTCOMES_LEVEL:
-        raise PreconditionError(
-            "--report-status requires version 0.4 on all managers: finish the upgrade"
-        )
-    if spec.on_failure is OnFailure.PAUSE:
-        raise InvalidError("OnFailure is revert or rollback; a file can name failure_action: pause")
 
 
 def _get_requested(view: View) -> str:
@@ -244,3 +230,9 @@ def _refuse_undone_rollback(view: View, source: StackSource) -> None:
             f"stack {source.id} was rolled back, and this would deploy commit {source.commit[:12]} "
             "again: push a fix or a revert, which gets the new variables, or use --force"
         )
+
+
+def _check_on_failure(view: View, stack: str, spec: SourceSpec, change: FollowChange) -> None:
+    if spec.on_failure is OnFailure.PAUSE:
+        raise InvalidError("OnFailure is revert or rollback; a file can name failure_action: pause")
+    check_on_failure(view, stack, change.on_failure or OnFailure.REVERT)

@@ -8,7 +8,6 @@ from manager.store import Transaction, View
 from manager.store.backups import awaits_takeover
 from proto.images.imagestore import stored_digest
 from proto.images.references import parse_reference
-from proto.levels import GIT_LEVEL
 from proto.objects import PolledTag, Service
 from proto.services.choices import UPDATE_POLL
 
@@ -30,7 +29,7 @@ def find_polled_tag(service: Service) -> str:
 
 def list_intervals(view: View) -> dict[str, float]:
     """Return the seconds between the polls of each service that is to be polled, by its ID."""
-    if view.feature_level < GIT_LEVEL or awaits_takeover(view):
+    if awaits_takeover(view):
         return {}
     return {
         service.id: max(UPDATE_POLL.of(service.spec.labels), POLL_SECONDS_MIN)

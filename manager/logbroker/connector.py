@@ -14,9 +14,8 @@ from collections.abc import Callable
 from manager.logbroker.collector import START_SECONDS_MAX, Subscriber
 from manager.store.tables import View
 from nodeport.relay.api import CONNECTIONS_MAX, NodeConnection
-from proto.errors import NotFoundError, PreconditionError, UnavailableError
+from proto.errors import NotFoundError, UnavailableError
 from proto.ids import NodeID, TaskID, new_id
-from proto.levels import IMAGE_STORE_LEVEL
 from proto.objects import NodeState, Task
 from proto.sessions.connections import ConnectionRequest
 
@@ -83,7 +82,6 @@ class Connector:
         """Return a connection with a node, whether it has tasks or not.
 
         Raises:
-            PreconditionError: the node's swarmd, or that of a manager, is too old for this.
             UnavailableError: the node cannot be reached.
         """
         view = self._view()
@@ -91,11 +89,6 @@ class Connector:
         if node is None or node.status.state is NodeState.DOWN:
             state = "is no longer in the swarm" if node is None else "is down"
             raise UnavailableError(f"node {node_id if node is None else node.name} {state}")
-        if min(view.feature_level, node.description.engine.feature_level) < IMAGE_STORE_LEVEL:
-            raise PreconditionError(
-                f"this needs feature level {IMAGE_STORE_LEVEL} on node {node.name} and on all "
-                "managers: upgrade swarmd on them"
-            )
         return await self._connection(node_id, TaskID(""))
 
     async def _connection(self, node_id: NodeID, task_id: TaskID) -> NodeConnection:

@@ -34,7 +34,6 @@ from manager.store.stops import stop_task
 from manager.store.taskslots import NO_NODE, Slot, is_wanted, number_of, slot_of
 from proto.errors import InvariantViolationError
 from proto.ids import NodeID, TaskID, new_id
-from proto.levels import SERVING_LEVEL, VOLUMES_LEVEL
 from proto.objects import (
     Attempts,
     GenericResource,
@@ -71,8 +70,7 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     """What a pass knows of the cluster, beyond its service and the nodes.
 
     Attributes:
-        view: the state that has the cluster's volumes; without it, slots keep their homes.
-        feature_level: that of the cluster, which limits what a plan may store.
+        view: the state that has the cluster's volumes.
         pin: what replicated or moving volumes demand of the tasks.
         former_pins: the same for the versions with other volumes.
         retiring: the row of a removed service whose tasks may serve on.
@@ -82,18 +80,12 @@ class Context(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     view: View | None = None
-    feature_level: int = VOLUMES_LEVEL
     pin: VolumePin | None = None
     former_pins: Mapping[int, VolumePin | None] = {}
     retiring: RetiringService | None = None
     residents: Residents | None = None
     queued: Container[TaskID] = ()
     clients: Outcome | None = None
-
-    @property
-    def keeps_serving(self) -> bool:
-        """Whether tasks can be tentative."""
-        return self.feature_level >= SERVING_LEVEL
 
 
 class Waits(msgspec.Struct):

@@ -492,7 +492,6 @@ class Orchestrator:
             times=times,
             cluster_labels=view.cluster.spec.labels if view.cluster else {},
             residents=residents_in(view),
-            feature_level=view.feature_level,
             kept=kept,
             pin=None if service is None else find_pin(view, service),
             view=view,
@@ -609,8 +608,7 @@ def _matters(event: Change) -> bool:
         return _traits(old) != _traits(new)
     if isinstance(old, Cluster) and isinstance(new, Cluster):
         limits = [cluster.spec.task_history_retention_limit for cluster in (old, new)]
-        has_risen = old.feature_level != new.feature_level
-        return has_risen or limits[0] != limits[1] or old.spec.labels != new.spec.labels
+        return limits[0] != limits[1] or old.spec.labels != new.spec.labels
     return True
 
 

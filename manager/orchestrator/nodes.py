@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from manager.proxy.reach import supports_proxy
 from proto.ids import NodeID, ServiceID
 from proto.objects import Node, NodeAvailability, NodeState
 from proto.services.choices import DRAIN_ORDER
@@ -34,7 +33,6 @@ class Nodes:
             stay there if another can run beside it.
         answering: the nodes that will report how their tasks ended: all but those that are DOWN.
         taking: the nodes that accept new tasks: those that are READY and active.
-        without_proxy: the nodes whose version cannot lead the HTTPS proxies to their tasks.
         fleet: the same nodes as `all`, for the scheduler.
     """
 
@@ -52,7 +50,6 @@ class Nodes:
         "taking",
         "task_memory",
         "vacating",
-        "without_proxy",
     )
 
     def __init__(self, nodes: Iterable[Node]) -> None:
@@ -69,7 +66,6 @@ class Nodes:
         for use in filter(None, (node.description.memory for node in self.all)):
             for service_id, size in use.services:
                 self.task_memory[service_id] = max(size, self.task_memory.get(service_id, 0))
-        self.without_proxy = frozenset(node.id for node in self.all if not supports_proxy(node))
         self.departing = frozenset(node.id for node in self.all if node.is_shutting_down)
         staying = self.answering - self.departing
         self.keeping = frozenset(

@@ -12,7 +12,7 @@ from manager.orchestrator.draft import Context, Draft, Waits
 from manager.orchestrator.large.kept import KeptSlots
 from manager.orchestrator.modes import mode_of
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.placement.homes import await_former_writers, remember_homes
+from manager.orchestrator.placement.homes import await_former_writers
 from manager.orchestrator.placement.pins import find_former_pins
 from manager.orchestrator.placement.scheduling import AddressSource, no_addresses, place_tasks
 from manager.orchestrator.plan import ServicePlan, ServiceState
@@ -27,7 +27,6 @@ from manager.store.replicated import VolumePin
 from manager.store.taskslots import is_wanted
 from manager.store.volume_places import has_volumes
 from proto.ids import TaskID
-from proto.levels import VOLUMES_LEVEL
 from proto.objects import RetiringService
 from proto.routing.outcomes import Outcome
 from proto.services.waits import Wait
@@ -52,7 +51,6 @@ def step(
     is_thorough: bool = False,
     times: Times | None = None,
     kept: KeptSlots | None = None,
-    feature_level: int = VOLUMES_LEVEL,
     pin: VolumePin | None = None,
     view: View | None = None,
     queued: Container[TaskID] = (),
@@ -78,18 +76,14 @@ def step(
         is_thorough: whether to look at each task; the plan is the same (see `quiet`).
         times: what is known about the clock; None if nobody has set it.
         kept: the tasks of a large service as earlier passes have divided them; the same plan.
-        feature_level: that of the cluster, which limits what a plan may store. A caller that
-            names none gets no tentative tasks, which wait for nodes to report READY.
         pin: what replicated or moving volumes demand of the tasks.
-        view: the state that has the cluster's volumes; without it, slots keep their homes.
+        view: the state that has the cluster's volumes.
         queued: the tasks of lost nodes whose turn to be replaced has not come.
         window: the time in which further nodes are expected to return, if it is now.
         clients: what the proxies have reported of the service's requests.
     """
     context = Context(pin=pin) if view is None else read_context(view, state, pin)
-    context = replace(
-        context, feature_level=feature_level, residents=residents, queued=queued, clients=clients
-    )
+    context = replace(context, residents=residents, queued=queued, clients=clients)
     draft = Draft(
         state,
         nodes,
@@ -113,7 +107,6 @@ def read_context(view: View, state: ServiceState, pin: VolumePin | None) -> Cont
     """Return what a pass reads from the store about more than its service."""
     return Context(
         view=view,
-        feature_level=view.feature_level,
         pin=pin,
         former_pins=find_former_pins(view, state),
         retiring=view.table(RetiringService).get(state.service_id),
@@ -124,17 +117,17 @@ def decide(draft: Draft, usage: Usage, waits: Waits, history_limit: int) -> None
     """Do all of a pass but the placement, given what the service waits for of others."""
     view, service = draft.context.view, draft.service
     _add_waits(draft, waits, usage)
+    locate = None
     if view is not None and _follows_bindings(draft, view):
         from manager.orchestrator.placement import volumes  # noqa: PLC0415 -- only with volumes
 
         volumes.read_volumes(draft, view)
         locate = partial(volumes.locate_tasks, view=view)
-    else:
-        locate = partial(remember_homes, feature_level=draft.context.feature_level)
     mode = None if service is None else mode_of(service.spec.mode)
     reconcile(draft, mode, history_limit=history_limit)
     move(draft, usage)
-    locate(draft)
+    if locate is not None:
+        locate(draft)
     if view is not None:
         await_former_writers(draft, view)
 

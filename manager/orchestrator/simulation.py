@@ -228,7 +228,6 @@ class Simulation:
             update_obstacle=update_wait,
             cluster_labels=view.cluster.spec.labels if view.cluster else {},
             residents=residents_in(view),
-            feature_level=view.feature_level,
             pin=foresee_pin(view, service_id),
             view=view,
         )

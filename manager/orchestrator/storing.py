@@ -15,7 +15,6 @@ import msgspec
 
 from manager.allocator.endpoints import allocate_endpoint
 from manager.orchestrator.plan import ServicePlan, ServiceState
-from manager.orchestrator.rollout import keeps_versions
 from manager.orchestrator.updates.status import rollback_refused
 from manager.store.history import is_in_use, present_version, unused_specs
 from manager.store.missing_images import refuse_missing_image
@@ -32,7 +31,6 @@ from proto.errors import (
     ResourceExhaustedError,
 )
 from proto.ids import NodeID, ServiceID
-from proto.levels import ALERTS_LEVEL, SERVING_LEVEL
 from proto.objects import (
     NodeState,
     Service,
@@ -41,7 +39,6 @@ from proto.objects import (
     UpdateCause,
     spec_version_id,
 )
-from proto.services.dependencies import DEPENDS_ON
 
 T = TypeVar("T")
 
@@ -158,9 +155,7 @@ def _has_its_version(tx: Transaction, task: Task) -> bool:
     service = tx.services.get(task.service_id)
     if service is None or service.spec_version == task.spec_version:
         return service is not None
-    is_stored = spec_version_id(service.id, task.spec_version) in tx.spec_versions
-    may_keep = tx.feature_level >= SERVING_LEVEL or DEPENDS_ON in service.spec.labels
-    return is_stored and (may_keep or keeps_versions(service))
+    return spec_version_id(service.id, task.spec_version) in tx.spec_versions
 
 
 def _has_own_addresses(tx: Transaction, task: Task) -> bool:
@@ -190,7 +185,7 @@ def _with_endpoint(tx: Transaction, service: Service) -> Service:
     try:
         refuse_disallowed(tx, service.spec, stored.spec)
         refuse_missing_image(tx, service.spec, stored.spec)
-        if service.spec.endpoint != stored.spec.endpoint and tx.feature_level >= SERVING_LEVEL:
+        if service.spec.endpoint != stored.spec.endpoint:
             from manager.orchestrator.updates.port_swaps import unblock_rollbacks  # noqa: PLC0415 -- rare
 
             # A trial first: if this rollback is refused, the others must stay as they are.
@@ -208,10 +203,6 @@ def _with_endpoint(tx: Transaction, service: Service) -> Service:
 
 def _write_service(tx: Transaction, service: Service) -> None:
     """Store a service, and its spec version if that was deleted before a rollback to it."""
-    status = service.update_status
-    if status is not None and status.rollback_cause and tx.feature_level < ALERTS_LEVEL:
-        status = msgspec.structs.replace(status, rollback_cause="")
-        service = msgspec.structs.replace(service, update_status=status)
     end_conflicting(tx, service, tx.services.get(service.id))
     tx.update(service)
     row_id = spec_version_id(service.id, service.spec_version)

@@ -4,29 +4,15 @@ from __future__ import annotations
 
 from manager.store import View
 from proto.ids import ServiceID
-from proto.levels import FORWARDED_LEVEL, PROXY_LEVEL
 from proto.objects import Node, NodeState, ProxySettings, Task
 from proto.states import TaskState
 
 _NO_NETWORK = "none"
 
 
-def supports_proxy(node: Node) -> bool:
-    """Tell whether a node's version can run the proxy, and lead it to its tasks."""
-    return node.description.engine.feature_level >= PROXY_LEVEL
-
-
 def is_proxy_node(settings: ProxySettings | None, node: Node) -> bool:
     """Tell whether a node runs the proxy, and so gets the private keys of the certificates."""
-    return (
-        settings is not None and _can_apply(settings, node) and settings.selects(node.spec.labels)
-    )
-
-
-def _can_apply(settings: ProxySettings, node: Node) -> bool:
-    """Tell whether a node knows all settings: `allow` must not judge a balancer's address."""
-    needed = FORWARDED_LEVEL if settings.forwarded_from else PROXY_LEVEL
-    return node.description.engine.feature_level >= needed
+    return settings is not None and settings.selects(node.spec.labels)
 
 
 def proxy_state(settings: ProxySettings, node: Node) -> tuple[str, str]:
@@ -34,8 +20,6 @@ def proxy_state(settings: ProxySettings, node: Node) -> tuple[str, str]:
     status = node.description.proxy
     if node.status.state is NodeState.DOWN:
         return "down", ""
-    if not _can_apply(settings, node):
-        return "failed", "it runs an earlier version of swarmd: upgrade it"
     if status is None or status.settings_version != settings.version:
         return "pending", ""
     return "running" if status.is_running else "failed", status.error
@@ -47,13 +31,10 @@ def is_encrypted(view: View, task: Task) -> bool:
     return any(network is not None and network.spec.is_encrypted for network in networks)
 
 
-def obstacle(view: View, task: Task) -> str:
+def obstacle(task: Task) -> str:
     """Return why the proxies cannot reach a task, whatever its state is; "" if they can."""
     if any(place.network_id == _NO_NETWORK for place in task.networks):
         return "its tasks have no network (network none)"
-    node = view.nodes.get(task.node_id)
-    if node is not None and not supports_proxy(node):
-        return f"node {node.name} runs an earlier version of swarmd: upgrade it"
     return ""
 
 
@@ -64,10 +45,11 @@ def service_obstacle(view: View, settings: ProxySettings, service_id: ServiceID)
         for task in view.tasks.find("service_id", service_id)
         if task.status.state is task.desired_state is TaskState.RUNNING
     ]
-    if reasons := sorted(filter(None, (obstacle(view, task) for task in tasks))):
+    if reasons := sorted(filter(None, (obstacle(task) for task in tasks))):
         return reasons[0]
     if any(is_encrypted(view, task) for task in tasks):
-        proxies = (node for node in view.nodes if is_proxy_node(settings, node))
+        known = (node for node in view.nodes if node.status.state is not NodeState.UNKNOWN)
+        proxies = (node for node in known if is_proxy_node(settings, node))
         if names := sorted(node.name for node in proxies if not node.description.tunnel_key):
             return (
                 f"its network is encrypted, and node {names[0]} has no WireGuard: install "

@@ -128,7 +128,7 @@ def _choose_leftover(
     if not leftovers:
         message = (
             f"no node that responds has a whole copy {quoted(name)} from a former cluster: see "
-            "swarm volume ls --node NODE, and upgrade swarmd there if it is older"
+            "swarm volume ls --node NODE"
         )
         raise NotFoundError("volume", name, message)
     if len(leftovers) > 1:

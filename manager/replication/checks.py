@@ -18,7 +18,6 @@ from proto.ids import NodeID
 from proto.objects import VolumeOperation, spec_version_id
 from proto.objects.replication import MIGRATE, RUNNING
 from proto.sessions.assignments import Assignment
-from proto.volumes.labellevels import limit_spec
 from worker.replication.messages import CheckTask
 
 
@@ -27,8 +26,6 @@ def list_checks(view: View, operation: VolumeOperation) -> Iterator[CheckTask]:
     source = view.nodes.get(operation.source)
     # The tasks of a host that shuts down stop anyway, and it cannot wait for a pull.
     needs_image = source is None or not source.is_shutting_down
-    destination = view.nodes.get(operation.destination)
-    level = 0 if destination is None else destination.description.engine.feature_level
     for row in filter(None, map(view.spec_versions.get, operation.unchecked)):
         if (service := view.services.get(row.service_id)) is None:
             continue
@@ -38,7 +35,7 @@ def list_checks(view: View, operation: VolumeOperation) -> Iterator[CheckTask]:
             is_moving = task.node_id in {"", operation.source}
             if is_moving and spec_version_id(service.id, version) == row.id:
                 successor = replace(task, node_id=operation.destination, spec_version=version)
-                assignment = Assignment(successor, limit_spec(row.spec, level))
+                assignment = Assignment(successor, row.spec)
                 yield CheckTask(operation.id, assignment, auth, needs_image)
 
 
@@ -60,13 +57,12 @@ def list_standby_checks(view: View, seen: Observations) -> Iterator[tuple[Standb
             if node.is_lost or not group.is_suited(view, node):
                 continue
             for task in tasks:
-                for key in list_unchecked(view, [task], node.id):
+                for key in list_unchecked(view, [task]):
                     row = view.spec_versions.get(key)
                     if row and (node.id in standbys or node.id in seen.get_check_errors(key)):
                         auth = find_registry_auth(view.services.get(row.service_id), row.spec.task)
                         successor = replace(task, node_id=node.id, spec_version=row.spec_version)
-                        spec = limit_spec(row.spec, node.description.engine.feature_level)
-                        order = CheckTask(f"standby {key}", Assignment(successor, spec), auth)
+                        order = CheckTask(f"standby {key}", Assignment(successor, row.spec), auth)
                         yield StandbyCheck(node.id, key), order
 
 

@@ -20,7 +20,6 @@ from manager.store.interruptions.successors import (
     list_running,
 )
 from manager.store.replicated import is_up, list_users, store_volume
-from proto.levels import VOLUMES_LEVEL
 from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import FILL
 from proto.replication.reports import NO_SPACE
@@ -38,7 +37,7 @@ def begin_fill(tx: Transaction, row: ReplicatedVolume, operation_id: str) -> Vol
         kind=FILL,
         destination=row.owner,
         phase=COPYING,
-        interruption=begin_interruption(tx, list_running(tx, list_users(tx, row.name))),
+        interruption=begin_interruption(list_running(tx, list_users(tx, row.name))),
         message=f"{'stopping the tasks, and ' if is_conversion else ''}copying the data",
     )
     return operations.begin_operation(tx, operation, [replace(row, is_closed=is_conversion)])
@@ -72,7 +71,7 @@ def advance_restore(tx: Transaction, operation: VolumeOperation, seen: Observati
     """End a restore when all owners have done it, or one cannot."""
     kept, rows, is_sent = [], operations.list_rows(tx, operation), True
     lost = [row.owner for row in rows if not is_up(tx, row.owner)]
-    if lost and tx.feature_level >= VOLUMES_LEVEL:
+    if lost:
         for row in rows:
             store_volume(tx, replace(row, pending_restore=row.restoring))
         message = (
@@ -87,8 +86,8 @@ def advance_restore(tx: Transaction, operation: VolumeOperation, seen: Observati
             kept += [snapshot.name for snapshot in row.snapshots if snapshot.id == row.replaced]
             copies = (find_copy(row, s.node_id, seen) for s in row.standbys if is_up(tx, s.node_id))
             is_sent &= all(copy.head == report.final for copy in copies if copy is not None)
-        elif not is_up(tx, row.owner) or (report is not None and report.error):
-            reason = report.error if report is not None and report.error else "it is down"
+        elif report is not None and report.error:
+            reason = report.error
             message = (
                 f"node {name_node(tx, row.owner)}: {reason}; a snapshot of the kind replaced in "
                 f"swarm volume snapshot ls {row.name} shows that the restore has happened"

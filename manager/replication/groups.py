@@ -16,7 +16,6 @@ from manager.store.interruptions.successors import (
 )
 from manager.store.replicated import (
     list_data_names,
-    supports_replication,
 )
 from manager.store.volume_groups import find_linked
 from manager.store.volume_places import homes_of
@@ -53,8 +52,8 @@ class Group(NamedTuple):
         return all(suits(spec, node) for spec in self.list_specs(view))
 
     def list_eligible(self, view: View) -> list[NodeID]:
-        """Return the nodes that could run all services now, and keep copies."""
-        nodes = [n for n in view.nodes if supports_replication(n) and not n.is_shutting_down]
+        """Return the nodes that could run all services now."""
+        nodes = [n for n in view.nodes if not n.is_shutting_down]
         for spec in self.list_specs(view):
             fitting = set(eligible(spec, nodes))
             nodes = [node for node in nodes if node.id in fitting]

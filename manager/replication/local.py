@@ -27,7 +27,7 @@ from manager.store.interruptions.successors import (
     list_templates,
     require_restart,
 )
-from manager.store.replicated import find_volume, list_users, supports_replication
+from manager.store.replicated import find_volume, list_users
 from manager.store.volume_places import homes_of, move_homes
 from manager.store.volumes.bindings import record_content
 from manager.store.volumes.missing import MOVED
@@ -82,7 +82,7 @@ def find_source(
         message = f"no such volume on {where}: {quoted(name)}"
         asked = [named] if named else [node for node in view.nodes if rights.may_schedule(node)]
         if silent := sorted(node.name for node in asked if node.id not in found):
-            message += f"; node {silent[0]} does not respond, or needs an upgrade of swarmd"
+            message += f"; node {silent[0]} does not respond"
         if holders := _list_silent_holders(view, rights, name, found, is_used=False):
             message += f"; it is on {holders[0]}: if that is lost, run swarm volume restore"
         raise NotFoundError("volume", name, message)
@@ -91,10 +91,7 @@ def find_source(
     if len(used or known) + len(others) > 1:
         nodes = ", ".join((*(node.name for node, _ in used or known), *others))
         raise InvalidError(f"the name {name} belongs to volumes on {nodes}: choose with --from")
-    node, facts = (used or known)[0]
-    if not supports_replication(node):
-        raise PreconditionError(f"node {node.name} cannot do this: upgrade swarmd on it")
-    return node, facts
+    return (used or known)[0]
 
 
 def _list_silent_holders(
@@ -164,7 +161,6 @@ def request_migration(  # noqa: PLR0917 -- all that the plan depends on
     operation_id: str,
 ) -> VolumeOperation:
     """Begin to migrate a volume and the others of its services; by default to any node."""
-    requests.require_level(tx)
     node, first = source
     rights.require("volume.migrate", first.collection, f"volume {first.name}")
     if first.obstacle:
@@ -206,7 +202,7 @@ def request_migration(  # noqa: PLR0917 -- all that the plan depends on
 
 def begin_migration(tx: Transaction, operation: VolumeOperation) -> VolumeOperation:
     """Store a planned migration, whose tasks stop once the destination has checked them."""
-    unchecked = list_unchecked(tx, _list_moving(tx, operation), operation.destination)
+    unchecked = list_unchecked(tx, _list_moving(tx, operation))
     operation = tx.create(replace(operation, unchecked=unchecked))
     return operation if unchecked else stop_users(tx, operation)
 
@@ -223,7 +219,7 @@ def stop_users(tx: Transaction, operation: VolumeOperation) -> VolumeOperation:
         return refuse_migration(
             tx, operation, f"node {name_node(tx, operation.destination)} {reason}"
         )
-    interruption = begin_interruption(tx, tasks)
+    interruption = begin_interruption(tasks)
     return tx.update(replace(operation, interruption=interruption, message="stopping the tasks"))
 
 
@@ -254,7 +250,7 @@ def _choose_destination(view: View, rights: Rights, cargo: _Cargo, found: Invent
     fitting = [
         node
         for node in view.nodes
-        if supports_replication(node) and rights.may_schedule(node)
+        if rights.may_schedule(node)
         if not _find_obstacle(view, cargo, node, found)
     ]
     if not fitting:
@@ -305,7 +301,6 @@ def request_conversion(
     operation_id: str,
 ) -> VolumeOperation:
     """Begin to turn a local volume into a replicated one on the same node."""
-    requests.require_level(tx)
     node, facts = source
     for action in ("volume.update", "volume.create"):
         rights.require(action, facts.collection, f"volume {facts.name}")

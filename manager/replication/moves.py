@@ -24,7 +24,6 @@ from manager.store.interruptions.successors import (
 )
 from manager.store.replicated import is_up, store_volume
 from proto.ids import NodeID
-from proto.levels import SERVING_LEVEL
 from proto.objects import Departure, ReplicatedVolume, Task, VolumeOperation
 from proto.objects.replication import MOVE, REMOVED
 
@@ -49,7 +48,7 @@ def begin_move(
         destination=node_id,
         phase=SENDING,
         message="sending the data ahead",
-        unchecked=operations.list_unchecked(tx, checked or _list_moving(tx, rows[0]), node_id),
+        unchecked=operations.list_unchecked(tx, checked or _list_moving(tx, rows[0])),
     )
     return operations.begin_operation(tx, operation, [_aim_at(row, node_id) for row in rows])
 
@@ -109,7 +108,7 @@ def _close_volumes(tx: Transaction, operation: VolumeOperation, seen: Observatio
         *(tx, operation, [replace(row, is_closed=True) for row in rows]),
         phase=CLOSING,
         message="stopping the tasks, and sending the rest",
-        interruption=begin_interruption(tx, tasks, operation.interruption),
+        interruption=begin_interruption(tasks, operation.interruption),
     )
 
 
@@ -124,9 +123,8 @@ def reject_destination(
 
 
 def _fail_move(tx: Transaction, operation: VolumeOperation, reason: str, failed_at: float) -> None:
-    error = reason if tx.feature_level >= SERVING_LEVEL else ""
     for row in operations.list_rows(tx, operation):
-        store_volume(tx, replace(row, move_failed_at=failed_at, move_error=error))
+        store_volume(tx, replace(row, move_failed_at=failed_at, move_error=reason))
     until = "" if is_up(tx, operation.source) else " until a copy is promoted"
     message = f"{reason}; it stays on {name_node(tx, operation.source)}{until}"
     operations.end_operation(tx, operation, message, is_failed=True)

@@ -17,7 +17,6 @@ from manager.store.interruptions.successors import (
 )
 from manager.store.replicated import store_volume
 from proto.ids import NodeID
-from proto.levels import SERVING_LEVEL
 from proto.objects import ReplicatedVolume, Task, VolumeOperation, VolumeStandby, spec_version_id
 from proto.objects.replication import DONE, FAILED, NO_NODE, REMOVED, RUNNING, WANTED
 
@@ -38,14 +37,8 @@ def list_rows(view: View, operation: VolumeOperation) -> list[ReplicatedVolume]:
     return [row for row in rows if row is not None and row.operation_id == operation.id]
 
 
-def list_unchecked(view: View, tasks: Iterable[Task], node_id: NodeID) -> tuple[str, ...]:
-    """Return the spec versions that a destination has to check; none if it is too old for that."""
-    node = view.nodes.get(node_id)
-    if (
-        node is None
-        or min(view.feature_level, node.description.engine.feature_level) < SERVING_LEVEL
-    ):
-        return ()
+def list_unchecked(view: View, tasks: Iterable[Task]) -> tuple[str, ...]:
+    """Return the spec versions that a destination has to check."""
     return tuple(sorted({spec_version_id(t.service_id, find_next_version(view, t)) for t in tasks}))
 
 

@@ -253,10 +253,3 @@ def _check_failover(view: View, group: Group) -> Iterator[Check]:
         for reason, advice in list_obstacles(view, service):
             what = f"Service {service.spec.name} cannot fail over, because {reason}."
             yield Check("volumes", "warning", what, f"{advice.capitalize()}.")
-    rows = group.read_rows(view)
-    old = {key for row in rows for key in row.members if not promotions.supports_cuts(view, key)}
-    if old and len(rows) > 1:
-        names = ", ".join(row.name for row in rows)
-        what = f"Volumes {names} are copied at different moments, which can break a database."
-        nodes = ", ".join(sorted(name_node(view, key) for key in old))
-        yield Check("volumes", "warning", what, f"Upgrade swarmd on {nodes}.")

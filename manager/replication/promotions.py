@@ -27,7 +27,6 @@ from manager.store.interruptions.successors import (
 )
 from manager.store.replicated import FENCING, is_up
 from proto.ids import NodeID
-from proto.levels import VOLUMES_LEVEL
 from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import PROMOTE
 from proto.replication.cuts import find_whole_cut
@@ -98,19 +97,13 @@ def list_whole_copies(
         cut = _select_cut(newest) if len(rows) > 1 else newest
         reports = cut or newest
         candidate = _assess(node_id, rows, reports, seen)
-        if not cut and supports_cuts(view, rows[0].owner) and newest[0].cuts is not None:
+        if not cut and newest[0].cuts is not None:
             risk = f"the copies on {name_node(view, node_id)} are from different moments"
             candidate = candidate._replace(risks=(risk,))
         if not all(_is_confirmed(row, node_id, r) for row, r in zip(rows, reports, strict=True)):
             candidate = _assess_outdated(view, candidate, rows, seen, serials)
         found.append(candidate)
     return sorted(found, key=lambda c: (c.rank, c.loss_seconds, c.node_id))
-
-
-def supports_cuts(view: View, node_id: NodeID) -> bool:
-    """Tell whether a node's version copies the volumes of a group at one moment."""
-    node = view.nodes.get(node_id)
-    return node is None or node.description.engine.feature_level >= VOLUMES_LEVEL
 
 
 def _select_cut(reports: Sequence[CopyReport]) -> list[CopyReport]:
@@ -291,12 +284,14 @@ def _promote(
     tx: Transaction, operation: VolumeOperation, rows: Sequence[ReplicatedVolume], chosen: Candidate
 ) -> None:
     promoted = []
-    keeps_head = chosen.is_outdated and tx.feature_level >= VOLUMES_LEVEL
     for row, head in zip(rows, chosen.heads, strict=True):
         # The other copies may have writes that are lost now.
         unconfirmed = (
             replace(
-                s, since=row.serial + 1, is_complete=False, keeps_head=s.keeps_head or keeps_head
+                s,
+                since=row.serial + 1,
+                is_complete=False,
+                keeps_head=s.keeps_head or chosen.is_outdated,
             )
             for s in row.standbys
         )
@@ -307,6 +302,6 @@ def _promote(
         phase=moves.STARTING,
         destination=chosen.node_id,
         loss_seconds=chosen.loss_seconds,
-        interruption=begin_interruption(tx, list_needed(tx, find_group(tx, rows[0]).services)),
+        interruption=begin_interruption(list_needed(tx, find_group(tx, rows[0]).services)),
         message=f"starting from the copy on {name_node(tx, chosen.node_id)}",
     )

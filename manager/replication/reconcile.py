@@ -16,7 +16,6 @@ from manager.store.backups import move_backup_set
 from manager.store.interruptions.successors import find_unrestartable
 from manager.store.replicated import MOVE_RETRY_SECONDS, is_up, store_volume
 from proto.ids import NodeID
-from proto.levels import TRASH_LEVEL
 from proto.objects import NodeAvailability, ReplicatedVolume, Task, VolumeOperation
 from proto.objects.replication import FILL, MOVE, NO_NODE, PROMOTE, RESTORE, RUNNING
 from proto.storedtimes import has_elapsed
@@ -47,8 +46,7 @@ def _record_reports(tx: Transaction, row: ReplicatedVolume, seen: Observations) 
     operation = tx.table(VolumeOperation).get(row.operation_id)
     if later is None:
         new = facts.record_reports(tx, row, seen)
-        can_note = tx.feature_level >= TRASH_LEVEL
-        store_volume(tx, facts.note_lost_rollback(row, new, tx.now) if can_note else new)
+        store_volume(tx, facts.note_lost_rollback(row, new, tx.now))
     elif operation is not None:
         operations.end_operation(tx, operation, "the cluster's state was restored", is_failed=True)
     elif not row.is_removed:

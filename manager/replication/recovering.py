@@ -22,7 +22,6 @@ from manager.store.volumes import missing, rows
 from manager.store.volumes.bindings import record_content
 from manager.store.volumes.slots import list_bound_users
 from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
-from proto.levels import MISSING_LEVEL
 from proto.objects import BackupSet, LocalVolume, Node, Ownership, ReplicatedVolume
 from proto.replication.reports import DATA_LOST
 from proto.replication.snapshots import format_stamp
@@ -38,8 +37,6 @@ class Renaming(NamedTuple):
 
 def find_missing(view: View, rights: Rights, name: str, node: str) -> LocalVolume:
     """Return the local volume that a request means; `node` is a name or an ID."""
-    if view.feature_level < MISSING_LEVEL:
-        raise PreconditionError(f"this needs feature level {MISSING_LEVEL}: upgrade all managers")
 
     def is_meant(row: LocalVolume) -> bool:
         is_there = node in {"", row.node_id, name_node(view, row.node_id)}
@@ -86,10 +83,6 @@ def plan_fresh_start(view: View, rights: Rights, row: LocalVolume, now: float) -
 def _plan_renaming(view: View, volume: LocalVolume, name: str) -> Renaming:
     node = view.nodes.get(volume.node_id)
     assert node is not None
-    if node.description.engine.feature_level < MISSING_LEVEL:
-        raise PreconditionError(
-            f"node {node.name} has to rename its volume {volume.name}: upgrade swarmd on it"
-        )
     return Renaming(volume, name)
 
 

@@ -32,13 +32,11 @@ from manager.store.replicated import (
     list_mounted,
     list_users,
     store_volume,
-    supports_replication,
 )
 from manager.store.sources import find_preview_in
 from manager.store.volumes.trash import get_trash_seconds
 from proto.errors import ConflictError, InUseError, InvalidError, NotFoundError, PreconditionError
 from proto.ids import NodeID
-from proto.levels import REPLICATION_LEVEL, TRASH_LEVEL
 from proto.names import is_volume_name
 from proto.objects import (
     Node,
@@ -58,15 +56,6 @@ from proto.text import quoted
 LOSS_JITTER_SECONDS = 2.0
 """By how much the possible loss can differ between two reports of a standby."""
 SNAPSHOT_CHARACTERS_MAX = 100
-
-
-def require_level(view: View) -> None:
-    """Refuse a cluster whose upgrade is not complete."""
-    if view.feature_level < REPLICATION_LEVEL:
-        raise PreconditionError(
-            f"this requires feature level {REPLICATION_LEVEL}, but the cluster has level "
-            f"{view.feature_level}: finish the upgrade first"
-        )
 
 
 def find_known(view: View, rights: Rights, name: str) -> ReplicatedVolume | None:
@@ -104,8 +93,6 @@ def require_destination(view: View, rights: Rights, node: Node) -> None:
         raise denial(rights.name, SCHEDULE, "that node")
     if not is_up(view, node.id):
         raise PreconditionError(f"node {node.name} is down")
-    if not supports_replication(node):
-        raise PreconditionError(f"node {node.name} cannot take volumes: upgrade swarmd on it")
 
 
 def update_options(
@@ -142,7 +129,7 @@ def remove_volume(
         raise InUseError(f"remove {name}: volume is in use - it is being cloned")
     if (operation := tx.table(VolumeOperation).get(row.operation_id)) is not None:
         operations.end_operation(tx, operation, f"volume {name} was removed", is_failed=True)
-    is_kept = tx.feature_level >= TRASH_LEVEL and get_trash_seconds(tx) > 0 and not is_purged
+    is_kept = get_trash_seconds(tx) > 0 and not is_purged
     if is_kept and find_preview_in(tx, row.collection) is None:
         row = replace(row, is_trashed=True, last_owner=row.owner)
     operations.mark_removed(tx, row)

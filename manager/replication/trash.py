@@ -11,7 +11,6 @@ from manager.store import Transaction, View
 from manager.store.backups import move_backup_set
 from manager.store.replicated import find_volume
 from manager.store.volumes.rows import get_volume
-from manager.store.volumes.trash import has_trash
 from proto.errors import ConflictError
 from proto.ids import NodeID
 from proto.objects import ReplicatedVolume, VolumeContent, VolumeOperation, VolumeOrigin
@@ -22,9 +21,8 @@ from proto.volumes.trash import TrashEntry, create_taken_error
 
 def can_restore(view: View, removed: ReplicatedVolume) -> bool:
     """Tell whether the trash gets all writes of a volume that was just removed."""
-    owner = view.nodes.get(removed.last_owner)
     has_data = removed.origin is None or bool(removed.origin.left_copy)
-    return removed.is_trashed and has_data and owner is not None and has_trash(owner)
+    return removed.is_trashed and has_data and removed.last_owner in view.nodes
 
 
 def request_restore(

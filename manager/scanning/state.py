@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from manager.store import Transaction, View
-from proto.errors import InvalidError, NotFoundError, PreconditionError, ResourceExhaustedError
+from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError
 from proto.images.scanchanges import (
     Dismiss,
     RecordDatabase,
@@ -21,7 +21,6 @@ from proto.images.scanchanges import (
     SetSchedule,
     Undismiss,
 )
-from proto.levels import REGISTRY_LEVEL, SCAN_DETAILS_LEVEL
 from proto.objects import Dismissal, ScanReport, VulnDatabase
 from proto.objects.scanning import VULN_DATABASE_ID
 from proto.storedtimes import find_due_time
@@ -54,15 +53,6 @@ _NAME = re.compile(r"[A-Za-z][-A-Za-z0-9_:.]{2,255}")
 _URL = re.compile(r"[!-~]{1,2000}")
 
 replace = msgspec.structs.replace
-
-
-def require_level(view: View) -> None:
-    """Refuse to scan in a cluster whose managers cannot all store the results."""
-    if view.feature_level < REGISTRY_LEVEL:
-        raise PreconditionError(
-            f"scanning requires feature level {REGISTRY_LEVEL}, but the cluster has level "
-            f"{view.feature_level}: finish the upgrade first"
-        )
 
 
 def database_of(view: View) -> VulnDatabase:
@@ -122,7 +112,6 @@ def check_dismissal(dismissal: Dismissal, now: float) -> None:
 
 def apply_change(tx: Transaction, wanted: ScanChange) -> None:
     """Store a change. The manager that asks for it has checked the caller's rights."""
-    require_level(tx)
     old = database_of(tx)
     match change := wanted.change:
         case RecordScan(report=report):
@@ -130,8 +119,6 @@ def apply_change(tx: Transaction, wanted: ScanChange) -> None:
         case RecordDatabase(database=new):
             _require_file(tx, new.images)
             new = replace(new, urls=old.urls, interval_seconds=old.interval_seconds)
-            if tx.feature_level < SCAN_DETAILS_LEVEL:
-                new = replace(new, newest_by_family={}, malformed="")
             _put(tx, replace(new, imported_at=tx.now))
         case RecordFailure(error=error):
             _put(tx, replace(old, failed_at=tx.now, error=printable(error, 1000)))
@@ -197,7 +184,7 @@ def _dismiss(tx: Transaction, new: Dismissal) -> None:
             f"the cluster has {DISMISSALS_MAX} dismissals, which is the limit: remove some with "
             "swarm vuln undismiss"
         )
-    _put(tx, new if tx.feature_level >= SCAN_DETAILS_LEVEL else replace(new, authority=""))
+    _put(tx, new)
 
 
 def tidy_reports(view: View, running: Collection[str], now: float) -> dict[str, ScanReport | None]:

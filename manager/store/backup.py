@@ -19,6 +19,7 @@ from manager.store.tables import View
 from manager.store.transaction import Transaction
 from pki.identity import Credentials
 from proto.errors import CorruptError, InvalidError, ResourceExhaustedError
+from proto.levels import FEATURE_LEVEL
 from proto.objects import Cluster, Node
 from proto.volumes.backups import BACKUP_BYTES_MAX, NONCE_BYTES
 from proto.world import SecureRandom
@@ -72,7 +73,7 @@ async def seal_backup(backup: Backup, key: bytes, rng: SecureRandom) -> bytes:
 
 
 def open_backup(body: bytes | bytearray, key: bytes) -> Backup:
-    """Decrypt and decode what `seal_backup` returned; blocks.
+    """Decrypt and decode what `seal_backup` returned, and convert an old state; blocks.
 
     Raises:
         InvalidError: the body is damaged or incomplete.
@@ -88,6 +89,12 @@ def open_backup(body: bytes | bytearray, key: bytes) -> Backup:
     view = restorer.to_view()
     if len(view.clusters) != 1:
         raise InvalidError("the backup contains no cluster: use another backup")
+    if view.feature_level < FEATURE_LEVEL:
+        from manager.store.migrations.table import convert_state  # noqa: PLC0415 -- only then
+
+        tx = Transaction(view, saved.taken_at)
+        convert_state(tx, FEATURE_LEVEL)
+        view = tx.to_view()
     return Backup(saved.taken_at, view, saved.credentials)
 
 

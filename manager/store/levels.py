@@ -1,7 +1,7 @@
 """Keeps objects out of the store that some manager of the cluster could not read. Pure.
 
 A new field may be written as long as it has its default: an older manager drops it, and a newer one
-puts the default back. `proto/levels.py` says what each level adds.
+puts the default back. `proto/levels.py` lists the additions.
 """
 
 from __future__ import annotations
@@ -9,65 +9,42 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from enum import Enum
 from functools import cache
-from typing import Any, TypeVar, get_args
+from typing import Any, get_args
 
 import msgspec
 
 from proto.errors import PreconditionError
 from proto.ids import NodeID
-from proto.levels import LEVELS, level_needed
-from proto.objects import Node, NodeRole, NodeState, Object, Service, Task
-
-_Row = TypeVar("_Row", bound=Object)
+from proto.levels import ADDITIONS, FEATURE_LEVEL
+from proto.objects import Node, NodeRole, Object
 
 
 def check_storable(row: Object, level: int) -> None:
-    """Refuse an object that uses what a level above `level` adds.
+    """Reject an object that a state of some level cannot hold.
 
     Raises:
-        PreconditionError: the object needs a higher level.
+        PreconditionError: the object needs the present level.
     """
-    newer = _additions(type(row), level)
-    if not newer:
-        return
-    for name in _used_names(row):
-        if name in newer:
+    if level < FEATURE_LEVEL and (newer := _list_additions(type(row))):
+        for name in filter(newer.__contains__, _used_names(row)):
             raise PreconditionError(
-                f"{name} requires feature level {newer[name]}, but the cluster has level {level}: "
-                "finish the upgrade first; swarm doctor lists the nodes that still need it"
+                f"{name} requires feature level {FEATURE_LEVEL}, but the cluster has level "
+                f"{level}: finish the upgrade first; swarm doctor lists the nodes that need it"
             )
 
 
-def drop_causes(row: _Row) -> _Row:
-    """Return a row as it is stored below `CAUSES_LEVEL`, where its messages stand for them."""
-    replace = msgspec.structs.replace
-    if isinstance(row, Task):
-        status = replace(row.status, wait=None, failure=None, closed_ports=(), image_volumes=None)
-        return replace(row, status=replace(status, is_failing_checks=False), stop_reason=None)
-    if isinstance(row, Service) and row.update_status is not None:
-        return replace(row, update_status=replace(row.update_status, report=None))
-    if isinstance(row, Node):
-        return replace(row, status=replace(row.status, departure=None))
-    return row
+def list_old_managers(nodes: Iterable[Node], has_session: Callable[[NodeID], bool]) -> list[Node]:
+    """Return the managers that keep the cluster at the previous level, sorted by name.
 
-
-def holding_back(
-    nodes: Iterable[Node], level: int, has_session: Callable[[NodeID], bool]
-) -> list[Node]:
-    """Return the nodes that the cluster waits for before it rises to `level`, sorted by name.
-
-    A manager without a session is one of them, since it may come back with an older version. A
-    worker that is down is not: if it comes back too old, it is refused, and nothing is lost.
+    A manager without a session is one of them, since it may come back with an older version.
     """
-
-    def holds(node: Node) -> bool:
-        is_manager = NodeRole.MANAGER in {node.role, node.spec.role}
-        is_old = node.description.engine.feature_level < level_needed(level, is_manager=is_manager)
-        if is_manager:
-            return is_old or not has_session(node.id)
-        return is_old and node.status.state is not NodeState.DOWN
-
-    return sorted(filter(holds, nodes), key=lambda node: (node.name, node.id))
+    old = (
+        node
+        for node in nodes
+        if NodeRole.MANAGER in {node.role, node.spec.role}
+        if node.description.engine.feature_level < FEATURE_LEVEL or not has_session(node.id)
+    )
+    return sorted(old, key=lambda node: (node.name, node.id))
 
 
 def types_in(kind: Any) -> set[type]:
@@ -85,15 +62,10 @@ def _fields(kind: type) -> tuple[msgspec.structs.FieldInfo, ...]:
 
 
 @cache
-def _additions(kind: type, level: int) -> Mapping[str, int]:
-    """Return what levels above `level` add to the objects of one table, each with its level."""
-    names = {one.__name__ for one in types_in(kind)}
-    return {
-        name: number
-        for number, later in LEVELS.items()
-        for name in later.additions
-        if number > level and name.partition(".")[0] in names
-    }
+def _list_additions(kind: type) -> frozenset[str]:
+    """Return what the present level adds to the objects of one table."""
+    names = {part.__name__ for part in types_in(kind)}
+    return frozenset(name for name in ADDITIONS if name.partition(".")[0] in names)
 
 
 def _used_names(value: object) -> Iterator[str]:

@@ -10,11 +10,9 @@ from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volume_homes import is_mount_bound
 from proto.ids import NodeID
-from proto.levels import MISSING_LEVEL, REPLICATION_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Mount,
-    Node,
     ReplicatedVolume,
     Service,
     TaskSpec,
@@ -125,11 +123,6 @@ def list_data_names(view: View, task: TaskSpec) -> frozenset[str]:
 def has_plugin(view: View) -> bool:
     """Tell whether a node has a plugin with the driver's name, which then gets new volumes."""
     return any(PLUGIN in node.description.engine.plugins for node in view.nodes)
-
-
-def supports_replication(node: Node) -> bool:
-    """Tell whether a node's version can keep copies, and send and receive volumes."""
-    return node.description.engine.feature_level >= REPLICATION_LEVEL
 
 
 def is_up(view: View, node_id: NodeID) -> bool:
@@ -253,7 +246,7 @@ def _find_wait(view: View, row: ReplicatedVolume, owner: NodeID) -> Wait | None:
     problem = ""
     if row.is_revoked:
         kind = WaitKind.PROMOTION
-    elif row.owner and row.owner not in view.nodes and view.feature_level >= MISSING_LEVEL:
+    elif row.owner and row.owner not in view.nodes:
         from manager.store.volumes import remedies  # noqa: PLC0415 -- only then
 
         kind, promotion = WaitKind.VOLUME_MISSING, f"swarm volume promote {row.name}"
@@ -295,7 +288,7 @@ def _may_leave(view: View, service: Service, row: ReplicatedVolume) -> bool:
         return False
     if row.successor or row.move_failed_at:
         return bool(row.successor)
-    others = [other for other in view.nodes if other.id != node.id and supports_replication(other)]
+    others = [other for other in view.nodes if other.id != node.id]
     return all(eligible(template, others) for template in _list_templates(view, service))
 
 

@@ -12,12 +12,10 @@ from typing import TYPE_CHECKING
 from manager.store.replicated import is_up
 from manager.store.tables import View
 from proto.ids import ServiceID
-from proto.levels import SERVING_LEVEL, STAND_IN_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import RetiringService, Service, ServiceSpec, is_job, ownership_of
 from proto.routing.routes import read_routes
-from proto.services.dependencies import Condition, dependencies_of
 from proto.states import TaskState
 
 if TYPE_CHECKING:
@@ -42,7 +40,7 @@ def list_reachable(view: View) -> list[Service]:
 
 def retire_service(tx: Transaction, service: Service) -> None:
     """Let the running tasks of a service serve on that a deployment has just deleted."""
-    if tx.feature_level < SERVING_LEVEL or service.is_one_off or is_job(service.spec.mode):
+    if service.is_one_off or is_job(service.spec.mode):
         return
     tasks = tx.tasks.find("service_id", service.id)
     if any(task.status.state is task.desired_state is TaskState.RUNNING for task in tasks):
@@ -71,13 +69,13 @@ def forget_retired(tx: Transaction) -> None:
 def end_conflicting(tx: Transaction, service: Service, former: Service | None) -> None:
     """End the retiring services that hold something which a new or changed service needs."""
     for row in sorted(tx.table(RetiringService), key=lambda row: row.id):
-        if _has_conflict(as_service(row), service, former, tx.feature_level):
+        if _has_conflict(as_service(row), service, former):
             tx.delete(RetiringService, row.id)
 
 
-def _has_conflict(old: Service, new: Service, former: Service | None, level: int) -> bool:
+def _has_conflict(old: Service, new: Service, former: Service | None) -> bool:
     gained = _list_holdings(new) - (_list_holdings(former) if former else set())
-    if gained & _list_holdings(old) or _shares_data(old.spec, new.spec, former, level):
+    if gained & _list_holdings(old) or _shares_data(old.spec, new.spec, former):
         return True
     # Within a stack both serve a route, so a rename fails no request.
     routes = [{route.name for route in read_routes(s.spec.labels)[0]} for s in (old, new)]
@@ -101,7 +99,7 @@ def _list_holdings(service: Service) -> set[Hashable]:
     }
 
 
-def _shares_data(old: ServiceSpec, new: ServiceSpec, former: Service | None, level: int) -> bool:
+def _shares_data(old: ServiceSpec, new: ServiceSpec, former: Service | None) -> bool:
     """Tell whether a service would write to files of the old one, which they did not share.
 
     A new service needs them only after its migration, and once a task of it is prepared. The
@@ -109,13 +107,11 @@ def _shares_data(old: ServiceSpec, new: ServiceSpec, former: Service | None, lev
     """
     from proto.volumes.databases import has_single_writer  # noqa: PLC0415 -- only after a removal
 
-    is_gated = Condition.COMPLETED in dependencies_of(new.labels).values()
-    later = {"volume", "bind"} if level >= STAND_IN_LEVEL else {"volume"} if is_gated else set()
     written = {m.source for m in old.task.container.mounts if m.source and m.keeps_writes}
     shared = {mount.source for mount in former.spec.task.container.mounts} if former else set()
     return any(
         mount.source not in shared or has_single_writer(new.task.container, mount)
         for mount in new.task.container.mounts
         if mount.source in written and mount.may_keep_writes
-        if former is not None or mount.type not in later
+        if former is not None or mount.type not in {"volume", "bind"}
     )

@@ -16,7 +16,8 @@ On a manager that does not lead, the queue is empty and the head is the committe
 that the leader committed are applied as they arrive, and transactions are refused with the leader's
 address. When leadership is lost, the log says for each queued transaction whether it was committed,
 was refused, or has an unknown outcome. When leadership is gained, all entries of former leaders
-have been applied already.
+have been applied already. The state of an earlier release is converted before `term` shows the
+leadership, so no controller or transaction sees an old format.
 
 Invariants: the first transaction in the queue ran on the committed state, each later one on the
 result of the one before it, and the head is the result of the last. Watchers get the changes of
@@ -29,6 +30,7 @@ import asyncio
 import gc
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from typing import Any, TypeVar
 
 import msgspec
@@ -55,6 +57,7 @@ from proto.errors import (
     UnavailableError,
     reason_of,
 )
+from proto.levels import FEATURE_LEVEL, PREVIOUS_LEVEL
 from proto.objects import Object
 
 R = TypeVar("R")
@@ -63,6 +66,7 @@ I = TypeVar("I")  # noqa: E741 -- an item
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _KIND_SETS_MAX = 256
+_CONVERSION_RETRY_SECONDS = 1.0
 
 
 class _Proposed(msgspec.Struct):
@@ -121,11 +125,19 @@ class Store:
         self._is_closed = False
         # The term in which this manager leads; 0 if it does not.
         self._term = 0
+        self._conversion: asyncio.Task[None] | None = None
         self._role_waiters: list[asyncio.Future[None]] = []
 
     @classmethod
     def open(cls, log: ReplicatedLog, clock: Clock) -> Store:
-        """Restore the state from the log's snapshot and the entries after it.
+        """Restore the state as `load` does, and follow the log from there."""
+        store = cls.load(log, clock)
+        log.attach(store)
+        return store
+
+    @classmethod
+    def load(cls, log: ReplicatedLog, clock: Clock) -> Store:
+        """Restore the state from the log's snapshot and the entries after it; nothing is written.
 
         Raises:
             CorruptError: an entry or the snapshot cannot be read, or an entry is missing.
@@ -141,7 +153,6 @@ class Store:
         store = cls(log, clock, view, applied_index)
         store._parts = parts
         store._saver.grew(byte_count)
-        log.attach(store)
         return store
 
     def _state_to_save(self) -> tuple[View, int]:
@@ -394,6 +405,8 @@ class Store:
         The log stays open: whoever opened it closes it afterwards.
         """
         self._is_closed = True
+        if self._conversion is not None:
+            self._conversion.cancel()
         if self._refusal is None:
             self._refusal = UnavailableError("the store is closed: this manager is stopping")
         while self._queue:
@@ -443,26 +456,65 @@ class Store:
             watch.resync()
 
     def lead(self, term: int) -> None:
-        """Accept transactions from now on: this manager leads."""
+        """Accept transactions, since this manager leads; first convert an earlier release's."""
         self._settle()
         assert not self._queue, "transactions of an earlier leadership are left"
         self._head = self._committed
+        if self._head.cluster is not None and self._head.feature_level < FEATURE_LEVEL:
+            self._conversion = asyncio.create_task(self._convert(term))
+            self._conversion.add_done_callback(self._on_conversion_done)
+        else:
+            self._term = term
+            self._wake_role_waiters()
+
+    async def _convert(self, term: int) -> None:
+        """Commit the migrations; until then, this manager acts as if there were no leader."""
+        from manager.store.migrations.table import convert_state  # noqa: PLC0415 -- only then
+
+        while True:
+            if self._refusal is not None:
+                return
+            try:
+                tx, _, entry = self._run(partial(convert_state, level=PREVIOUS_LEVEL))
+                if entry:
+                    committed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+                    self._propose(tx, None, entry, committed)
+                    await committed
+                    log.info("state_converted", changes=tx.change_count)
+                break
+            except SwarmError as error:
+                log.warning("state_not_converted", error=error.message)
+                await asyncio.sleep(_CONVERSION_RETRY_SECONDS)
         self._term = term
         self._wake_role_waiters()
+
+    def _on_conversion_done(self, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (error := task.exception()) is not None:
+            log.error("state_not_converted", exc_info=error)
+            self.fail(UnavailableError(f"the state cannot be converted: {reason_of(error)}"))
+
+    async def wait_for_conversion(self, seconds_max: float) -> None:
+        """Wait until a manager that has begun to lead accepts transactions, or for some time."""
+        if self._conversion is not None:
+            await asyncio.wait([self._conversion], timeout=seconds_max)
+
+    def _end_leadership(self) -> None:
+        self._term = 0
+        if self._conversion is not None:
+            self._conversion.cancel()
+        self._end_queue()
 
     def follow(self) -> None:
         """Refuse transactions from now on: another manager leads, or none.
 
         The log has resolved the proposals of all queued transactions by now.
         """
-        self._term = 0
-        self._end_queue()
+        self._end_leadership()
         self._wake_role_waiters()
 
     def fail(self, error: SwarmError) -> None:
         """Refuse everything from now on: the log must be opened anew to find out what it holds."""
-        self._term = 0
-        self._end_queue()
+        self._end_leadership()
         self._refusal = UnavailableError(error.message)
         self.broken.set()
         self._wake_role_waiters()

@@ -12,11 +12,11 @@ from typing import Any, TypeVar
 import msgspec
 
 from manager.store.codec import encode_entry, encode_operation
-from manager.store.levels import check_storable, drop_causes
+from manager.store.levels import check_storable
 from manager.store.tables import TableSpec, TableView, View, table_position
 from manager.store.watch import Change, Created, Deleted, Updated
 from proto.errors import ConflictError, NameConflictError, NotFoundError, SequenceConflictError
-from proto.levels import CAUSES_LEVEL, FEATURE_LEVEL, STACK_LEVEL
+from proto.levels import FEATURE_LEVEL
 from proto.objects import Cluster, Object, ObservedObject
 
 T = TypeVar("T", bound=Object)
@@ -79,9 +79,8 @@ class Transaction(View):
         return self._operation_bytes
 
     def allow_parts(self) -> None:
-        """Let the transaction take several log entries, if all managers can read those."""
-        if self.feature_level >= STACK_LEVEL:
-            self.bytes_max = LARGE_TRANSACTION_BYTES_MAX
+        """Let the transaction take several log entries."""
+        self.bytes_max = LARGE_TRANSACTION_BYTES_MAX
 
     def create(self, row: T) -> T:
         """Add an object, and return it with its version and times.
@@ -90,7 +89,6 @@ class Transaction(View):
             ConflictError: there is an object with this ID already.
             NameConflictError: another object has a name that must be unique.
         """
-        row = self._fit_level(row)
         position = table_position(type(row))
         table = self._tables[position]
         if row.id in table:
@@ -131,7 +129,6 @@ class Transaction(View):
                 `row` is not that of the stored object.
             NameConflictError: another object has a name that must be unique.
         """
-        row = self._fit_level(row)
         position = table_position(type(row))
         table = self._tables[position]
         old = table.get(row.id)
@@ -162,10 +159,6 @@ class Transaction(View):
         if old is None:
             raise NotFoundError(table.spec.noun, row_id)
         self._put(position, old, None)
-
-    def _fit_level(self, row: T) -> T:
-        is_older = self._level < CAUSES_LEVEL and self.feature_level < CAUSES_LEVEL
-        return drop_causes(row) if is_older else row
 
     def _put(self, position: int, old: Any, new: Any) -> None:
         """Replace `old` by `new` in a table; None stands for an object that does not exist.

@@ -10,8 +10,7 @@ from msgspec.structs import replace
 
 from manager.store.replicated import has_only_own_drivers
 from manager.store.tables import View
-from proto.levels import BIND_BACKUPS_LEVEL
-from proto.objects import Driver, NodeState, ServiceSpec, TaskSpec
+from proto.objects import Driver, ServiceSpec, TaskSpec
 from proto.sessions.assignments import ISOLATED_LABEL
 
 _LOCAL_LOG_DRIVERS = frozenset({"", "json-file", "local", "none", "journald"})
@@ -32,17 +31,6 @@ def find_way_out(view: View, task: TaskSpec) -> str:
         if mount.volume_driver.options.get("type", "") not in _LOCAL_FILE_SYSTEMS:
             return f"its volume at {mount.target} may be on another machine"
     return ""
-
-
-def find_isolation_obstacle(view: View, task: TaskSpec) -> str:
-    """Say why the tasks of a template cannot be isolated now; "" if they can."""
-    if any(
-        node.status.state is NodeState.READY
-        and node.description.engine.feature_level < BIND_BACKUPS_LEVEL
-        for node in view.nodes
-    ):
-        return "a node is too old to isolate tasks"
-    return find_way_out(view, task)
 
 
 def isolate_spec(view: View, spec: ServiceSpec) -> ServiceSpec:

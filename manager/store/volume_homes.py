@@ -38,7 +38,7 @@ def is_excluded(spec: TaskSpec, node: Node) -> bool:
 def is_released(homing: Homing | None, spec: TaskSpec, home: Node) -> bool:
     """Tell whether tasks of a template start elsewhere although `home` has their data.
 
-    `homing` is None below `HOMING_LEVEL`, where nobody knows which constraints are new.
+    `homing` is None until a pass has recorded the constraints.
     """
     return is_excluded(spec, home) and (homing is None or home.id in homing.released)
 

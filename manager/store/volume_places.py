@@ -2,7 +2,7 @@
 
 Bindings are the record, and volumes outlive their service: a new service with the same name
 continues with those of the removed one. `manager.store.volumes` is loaded only with the first
-service that has a volume, and its `legacy` answers for a cluster that stores no bindings yet.
+service that has a volume.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from proto.ids import NodeID
-from proto.levels import VOLUMES_LEVEL
 from proto.objects import (
     Homing,
     LocalVolume,
@@ -34,10 +33,10 @@ from scheduler import volumes_on_nodes
 
 
 def has_volumes(view: View, spec: ServiceSpec) -> bool:
-    """Tell whether the cluster stores bindings, and a service has any or may get some."""
+    """Tell whether a service has bindings, or may get some."""
     is_known = view.table(LocalVolume).count("service", spec.name) > 0
     is_mounting = any(mount.type == "volume" for mount in spec.task.container.mounts)
-    return (is_known or is_mounting) and view.feature_level >= VOLUMES_LEVEL
+    return is_known or is_mounting
 
 
 def note_volume_use(tx: Transaction, old: Task, new: Task) -> None:
@@ -60,9 +59,7 @@ def homes_of(view: View, service: Service) -> dict[int, NodeID]:
         from manager.store.volumes.resolve import ServiceVolumes
 
         return ServiceVolumes(view, service).list_homes()
-    from manager.store.volumes.legacy import read_homes
-
-    return read_homes(view, service)
+    return {}
 
 
 def list_data_nodes(view: View, service: Service) -> set[NodeID]:
@@ -83,20 +80,12 @@ def leave_data(tx: Transaction, service: Service) -> None:
         from manager.store.volumes.bindings import keep_bindings
 
         keep_bindings(tx, service)
-    elif volumes_on_nodes(service.spec.task):
-        from manager.store.volumes.legacy import store_left_data
-
-        store_left_data(tx, service)
 
 
 def inherit_data(view: View, service: Service) -> Service:
     """Return a new service that leaves a removed one's data only for other constraints than its."""
     if not volumes_on_nodes(service.spec.task):
         return service
-    if not has_volumes(view, service.spec):
-        from manager.store.volumes.legacy import inherit_homes
-
-        return inherit_homes(view, service)
     from manager.store.volumes.rows import list_inherited
 
     if not (inherited := list_inherited(view, service)):
@@ -119,16 +108,12 @@ def move_homes(
     tx: Transaction, name: str, users: Sequence[VolumeUser], source: NodeID, destination: NodeID
 ) -> None:
     """Make a node the home of the slots that had a volume on another one."""
-    from manager.store.volumes import legacy
     from manager.store.volumes.bindings import move_bindings, store_implied
 
     for service in filter(None, map(tx.services.get, sorted({user.service_id for user in users}))):
         slots = {user.slot for user in users if user.service_id == service.id and user.slot}
         if has_volumes(tx, service.spec):
             store_implied(tx, service)
-            tx.update(legacy.forget_homes(service))
-        else:
-            tx.update(legacy.move_slots(service, slots, destination))
         for task in list(tx.tasks.find("service_id", service.id)):
             if task.slot not in slots:
                 continue
@@ -141,4 +126,3 @@ def move_homes(
             elif source in {task.node_id, task.home} and not _records_run(tx, service, task):
                 tx.delete(Task, task.id)  # It would lead the next ones back to the source.
     move_bindings(tx, name, source, destination)
-    legacy.move_left_data(tx, name, source, destination)

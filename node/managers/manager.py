@@ -46,6 +46,7 @@ from manager.store import Transaction
 from manager.store.imagecopies import awaited_images, staying_managers
 from node.managers.membership import ManagerMembership
 from node.managers.roles import RoleManager
+from node.managers.upgradecopy import expire_copies
 from node.stored.copies import certificate_at
 from node.stored.identity import Identity
 from nodeport.admission import Admission
@@ -223,6 +224,8 @@ class Manager:
             self._stand_by()
         self._supervisor.start("leadership", lambda: self._follow_leadership(term))
         self._supervisor.start("self", self._follow_self)
+        copies = self.membership.copies
+        self._supervisor.start("copies", lambda: expire_copies(copies, self.store, self._clock))
 
     @property
     def is_alone(self) -> bool:
@@ -489,7 +492,7 @@ class Manager:
                 raise UnavailableError(f"{error.message}; try again") from error
 
         await self.store.update(lambda tx: check_candidate(tx, node_id))
-        check_node_level(node_id, feature_level, self.store.head().feature_level, is_manager=True)
+        check_node_level(node_id, feature_level, self.store.head().feature_level)
         known = {member.node_id: member.address for member in self.raft.membership.members}
         if known.get(node_id, address) != address:
             await self.raft.change_address(node_id, address)

@@ -22,12 +22,13 @@ import msgspec
 import structlog
 from typing_extensions import override
 
-from disk.files import Files
+from disk.files import Files, RealFiles
 from engine.interfaces.backend import RestoreRequest
 from manager.authority.issue import issue_certificate, tls_info_of
 from manager.authority.root import create_root
 from manager.store import Store, Transaction
 from node.managers.restoring import refuse_living, restore
+from node.managers.upgradecopy import UpgradeCopies
 from node.stored.tlskey import TLS_KEY, open_credentials, replace_exposed, tls_key
 from nodeport.admission import Admission
 from pki.credentials import NodeCredentials
@@ -64,6 +65,9 @@ from raft.node import RaftNode, Settings
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 
+_CONVERSION_SECONDS_MAX = 10.0
+
+
 class NewCluster(msgspec.Struct, frozen=True, kw_only=True):
     """The first objects of a new cluster; with `restored`, only its node is new."""
 
@@ -98,10 +102,12 @@ class ManagerMembership:
     Attributes:
         store: the replicated state.
         raft: the log below it.
+        copies: those of the log from before an upgrade.
     """
 
-    def __init__(self, keys: KeyRing, raft: RaftNode, store: Store) -> None:
+    def __init__(self, copies: UpgradeCopies, keys: KeyRing, raft: RaftNode, store: Store) -> None:
         """Use `create`, `open` or `join`."""
+        self.copies = copies
         self._keys = keys
         self.raft = raft
         self._sealing = asyncio.Lock()
@@ -129,6 +135,7 @@ class ManagerMembership:
         keys = await asyncio.to_thread(KeyRing.create, directory, draw_secret, kek, files=files)
         cluster_id, node_id = ClusterID(new_id(rng)), NodeID(new_id(rng))
         membership = await cls._take_up(
+            UpgradeCopies(directory, files or RealFiles()),
             keys,
             RaftNode.create(
                 directory,
@@ -192,6 +199,7 @@ class ManagerMembership:
         kek = Kek.parse(admission.unlock_key) if admission.unlock_key else None
         keys = await asyncio.to_thread(KeyRing.create, directory, draw_secret, kek, files=files)
         membership = await cls._take_up(
+            UpgradeCopies(directory, files or RealFiles()),
             keys,
             RaftNode.join(
                 directory,
@@ -241,6 +249,7 @@ class ManagerMembership:
             KeyRing.open, directory, kek, rng_bytes=draw_secret, files=files
         )
         membership = await cls._take_up(
+            UpgradeCopies(directory, files or RealFiles()),
             keys,
             RaftNode.open(
                 directory,
@@ -268,18 +277,29 @@ class ManagerMembership:
 
     @classmethod
     async def _take_up(
-        cls, keys: KeyRing, opening: Coroutine[None, None, RaftNode], clock: Clock
+        cls,
+        copies: UpgradeCopies,
+        keys: KeyRing,
+        opening: Coroutine[None, None, RaftNode],
+        clock: Clock,
     ) -> ManagerMembership:
         async with contextlib.AsyncExitStack() as undo:
             undo.callback(keys.close)
             raft = await opening
             undo.push_async_callback(raft.close)  # Its lock would fail every further attempt.
-            store = Store.open(raft, clock)
+            store = Store.load(raft, clock)
+            view = store.view()
+            if view.cluster is not None and view.feature_level < FEATURE_LEVEL:
+                # Entries that are not known to be committed may have the conversion already.
+                is_whole = store.applied_index == raft.last_index
+                await asyncio.to_thread(copies.save, view.feature_level, may_replace=is_whole)
+            raft.attach(store)
+            await store.wait_for_conversion(_CONVERSION_SECONDS_MAX)
             # The restored objects stay in memory; visiting them at every full collection would
             # stall the loop.
             gc.freeze()
             undo.pop_all()
-        return cls(keys, raft, store)
+        return cls(copies, keys, raft, store)
 
     def open_credentials(self, directory: Path, files: Files | None) -> NodeCredentials:
         """Open this node's certificate. Blocks; raises as `tlskey.open_credentials`."""
@@ -330,6 +350,8 @@ class ManagerMembership:
                 wanted = self.cluster().unlock_key
             was_locked = self._keys.is_autolocked
             current = self._keys.kek.format() if was_locked else ""
+            if wanted != current or self._keys.is_unfinished or self._keys.is_data_key_exposed:
+                await asyncio.to_thread(self.copies.remove)  # They have the old keys.
             if wanted != current:
                 kek = Kek.parse(wanted) if wanted else None
                 await asyncio.to_thread(self._keys.rotate_kek, kek)

@@ -27,7 +27,6 @@ from proto.access.csr import new_key_and_csr
 from proto.address import MANAGER_PORT, join_port
 from proto.clock import Clock
 from proto.errors import ConflictError, DeniedError
-from proto.levels import RESTORE_LEVEL
 from proto.objects import ApiToken, BackupKeys, ClientCertificate, JoinTokens, LocalVolume, Node
 from proto.world import get_world
 
@@ -106,7 +105,6 @@ async def restore(
     lost = view.require_cluster()
     cluster = msgspec.structs.replace(
         lost,
-        feature_level=max(lost.feature_level, RESTORE_LEVEL),
         join_tokens=JoinTokens(
             worker=new_join_token(lost.root_ca_certificate_pem, get_world().secure_rng),
             manager=new_join_token(lost.root_ca_certificate_pem, get_world().secure_rng),

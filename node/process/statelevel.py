@@ -10,7 +10,7 @@ from pathlib import Path
 from disk.files import disk_error
 from disk.replace import replace_file
 from proto.errors import CorruptError
-from proto.levels import FEATURE_LEVEL, FIRST_LEVEL, check_readable, level_needed
+from proto.levels import FIRST_LEVEL, PREVIOUS_LEVEL, check_readable
 from proto.system.paths import path_exists
 from proto.text import whole_number
 
@@ -24,7 +24,7 @@ def claim_state(directory: Path) -> None:
         ResourceExhaustedError, UnavailableError: the disk failed.
     """
     path = directory / "feature-level"
-    needed = level_needed(FEATURE_LEVEL, is_manager=False)
+    needed = PREVIOUS_LEVEL
     try:
         text = path.read_text(errors="replace") if path_exists(path) else str(FIRST_LEVEL)
         level = whole_number(text.strip())

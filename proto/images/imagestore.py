@@ -7,8 +7,7 @@ import msgspec
 from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.images.registry import RecordBlob, RecordManifest
 from proto.images.scanchanges import ScanChange
-from proto.images.storenames import PUSHED, STORE_LABEL, publication_line
-from proto.levels import IMAGE_STORE_LEVEL, REGISTRY_LEVEL
+from proto.images.storenames import STORE_LABEL, publication_line
 from proto.objects import ClusterImage, ContainerSpec
 
 PLATFORMS_MAX = 16
@@ -18,12 +17,6 @@ PLATFORMS_MAX = 16
 def stored_digest(container: ContainerSpec) -> str:
     """Return the digest of a container's image if that comes from the store; otherwise ""."""
     return container.image.partition("@")[2] if STORE_LABEL in container.labels else ""
-
-
-def level_for_image(container: ContainerSpec) -> int:
-    """Return the feature level that a node needs to get a container's image; 0 for any."""
-    source = container.labels.get(STORE_LABEL)
-    return 0 if source is None else REGISTRY_LEVEL if source == PUSHED else IMAGE_STORE_LEVEL
 
 
 class Publication(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):

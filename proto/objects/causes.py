@@ -1,7 +1,4 @@
-"""Why tasks and updates are in their states, as the store keeps it beside their messages.
-
-Rows have these from `CAUSES_LEVEL` on, so read them with `proto.services.causes`.
-"""
+"""Why tasks and updates are in their states, as the store keeps it beside their messages."""
 
 from __future__ import annotations
 

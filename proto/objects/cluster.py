@@ -20,7 +20,7 @@ from typing import Annotated
 from typing_extensions import override
 
 from proto.ids import ClusterID, NodeID, ServiceID, TaskID
-from proto.levels import FIRST_LEVEL
+from proto.levels import FIRST_LEVEL, PREVIOUS_LEVEL
 from proto.objects.absence import Absence, Departure, ObservedDelay
 from proto.objects.access import AccessSettings, Account, Collection, Grant, Group, Membership, Role
 from proto.objects.alerts import Alert, AlertChannel, AlertSettings, AlertSilence, BackupStatus
@@ -103,6 +103,11 @@ class EngineDescription(Stored, frozen=True):
     # The highest level that the node knows. This field is stored at every level of the cluster: if
     # a manager of the first level drops it, the node's next session brings it back.
     feature_level: int = FIRST_LEVEL
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the version is known, and too old to get a session."""
+        return bool(self.version) and self.feature_level < PREVIOUS_LEVEL
 
 
 LISTENERS_MAX = 512
@@ -273,6 +278,11 @@ class Node(Stored, frozen=True):
         """Whether the node is DOWN, or would be if it were not held."""
         is_timed_out = self.absence is not None and self.absence.is_lost
         return is_timed_out or self.status.state is NodeState.DOWN
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether it last ran a swarmd that is too old to get a session."""
+        return self.description.engine.is_outdated
 
     @property
     def is_shutting_down(self) -> bool:
@@ -482,7 +492,7 @@ class Service(Stored, frozen=True):
     rebalance: Rebalance | None = None
     # Of a job with a schedule, once a leader has seen it.
     job_schedule: JobSchedule | None = None
-    # Where the data is of slots that were removed or lost their volumes, which may come back.
+    # Retired: where the data of removed slots was. Only a migration reads it.
     homes: Mapping[int, NodeID] = {}
     # The contents of secrets and configs, by ID, that a deployment changed together with the rest
     # of the spec. A rollback takes them back, whereas it keeps contents that were changed alone.
@@ -674,7 +684,7 @@ class RemovedNode(Stored, frozen=True):
 
 
 class LeftData(Stored, frozen=True):
-    """Where a removed service has left its local volumes; `homes` has the node of each slot."""
+    """Retired: where a removed service had left its local volumes, by slot."""
 
     name: str = ""
     service_id: ServiceID = ServiceID("")

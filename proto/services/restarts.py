@@ -19,7 +19,6 @@ import msgspec
 
 from proto.backoff import compute_pause
 from proto.objects import NANOSECONDS, Attempts, FailureCause, RestartCondition, RestartPolicy, Task
-from proto.services.causes import read_failure_cause
 from proto.states import TaskState
 
 DELAY_SECONDS_MAX = 60.0
@@ -43,9 +42,7 @@ def is_ended_by_itself(task: Task) -> bool:
 
 def has_crashed_again(task: Task) -> bool:
     """Tell whether a task has ended by itself, not with its node, and its predecessor failed."""
-    has_crashed = (
-        is_ended_by_itself(task) and read_failure_cause(task.status) is not FailureCause.UNMONITORED
-    )
+    has_crashed = is_ended_by_itself(task) and task.status.failure is not FailureCause.UNMONITORED
     return has_crashed and task.attempts is not None and task.attempts.failures > 0
 
 

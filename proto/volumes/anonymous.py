@@ -15,7 +15,6 @@ from proto.errors import ImageVolumesError
 from proto.images.storenames import STORE_LABEL
 from proto.names import clean_target
 from proto.objects import ContainerSpec, TaskStatus
-from proto.services.causes import read_image_volumes
 from proto.services.choices import KEEP_VOLUMES
 from proto.states import IMAGE_VOLUMES_MISMATCH
 
@@ -72,13 +71,13 @@ def check_image_volumes(container: ContainerSpec, volumes: Iterable[str]) -> Non
 
 def find_image_volumes(status: TaskStatus) -> list[str] | None:
     """Return the paths for which `check_image_volumes` has rejected a task, if all are valid."""
-    if (paths := read_image_volumes(status)) is None:
+    if (paths := status.image_volumes) is None:
         return None
     is_valid = all(
         path.startswith("/") and path == clean_target(path) != "/" and path.isprintable()
         for path in paths
     )
-    return paths if is_valid and "{{" not in "".join(paths) else None
+    return list(paths) if is_valid and "{{" not in "".join(paths) else None
 
 
 def parse_adoptions(labels: Mapping[str, str]) -> dict[str, str]:

@@ -16,14 +16,14 @@ _STATUS_TEXT = r"(?:update_status|task\.status|\bstatus)\.(?:message|err)\b"
         (
             rf"{_STATUS_TEXT}\.(?:startswith|endswith|partition|split)| in [\w.]*{_STATUS_TEXT}:",
             # The second shortens the message of a certificate.
-            {"proto/services/causes.py", "engine/proxy/certificates.py"},
+            {"proto/services/oldmessages.py", "engine/proxy/certificates.py"},
         ),
-        (r"\bparse_closed_ports\(", {"proto/services/causes.py"}),
+        (r"\bparse_closed_ports\(", {"proto/services/oldmessages.py"}),
         (
             r"desired_state=(?:TaskState\.(?:SHUTDOWN|REMOVE)|desired\b)",
             {
                 "manager/store/stops.py",
-                "manager/orchestrator/draft.py",  # new tasks, and the released `want`
+                "manager/orchestrator/draft.py",  # new tasks
                 "manager/orchestrator/replacing/handover.py",  # only counted, never stored
                 "worker/task/shutdown.py",  # the host's own shutdown
             },
@@ -37,12 +37,12 @@ _STATUS_TEXT = r"(?:update_status|task\.status|\bstatus)\.(?:message|err)\b"
                 *(f"manager/orchestrator/modes/{n}.py" for n in ("globally", "jobs", "replicated")),
             },
         ),
-        (r"\.left_data\b|\.homes\b|\bLeftData\(", {"manager/store/volumes/legacy.py"}),
+        (r"\.left_data\b|\.homes\b|\bLeftData\(", {"manager/store/migrations/bindings.py"}),
     ],
 )
 def test_only_the_owners_do_it(pattern, owners):
     """The definitions of stored objects do not count."""
-    exempt = ("proto/objects/", "proto/levels.py")
+    exempt = "proto/objects/"
     paths = tracked(*(f"{p}/*.py" for p in ("manager", "engine", "proto", "scheduler", "worker")))
     names = (path.relative_to(ROOT).as_posix() for path in paths)
     found = {

@@ -28,7 +28,6 @@ from proto.errors import InvariantViolationError
 from proto.ids import ImageID, container_id_of
 from proto.objects import FailureCause, PortConfig, TaskStatus
 from proto.routing.routes import route_labels, with_closed_ports
-from proto.services.causes import read_closed_ports
 from proto.services.dependencies import ENDS_ON_EXIT
 from proto.states import (
     MEMORY_LIMIT_REACHED,
@@ -175,7 +174,7 @@ class TaskMachine:
         self._failure_cause: FailureCause | None = None
         self._pid = self.status.pid
         self._pull_error = pull_error_in(self.status.message)
-        self._closed_ports = tuple(sorted(read_closed_ports(self.status)))
+        self._closed_ports = tuple(sorted(self.status.closed_ports))
         self._has_remains = False
         self._health: HealthMonitor | None = None
         self.health_results: tuple[HealthResult, ...] = ()

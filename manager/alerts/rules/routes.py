@@ -24,7 +24,6 @@ from proto.ids import ServiceID
 from proto.monitoring.checks import some_of
 from proto.objects import BackupSet, Service, Task, UpdateState
 from proto.objects.alerts import CRITICAL, ERRORS_RULE, FLAPPING_RULE
-from proto.services.causes import read_closed_ports
 from proto.states import TaskState
 
 UNROUTED_SECONDS = 45.0
@@ -163,7 +162,7 @@ def _is_starting(health: Health, tasks: Sequence[Task]) -> bool:
     """Tell whether a slot's task is part of an update, or is new and follows no failure."""
     task = find_current(tasks)
     is_replacement = any(row.spec_version != task.spec_version for row in tasks[-2:])
-    if is_replacement and task.status.running_at and read_closed_ports(task.status):
+    if is_replacement and task.status.running_at and task.status.closed_ports:
         return False  # Its node has waited in vain for the new version to listen.
     is_present = task.spec_version == health.service.spec_version
     if is_present and (health.is_updating or is_paused_by_failure(health.service)):

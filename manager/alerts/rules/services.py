@@ -31,9 +31,7 @@ from proto.objects import (
 )
 from proto.services.causes import (
     is_out_of_memory,
-    read_failure_cause,
     read_update_report,
-    read_wait_kind,
 )
 from proto.services.restarts import STABLE_SECONDS, is_ended_by_itself, is_replaced, policy_of_job
 from proto.states import TaskState
@@ -232,7 +230,7 @@ def _find_memory_kill(health: Health, now: float) -> Problem | None:
     name = health.service.spec.name
     remedy = (
         "raise the limit: swarm service update --limit-memory"
-        if read_failure_cause(last.status) is FailureCause.MEMORY_LIMIT
+        if last.status.failure is FailureCause.MEMORY_LIMIT
         else "reserve memory on its node: swarm service update --reserve-memory"
     )
     return Problem(
@@ -316,9 +314,7 @@ def _find_pending_task(health: Health) -> Problem | None:
     waiting = [
         slot
         for slot, (*_, task) in sorted(health.slots.items())
-        if is_wanted(task)
-        and task.status.state <= TaskState.PENDING
-        and read_wait_kind(task.status)
+        if is_wanted(task) and task.status.state <= TaskState.PENDING and task.status.wait
     ]
     if not waiting:
         return None
@@ -326,8 +322,8 @@ def _find_pending_task(health: Health) -> Problem | None:
     *earlier, task = health.slots[slot]
     name, reason = health.service.spec.name, task.status.err
     is_moving = any(map(is_wanted, earlier))  # As in a start-first drain.
-    is_planned = health.is_updating or is_moving or read_wait_kind(task.status) is not WaitKind.NODE
-    is_planned = is_planned and read_wait_kind(task.status) is not WaitKind.VOLUME_MISSING
+    is_planned = health.is_updating or is_moving or task.status.wait is not WaitKind.NODE
+    is_planned = is_planned and task.status.wait is not WaitKind.VOLUME_MISSING
     return Problem(
         "task-pending",
         f"A task of service {name} cannot be scheduled: {reason}",

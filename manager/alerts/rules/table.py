@@ -4,12 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-import msgspec
-
 from manager.alerts.conditions import Condition
 from manager.alerts.rules import advisories, hosts, lapses, nodes, routes, services
 from manager.alerts.situation import Situation
-from proto.levels import SERVING_LEVEL
 from proto.objects import (
     BackupTarget,
     LocalVolume,
@@ -109,6 +106,4 @@ def apply_rules(rules: Iterable[Rule], situation: Situation) -> list[Condition]:
 
         quiet = following.list_quiet_collections(view)
         found = [condition for condition in found if condition.collection not in quiet]
-    if view.feature_level < SERVING_LEVEL:
-        return [msgspec.structs.replace(row, task_id="", deployment_id="") for row in found]
     return found

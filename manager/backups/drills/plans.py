@@ -13,7 +13,6 @@ from manager.store import View
 from manager.store.interruptions.successors import list_templates
 from manager.store.replicated import is_up
 from proto.errors import PreconditionError
-from proto.levels import RESTORES_LEVEL
 from proto.objects import (
     BackupEntry,
     BackupSet,
@@ -76,10 +75,7 @@ def list_nodes(view: View, row: BackupSet) -> list[Node]:
             else f"node {row.node_name} is down or removed, and no service says which other to use"
         )
     nodes.sort(key=lambda node: (node.id != row.node_id, node.name))
-    able = [node for node in nodes if node.description.engine.feature_level >= RESTORES_LEVEL]
-    if not able:
-        raise PreconditionError(f"node {nodes[0].name} cannot run drills: upgrade swarmd on it")
-    return able
+    return nodes
 
 
 def list_shareable(task: TaskSpec) -> tuple[str, ...]:

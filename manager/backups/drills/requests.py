@@ -6,7 +6,7 @@ import random
 from collections.abc import Sequence
 
 from manager.backups.drills.plans import can_restore
-from manager.backups.drills.schedule import is_drilled, require_drills
+from manager.backups.drills.schedule import is_drilled
 from manager.backups.jobs import queue_job, require_target
 from manager.backups.moments import choose_recovery_backup
 from manager.backups.sets import find_schedule
@@ -21,7 +21,6 @@ from proto.text import quoted
 def select_sets(view: View, names: Sequence[str]) -> tuple[list[BackupSet], list[str]]:
     """Return the sets to drill, and sentences about those that cannot be drilled yet."""
     require_target(view, DRILL)
-    require_drills(view)
     rows = sorted(view.table(BackupSet), key=lambda row: (row.name, row.node_name))
     if names:
         wanted = set(names)

@@ -6,8 +6,6 @@ from msgspec.structs import replace
 
 from manager.store import Transaction, View
 from manager.store.backups import get_target
-from proto.errors import PreconditionError
-from proto.levels import RESTORES_LEVEL
 from proto.objects import BackupSet
 from proto.storedtimes import discard_future, has_elapsed
 from proto.volumes.backuplabels import parse_schedule
@@ -17,12 +15,6 @@ _RETRY_SECONDS = 86_400.0
 """A drill downloads a whole backup, so a failed one is repeated no more often."""
 
 
-def require_drills(view: View) -> None:
-    """Raise `PreconditionError` while a manager may not know drills."""
-    if view.feature_level < RESTORES_LEVEL:
-        raise PreconditionError(f"drills need feature level {RESTORES_LEVEL}: upgrade all managers")
-
-
 def choose_drill_schedule(view: View, wanted: str) -> str:
     """Return the schedule to store with a target that is being set; "" keeps the present one."""
     if not wanted:
@@ -30,7 +22,6 @@ def choose_drill_schedule(view: View, wanted: str) -> str:
     if wanted.strip().lower() == _OFF:
         return ""
     parse_schedule(wanted).check()
-    require_drills(view)
     return " ".join(wanted.split())
 
 
@@ -66,5 +57,5 @@ def record_drill(tx: Transaction, set_id: str, error: str | None) -> None:
 def record_restore(tx: Transaction, set_id: str) -> None:
     """Note that a backup of a set was restored, by a drill or for a user."""
     row = tx.table(BackupSet).get(set_id)
-    if row is not None and tx.feature_level >= RESTORES_LEVEL:
+    if row is not None:
         tx.update(replace(row, restored_at=tx.now))

@@ -22,7 +22,6 @@ from manager.store.volumes import following, rows
 from manager.store.volumes.missing import is_awaited
 from manager.store.volumes.resolve import ServiceVolumes, name_usable_node
 from proto.ids import NodeID, ServiceID
-from proto.levels import CONSEQUENCES_LEVEL
 from proto.monitoring.checks import some_of
 from proto.objects import Homing, LocalVolume, Service, VolumeContent, is_global, ownership_of
 from proto.services.consequences import Consequence, Grade, Harm
@@ -90,8 +89,7 @@ def plan_homes(change: Change, old: Service | None, new: Service) -> HomesPlan:
                 f"{name_usable_node(before, task, move.destination)}; its tasks stop for the copy"
             )
     stored = Homing(homing.constraints, tuple(sorted(released)), moves_along=bool(notes))
-    is_storable = before.feature_level >= CONSEQUENCES_LEVEL
-    return HomesPlan(new.id, stored if is_storable else None, tuple(found), tuple(notes))
+    return HomesPlan(new.id, stored, tuple(found), tuple(notes))
 
 
 def _leave(text: str, service: str, grade: Grade) -> Consequence:
@@ -146,8 +144,6 @@ def _has_namesakes(
 
 def _find_obstacle(change: Change, service: Service, cargo: following.Cargo) -> str:
     """Return why this request may not move some volumes; "" if it may."""
-    if change.before.feature_level < CONSEQUENCES_LEVEL:
-        return "the cluster's upgrade is not finished"
     rights = rights_in(change.after)
     if not all(rights.allows("volume.migrate", row.collection) for row in cargo.volumes):
         return f"{rights.name} lacks the permission volume.migrate"

@@ -6,8 +6,6 @@ The container label `STORE_LABEL` tells the scheduler and the nodes where the im
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
-
 import msgspec
 
 from manager.access.caller import caller_of
@@ -16,10 +14,10 @@ from manager.store.repositories import is_public, members, split_name
 from manager.store.tables import View
 from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.errors import InvalidError
-from proto.images.imagestore import level_for_image, stored_digest
+from proto.images.imagestore import stored_digest
 from proto.images.references import has_host, with_tag
 from proto.images.storenames import BUILT, PUSHED, STORE_LABEL, store_name
-from proto.objects import ClusterImage, ImageTag, Node, NodeState, Platform, ServiceSpec
+from proto.objects import ClusterImage, ImageTag, Platform, ServiceSpec
 from proto.objects.images import ARTIFACT, DATA
 from proto.text import printable
 
@@ -132,24 +130,11 @@ def _labelled(spec: ServiceSpec, source: str) -> ServiceSpec:
     return replace(spec, task=replace(spec.task, container=replace(container, labels=labels)))
 
 
-def source_notes(
-    nodes: Callable[[], Iterable[Node]], spec: ServiceSpec, former: ServiceSpec | None = None
-) -> list[str]:
+def source_notes(spec: ServiceSpec, former: ServiceSpec | None = None) -> list[str]:
     """Tell the user that a service's new image comes from the store."""
     container = spec.task.container
     digest = stored_digest(container)
     if not digest or (former is not None and former.task.container.image == container.image):
         return []
     name = container.image.partition("@")[0]
-    notes = [f"image {name}: using the cluster's image store ({digest})"]
-    old = sum(
-        node.status.state is NodeState.READY
-        and node.description.engine.feature_level < level_for_image(container)
-        for node in nodes()
-    )
-    if old:
-        notes.append(
-            f"image {name}: {old} of the nodes cannot use the image store and get no tasks of it: "
-            "upgrade swarmd on them"
-        )
-    return notes
+    return [f"image {name}: using the cluster's image store ({digest})"]

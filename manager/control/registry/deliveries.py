@@ -13,7 +13,6 @@ from manager.store import Transaction, View
 from manager.store.repositories import split_name, subject_of_tag
 from proto.backoff import compute_pause
 from proto.images.imagestore import stored_digest
-from proto.levels import REGISTRY_LEVEL
 from proto.objects import Delivery, Repository, Service
 from proto.services.choices import UPDATE_ON_PUSH
 from proto.storedtimes import is_future
@@ -70,8 +69,6 @@ def followed_tag(view: View, service: Service) -> tuple[str, str] | None:
 
 def update_followers(tx: Transaction, name: str, tag: str, digest: str) -> None:
     """Queue an update of each service that follows a tag."""
-    if tx.feature_level < REGISTRY_LEVEL:
-        return
     if not tag or subject_of_tag(tag):
         # This may be the signature that a policy is waiting for.
         for service_id in tx.services.find_ids("on_push", True):

@@ -18,7 +18,6 @@ from manager.control.registry.releases import (
 )
 from manager.store import Transaction, View
 from manager.store.repositories import subject_of_tag, tags_of
-from proto.levels import DISK_LEVEL
 from proto.objects import (
     ExpiredName,
     ImageTag,
@@ -77,7 +76,7 @@ def select_expired(
 def expire_tag(tx: Transaction, tag: ImageTag, actor: str) -> None:
     """Delete a tag, and let the nodes that have built or fetched it remove theirs."""
     delete_tag(tx, tag, actor)
-    if tx.feature_level >= DISK_LEVEL and tag.id not in tx.table(ExpiredName):
+    if tag.id not in tx.table(ExpiredName):
         tx.create(ExpiredName(id=tag.id))
 
 

@@ -56,7 +56,6 @@ from proto.errors import (
     SwarmError,
 )
 from proto.ids import NetworkID, ServiceID, new_id
-from proto.levels import PROJECTS_LEVEL, SERVING_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Config,
@@ -364,12 +363,12 @@ class _Application:
             self._warnings += filter(None, [note])
         spec = with_files(tx, merged_spec(wanted, former), self._contents)
         if self._has_defaults and spec.name not in self._servers:
-            spec = defaults.end_on_exit(tx, spec, former)
+            spec = defaults.end_on_exit(spec, former)
         spec = spec if self._homes is None else self._homes.apply(spec)
         spec = with_contents(spec, self._kept) if self._kept else spec
         if not self._deployment.restores:
             spec = pinned(tx, spec, former, is_deployment=not wanted.keeps_image)
-            self._warnings += source_notes(lambda: tx.nodes, spec, former)
+            self._warnings += source_notes(spec, former)
         elif former is not None:
             # A revision names its networks, so an unchanged template would look like a new one.
             spec = service_changes.completed_spec(tx, spec, former)
@@ -420,8 +419,7 @@ class _Application:
         self._warnings += write_creation(tx, self._plan_run(service), is_deployment=True)
 
     def _mark_one_off(self, service: Service) -> Service:
-        is_storable = self._tx.feature_level >= SERVING_LEVEL
-        return replace(service, is_one_off=is_storable and service.spec.name in self._one_offs)
+        return replace(service, is_one_off=service.spec.name in self._one_offs)
 
     def _plan_run(self, service: Service) -> Service:
         service = self._mark_one_off(service)
@@ -499,8 +497,7 @@ class _Application:
 
 def _plan_homes(view: View, deployment: Deployment) -> Homes | None:
     mounts = (mount for row in deployment.services for mount in row.spec.task.container.mounts)
-    is_project = deployment.project is not None and view.feature_level >= PROJECTS_LEVEL
-    if not is_project or not any(mount.type == "bind" for mount in mounts):
+    if deployment.project is None or not any(mount.type == "bind" for mount in mounts):
         return None
     from manager.control.stacks.together import plan_homes  # noqa: PLC0415 -- only then
 

@@ -22,7 +22,6 @@ from manager.control.stacks import defaults
 from manager.control.stacks.apply import apply_deployment, service_named
 from manager.control.stacks.drift import history_of, was_reverted
 from manager.control.stacks.projects import (
-    LEVEL_PROBLEM,
     describe_project,
     find_project,
     list_left_places,
@@ -46,9 +45,8 @@ from manager.store.replicated import list_stack_volumes, list_users
 from manager.store.revisions import has_objects, revisions_of
 from manager.store.sources import cancel_deployment, get_source, list_all_deployments
 from proto.deployments.projects import WireStoredProject
-from proto.errors import InvalidError, NotImplementedYetError, PreconditionError
+from proto.errors import InvalidError, PreconditionError
 from proto.ids import NodeID, ServiceID
-from proto.levels import COMPOSE_LEVEL, STACK_LEVEL
 from proto.objects import RegistryAuth, ReplicatedVolume, StackRevision
 from proto.services.consequences import Consent, Consequence
 
@@ -102,7 +100,7 @@ class Comparison(NamedTuple):
 
 
 class StackControl:
-    """The operations on stacks. Each raises `NotImplementedYetError` below `STACK_LEVEL`."""
+    """The operations on stacks."""
 
     def __init__(self, store: Store, rng: random.Random, networks: NetworkControl) -> None:
         """Change stacks in `store`; `rng` draws IDs."""
@@ -110,19 +108,9 @@ class StackControl:
         self._rng = rng
         self._networks = networks
 
-    def _view(self) -> View:
-        view = self._store.view()
-        if view.feature_level < STACK_LEVEL:
-            raise NotImplementedYetError(
-                f"atomic deployments and stack revisions require feature level {STACK_LEVEL}, but "
-                f"the cluster has level {view.feature_level}: finish the upgrade first; swarm "
-                "doctor lists the nodes that still need it"
-            )
-        return view
-
     def history(self, stack: str) -> list[StackRevision]:
         """Return the revisions of a stack, the newest first; none if the caller may not see it."""
-        view = self._view()
+        view = self._store.view()
         if not knows_stack(view, stack):
             return []
         require_on_stack(view, stack, "stack.inspect")
@@ -130,9 +118,7 @@ class StackControl:
 
     def inspect_project(self, stack: str) -> WireStoredProject:
         """Return a stack's meaning and mounts; those of a new one if the caller may not see it."""
-        view = self._view()
-        if view.feature_level < COMPOSE_LEVEL:
-            raise NotImplementedYetError(LEVEL_PROBLEM)
+        view = self._store.view()
         if not knows_stack(view, stack):
             return WireStoredProject(feature_level=view.feature_level)
         require_on_stack(view, stack, "stack.inspect")
@@ -144,7 +130,7 @@ class StackControl:
         Raises:
             PreconditionError: the stack has no such revision.
         """
-        row = revision_numbered(self._view(), stack, number)
+        row = revision_numbered(self._store.view(), stack, number)
         return row, decode_state(row.data)
 
     def compare(self, stack: str, number: int) -> Comparison:
@@ -153,7 +139,7 @@ class StackControl:
         Raises:
             PreconditionError: the stack has no such revision.
         """
-        view = self._view()
+        view = self._store.view()
         if not has_objects(view, stack):
             raise PreconditionError(f"nothing found in stack: {stack}")
         revisions = revisions_of(view, stack)
@@ -175,7 +161,7 @@ class StackControl:
         Raises:
             InvalidError: the message has all problems; nothing was changed.
         """
-        view = self._view()
+        view = self._store.view()
         check_deployment(deployment)
         if not is_dry_run and any(wanted.is_unbuilt for wanted in deployment.services):
             raise InvalidError("only a dry run can have services whose images are not built")
@@ -218,7 +204,6 @@ class StackControl:
             PreconditionError: the stack has no such revision.
             InvalidError: it cannot be restored; nothing was changed.
         """
-        self._view()
 
         def deployment_in(view: View) -> Deployment:
             deployment = restoring(view, revision_numbered(view, stack, number), auths)

@@ -12,7 +12,6 @@ from manager.store import View
 from manager.store.completion import has_completed
 from proto.deployments.stacks import IMAGE_LABEL
 from proto.images.imagestore import stored_digest
-from proto.levels import PROJECTS_LEVEL
 from proto.monitoring.checks import some_of
 from proto.objects import ReplicatedMode, RestartCondition, Service, ServiceSpec, is_job
 from proto.routing.routes import route_labels
@@ -32,18 +31,13 @@ def list_servers(deployment: Deployment) -> set[str]:
     }
 
 
-def end_on_exit(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> ServiceSpec:
+def end_on_exit(spec: ServiceSpec, former: ServiceSpec | None) -> ServiceSpec:
     """Let a service without a restart policy and without clients end when its program succeeds."""
     has_clients = (spec.endpoint and spec.endpoint.ports) or route_labels(spec.labels)
     is_on_host = any(network.target == "host" for network in spec.task.networks)
     if _POLICY not in (spec.left_out or ()) or has_clients or is_on_host or is_job(spec.mode):
         return spec
-    if former is None:
-        # An older node takes the signal of a reboot for the program's own decision.
-        levels = (node.description.engine.feature_level for node in view.nodes)
-        if min(view.feature_level, *levels) < PROJECTS_LEVEL:
-            return spec
-    elif ENDS_ON_EXIT not in former.labels:
+    if former is not None and ENDS_ON_EXIT not in former.labels:
         return spec
     policy = replace(spec.task.restart, condition=RestartCondition.ON_FAILURE)
     return replace(
@@ -61,7 +55,7 @@ def describe_gains(view: View, deployment: Deployment) -> list[str]:
         service.spec.name
         for service in view.services.find("stack", deployment.stack)
         if service.spec.name in names and not service.is_one_off
-        if end_on_exit(view, service.spec, None) != service.spec
+        if end_on_exit(service.spec, None) != service.spec
     )
     text = "an exit with 0 restarts {}, as before; `restart: on-failure` would end them then"
     return [text.format(some_of(kept))] if kept else []

@@ -25,7 +25,6 @@ from proto.objects import (
     is_job,
     spec_version_id,
 )
-from proto.services.causes import read_closed_ports
 from proto.states import TaskState
 from proto.volumes.anonymous import keeps_volumes
 
@@ -113,7 +112,7 @@ def _has_never_worked(view: View, service: Service) -> bool:
     tasks = list(view.tasks.find("spec_version", spec_version_id(service.id, service.spec_version)))
     states = {task.status.state for task in tasks}
     if states == {TaskState.RUNNING}:
-        return all(read_closed_ports(task.status) for task in tasks)
+        return all(task.status.closed_ports for task in tasks)
     return (
         not states.isdisjoint({TaskState.FAILED, TaskState.REJECTED})
         and states.isdisjoint({TaskState.RUNNING, TaskState.COMPLETE})

@@ -41,7 +41,7 @@ def decide_outcome(view: View, row: GitDeployment) -> DeploymentOutcome:
         return _BY_STATE[row.state]
     if (rollout := find_rollout(view, row)) is not None:
         outcome = rollout.outcome
-    else:  # An earlier release has deployed it.
+    else:  # No rollout is on record.
         revisions = revisions_of(view, row.stack)
         own = [found for found in revisions if found.number == row.revision]
         is_failed = bool(own) and _has_failed(view, own[0], is_newest=own[0] is revisions[0])

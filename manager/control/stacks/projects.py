@@ -26,7 +26,6 @@ from proto.deployments.projects import (
     WireStoredProject,
     is_same_project,
 )
-from proto.levels import COMPOSE_LEVEL, PROJECTS_LEVEL
 from proto.objects import (
     LocalVolume,
     ProjectMount,
@@ -39,7 +38,6 @@ from proto.objects import (
 from proto.states import TaskState
 from proto.volumes.anonymous import ORIGIN_LABEL
 
-LEVEL_PROBLEM = f"Compose mode needs feature level {COMPOSE_LEVEL}: upgrade all managers"
 _NO_DATA = frozenset({VolumeContent.EMPTY, VolumeContent.MISSING})
 
 
@@ -126,14 +124,11 @@ def judge_project(view: View, deployment: Deployment) -> Verdict:
             "it with `swarm up`"
         )
         return Verdict(None, problems=(problem,))
-    if view.feature_level < COMPOSE_LEVEL:
-        return Verdict(None, problems=(LEVEL_PROBLEM,))
     question = "" if deployment.restores else _find_question(view, stored, deployment)
     problems = list(_find_left_data(view, deployment)) if question else []
     if question and not deployment.is_confirmed:
         problems.append(f"{question}: confirm the change, or choose another name")
-    if view.feature_level >= PROJECTS_LEVEL:
-        wanted = _mark_modes(stored or StackProject(), wanted)
+    wanted = _mark_modes(stored or StackProject(), wanted)
     return Verdict(_merge(stored or StackProject(), wanted), question, tuple(problems))
 
 

@@ -28,7 +28,6 @@ from proto.deployments.outcomes import OnFailure
 from proto.deployments.stacks import REVISIONS_KEPT
 from proto.errors import PreconditionError
 from proto.ids import ConfigID, SecretID
-from proto.levels import CONSEQUENCES_LEVEL, GIT_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Config,
@@ -91,9 +90,7 @@ def record(
         for revision in revisions_of(tx, stack):
             tx.delete(StackRevision, revision.id)
         return 0
-    variables = deployment.variables if tx.feature_level >= GIT_LEVEL else ()
     project = deployment.project
-    substitutions = deployment.substitutions if tx.feature_level >= CONSEQUENCES_LEVEL else {}
     is_same = newest is not None and (newest.project is None) == (project is None)
     is_same = is_same and not any(changes_between(before, after))
     if newest and is_same and was_reverted(tx, stack):
@@ -103,7 +100,12 @@ def record(
         if tx.change_count:  # A job runs again, and must not once more if the request is retried.
             newest = replace(newest, request_id=origin.request_id)
         tx.update(
-            replace(newest, variables=variables, project=project, substitutions=substitutions)
+            replace(
+                newest,
+                variables=deployment.variables,
+                project=project,
+                substitutions=deployment.substitutions,
+            )
         )
         return newest.number
     description = f"rollback to {deployment.restores}" if deployment.restores else ""
@@ -115,9 +117,9 @@ def record(
         before,
         description,
         origin=origin,
-        variables=variables,
+        variables=deployment.variables,
         project=project,
-        substitutions=substitutions,
+        substitutions=deployment.substitutions,
     )
 
 

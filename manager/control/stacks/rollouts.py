@@ -19,9 +19,8 @@ from manager.store.sources import (
     list_all_deployments,
 )
 from proto.deployments.gitwire import DEPLOYED, FAILED
-from proto.deployments.outcomes import DEPLOY, LEVEL_PROBLEM, ROLLBACK, DeploymentOutcome, OnFailure
+from proto.deployments.outcomes import DEPLOY, ROLLBACK, DeploymentOutcome, OnFailure
 from proto.errors import PreconditionError
-from proto.levels import OUTCOMES_LEVEL
 from proto.objects import GitDeployment, Rollout, Service
 from proto.text import printable
 
@@ -29,14 +28,12 @@ ERROR_CHARACTERS_MAX = 1_000
 
 
 def check_on_failure(view: View, stack: str, on_failure: OnFailure) -> None:
-    """Reject a rollback after a failure that the cluster or the caller could not make.
+    """Reject a rollback after a failure that the caller could not make.
 
     Raises:
-        SwarmError: the cluster is too old, or the caller may not roll the stack back.
+        SwarmError: the caller may not roll the stack back.
     """
     if on_failure is OnFailure.ROLLBACK:
-        if view.feature_level < OUTCOMES_LEVEL:
-            raise PreconditionError(LEVEL_PROBLEM)
         require_on_stack(view, stack, "stack.rollback")
 
 
@@ -45,8 +42,6 @@ def begin_rollout(
 ) -> GitDeployment | None:
     """Record a deployment that `tx` has applied to `before`; None if it has changed nothing."""
     stack = deployment.stack
-    if tx.feature_level < OUTCOMES_LEVEL:
-        return None
     revision = next(iter(revisions_of(tx, stack)), None)
     if revision is None:
         forget_deployments(tx, stack)
@@ -128,7 +123,7 @@ def _put_on_trial(
 def record_failed_build(tx: Transaction, stack: str, user: str, error: str) -> None:
     """Record a client's deployment that has ended with its build. A new stack gets no record."""
     require_on_stack(tx, stack, "stack.deploy")
-    if tx.feature_level >= OUTCOMES_LEVEL and has_objects(tx, stack):
+    if has_objects(tx, stack):
         row = add_deployment(tx, stack, "", DEPLOY)
         error = printable(error, ERROR_CHARACTERS_MAX)
         tx.update(replace(row, state=FAILED, error=error, finished_at=tx.now, user=user))

@@ -2,7 +2,7 @@
 
 The services that mount a written path form a group, and so does a project in which one reads
 Docker's socket. Each gets a constraint for the group's node, which `HOME_LABEL` marks as ours. So
-placement, waits and older nodes need no rule of their own, and a task on that node keeps running.
+placement and waits need no rule of their own, and a task on that node keeps running.
 """
 
 from __future__ import annotations
@@ -259,7 +259,7 @@ class _Group:
             elif silent and self._has(home.id, path, PathState.MISSING):
                 self._refuse(
                     homes,
-                    f"node {silent[0]} may have data in {shown}, but is down or needs an upgrade: "
+                    f"node {silent[0]} may have data in {shown}, but does not respond: "
                     f"create that path on the node where {self._names} should run",
                 )
 

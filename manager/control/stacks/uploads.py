@@ -19,7 +19,6 @@ from manager.store.replicated import list_mounted
 from manager.store.volumes import rows
 from manager.store.volumes.sharing import list_linked, list_nodes
 from proto.ids import NodeID, TaskID
-from proto.levels import PROJECTS_LEVEL
 from proto.monitoring.checks import some_of
 from proto.objects import Node, ReplicatedMode, Resources, Service, VolumeContent, ownership_of
 from proto.states import TaskState
@@ -90,7 +89,7 @@ def plan_uploads(view: View, deployment: Deployment) -> list[WireUploadGroup]:
             names = sorted(row.spec.name for row in members if row.id in own)
             problems.append(
                 f"no node can take the data for volume {printable(min(volumes), 255)}: it has to "
-                f"be ready, active and upgraded, meet the constraints of {some_of(names)}, and "
+                f"be ready and active, meet the constraints of {some_of(names)}, and "
                 "have their other volumes"
             )
     refuse(deployment.stack, problems)
@@ -103,7 +102,7 @@ def _rank_nodes(view: View, members: Sequence[Service], volume: str) -> list[Nod
     nodes = [
         node
         for node in view.nodes
-        if homes <= {node.id} and node.description.engine.feature_level >= PROJECTS_LEVEL
+        if homes <= {node.id}
         if rights_in(view).may_schedule(node)
         if all(has_eligible(service.spec.task, [node]) for service in members)
     ]

@@ -28,7 +28,7 @@ from proto.objects import (
     UpdateStatus,
     is_job,
 )
-from proto.services.causes import read_closed_ports, read_update_report
+from proto.services.causes import read_update_report
 from proto.services.choices import UPDATE_TIMEOUT
 from proto.services.restarts import is_ended_by_itself
 from proto.services.schedules import schedule_of
@@ -135,7 +135,7 @@ def _judge_tasks(view: View, service: Service, since: float, now: float) -> Verd
     proven = [
         t for t in running if has_served(service, t, now) or is_future(t.status.running_at, now)
     ]
-    if proven and all(read_closed_ports(task.status) for task in running):
+    if proven and all(task.status.closed_ports for task in running):
         message = "no task listens on the port of its route"
         return _fail(view, service, RolloutCause.REQUESTS_FAILED, message, proven[0])
     done = set(map(slot_of, proven))

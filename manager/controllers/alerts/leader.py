@@ -27,7 +27,6 @@ from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import Result
 from manager.store import Store, Transaction, View
 from proto.errors import SwarmError
-from proto.levels import ALERTS_LEVEL, OUTCOMES_LEVEL
 from proto.objects import (
     Alert,
     AlertChannel,
@@ -83,8 +82,6 @@ class _Alerter:
 
     async def reconcile(self) -> Result:
         view = self._store.view()
-        if view.feature_level < ALERTS_LEVEL:
-            return TICK_SECONDS
         await self._judge(view)
         self._start_parts(view)  # Afterwards, so that no heartbeat hides rules that crash.
         try:
@@ -155,10 +152,7 @@ class _Alerter:
         view, now = self._store.view(), Moment(self._clock.wall(), self._clock.monotonic())
         alerts, conditions = view.table(Alert), (*self._conditions, *self._slow_conditions)
         silences = list(view.table(AlertSilence))
-        marks = view.feature_level >= OUTCOMES_LEVEL
-        if changed := self._tracker.decide(
-            list(alerts), silences, conditions, now, marks_recoveries=marks
-        ):
+        if changed := self._tracker.decide(list(alerts), silences, conditions, now):
             await self._store.batch(changed, _put_alert)
             for alert in changed:
                 if alert.resolved_at or alert.id not in alerts:

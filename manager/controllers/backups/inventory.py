@@ -15,7 +15,6 @@ from manager.store import Store, Transaction
 from manager.store.backups import get_target
 from proto.channel.messages import Text
 from proto.errors import SwarmError, UnavailableError, reason_of
-from proto.levels import BIND_BACKUPS_LEVEL
 from proto.names import is_volume_name
 from proto.objects import BackupJob, Node
 from proto.world import get_world
@@ -52,9 +51,8 @@ async def update_sets(
         raise UnavailableError(f"node {node.name} does not respond") from None
     view = store.view()
     volumes = {facts.name: facts for facts in inventory.volumes if is_volume_name(facts.name)}
-    if view.feature_level >= BIND_BACKUPS_LEVEL:
-        volumes |= {facts.name: facts for facts in inventory.others if is_volume_name(facts.name)}
-        volumes |= collect_binds(view, node, inventory.others)
+    volumes |= {facts.name: facts for facts in inventory.others if is_volume_name(facts.name)}
+    volumes |= collect_binds(view, node, inventory.others)
 
     def record(tx: Transaction, facts: VolumeFacts) -> None:
         if get_target(tx) is not None:

@@ -12,8 +12,7 @@ from msgspec.structs import replace
 
 from proto.channel.messages import Failed, Message, Progress
 from proto.channel.sockets import Channel
-from proto.errors import PreconditionError, RuntimeFailedError, UnavailableError
-from proto.levels import BACKUPS_LEVEL
+from proto.errors import RuntimeFailedError, UnavailableError
 from proto.objects import Node
 from proto.system.waiting import cancel_tasks
 from proto.text import printable
@@ -53,10 +52,8 @@ async def send_order(
     """Have a node carry out an order, and return the result.
 
     Raises:
-        SwarmError: the node is too old or cannot be reached, or the order has failed.
+        SwarmError: the node cannot be reached, or the order has failed.
     """
-    if node.description.engine.feature_level < BACKUPS_LEVEL:
-        raise PreconditionError(f"node {node.name} cannot make backups: upgrade swarmd on it")
     async with links.connect(node.id) as own:
         channel = Channel(own, _DECODER, f"node {node.name}")
         await channel.send(order)

@@ -26,7 +26,6 @@ from manager.store import Transaction, View
 from manager.store.backups import get_keys, get_target
 from proto.errors import ConflictError, ProviderError, RuntimeFailedError
 from proto.ids import new_id
-from proto.levels import RESTORES_LEVEL
 from proto.objects import BackupSet
 from proto.objects.backups import CLUSTER_SET_ID
 from proto.volumes.backuprecords import seal_record
@@ -58,7 +57,6 @@ class Repository:
         self.state_dir = context.services.config.state_dir
         self._target, self.keys, self._set_id = target, keys, set_id
         self._directory = self.row.directory
-        self.stores_marks = view.feature_level >= RESTORES_LEVEL
         self.storage = Storage(target, awaits_target=True, confirm=self._store.newest)
 
     @property
@@ -107,15 +105,14 @@ class Repository:
         await self.storage.check_readable(self._directory)
 
     async def measure_size(self) -> int:
-        """Return the size of the files that a new backup relies on; 0 if it cannot be stored."""
-        sizes = await self.storage.list_sizes(self.path) if self.stores_marks else {}
+        """Return the size of the files that a new backup relies on."""
+        sizes = await self.storage.list_sizes(self.path)
         return sum(n for path, n in sizes.items() if not path.startswith(("locks/", "snapshots/")))
 
     async def copy_key_files(self) -> None:
         """Keep the config and the key in the set, after restic has opened the repository."""
-        if self.stores_marks:
-            config, key = await read_key_files(self.storage, self.row)
-            await self.change(lambda row: replace(row, config_file=config, key_file=key))
+        config, key = await read_key_files(self.storage, self.row)
+        await self.change(lambda row: replace(row, config_file=config, key_file=key))
 
     async def restore_key_files(self) -> None:
         """Write the config and the key again if they are lost or corrupt."""
@@ -204,11 +201,10 @@ class Repository:
         row = replace(change(require_set(view, self._set_id)), record=name)
         nonce = draw_secret(NONCE_BYTES)
         recipient = (get_target(view) or self._target).recipient
-        row = replace(row, recipient=recipient if self.stores_marks else "")
+        row = replace(row, recipient=recipient)
         record = seal_record(row, self.keys.key, recipient, nonce)
         await self.storage.write_file(f"{RECORDS}/{name}", record)
-        if self.stores_marks:  # A leader of an earlier version would never delete it.
-            await self.storage.write_file(f"{SPARE_RECORDS}/{name}", record)
+        await self.storage.write_file(f"{SPARE_RECORDS}/{name}", record)
 
         def store(tx: Transaction) -> None:
             changed = change(require_set(tx, self._set_id))

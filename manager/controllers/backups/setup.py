@@ -37,7 +37,6 @@ from manager.store.backups import get_keys, get_target
 from proto.channel.messages import Text
 from proto.errors import InvalidError, PreconditionError, ProviderError, SwarmError
 from proto.ids import new_id
-from proto.levels import BACKUPS_LEVEL
 from proto.objects import BackupKeys, BackupSet, BackupTarget, NodeRole, NodeState
 from proto.objects.backups import CLUSTER_SET_ID
 from proto.volumes.backuplabels import SCHEDULE_DEFAULT, parse_schedule
@@ -90,10 +89,6 @@ async def set_target(store: Store, links: BackupLinks, spec: TargetSpec) -> None
 
 async def _set_target(store: Store, links: BackupLinks, spec: TargetSpec) -> None:
     view = await store.newest()
-    if view.feature_level < BACKUPS_LEVEL:
-        raise PreconditionError(
-            f"backups to a target need feature level {BACKUPS_LEVEL}: upgrade all managers"
-        )
     former = get_target(view) or BackupTarget(schedule=SCHEDULE_DEFAULT)
     recipient, schedule = spec.recipient or former.recipient, spec.schedule or former.schedule
     stall_seconds = choose_stall_seconds(view, spec.stall_seconds)

@@ -153,8 +153,6 @@ class Verification:
                 (*self._causes, *repaired, damage.describe_damage(row, list(damaged)))
             )
         row = replace(row, verify_error=error, verified_at=0.0 if damaged else self._now)
-        if not self._repository.stores_marks:
-            return row
         row = damage.mark_damage(row, damaged, self._now)
         row = damage.mark_verified(row, self._now, is_full=self._is_full)
         return replace(row, is_repaired=bool(error) and not self._is_closed)
@@ -193,15 +191,13 @@ class Verification:
         Raises:
             RuntimeFailedError: it lacks data too.
         """
-        row, stores_marks = self._repository.row, self._repository.stores_marks
+        row = self._repository.row
         if not row.verify_error:
             return lambda row: row
-        ids = [entry.id for entry in row.entries if entry.damage or not stores_marks]
+        ids = [entry.id for entry in row.entries if entry.damage]
         damaged = await self._repair.find_incomplete([snapshot_id, *ids])
         if snapshot_id in damaged:
             raise RuntimeFailedError("the new backup lacks data: run swarm backup-target verify")
-        if damaged and not stores_marks:
-            return lambda row: row
         return lambda row: replace(
             damage.mark_damage(row, damaged, self._now), verify_error="", is_repaired=False
         )

@@ -45,7 +45,6 @@ from proto.objects.backups import BACKUP, CLUSTER_SET_ID, PRUNE, REMOVE, RESTORE
 from proto.text import printable
 from proto.volumes.backuplabels import DUMP, LIVE, PAUSE, STOP, parse_policy
 from proto.volumes.bindlabels import check_bind_method
-from proto.volumes.labellevels import limit_labels
 from worker.backups import messages as m
 from worker.copying.messages import Inventory
 
@@ -289,12 +288,11 @@ class Work:
         view = self._store.view()
         replayed = tasks.choose_replay(view, job, row)[0] if entry.method == DUMP else None
         former_name = f"{job.name[:_FORMER_NAME_CHARACTERS_MAX]}-before-{job.id[:8]}"
-        labels = limit_labels(row.labels, node.description.engine.feature_level)
         order = m.RestoreBackup(
             job_id=job.id,
             name=job.name,
             collection=row.collection,
-            labels=labels if job.name == row.name else {},
+            labels=row.labels if job.name == row.name else {},
             allowed=job.allowed,
             former_name=former_name,
             password=row.password,

@@ -16,7 +16,6 @@ from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import DONE, Result
 from manager.store import Store, View
 from manager.store.bucket import images_with, storage_of
-from proto.levels import COMPRESSED_BLOBS_LEVEL
 from proto.objects import ImageBlob
 from proto.system.waiting import until_first
 from worker.build.cache.archives import replace_archives
@@ -34,7 +33,7 @@ RETRY_SECONDS = 600.0
 
 def is_due(view: View, digest: str) -> bool:
     """Tell whether a blob is a layer to compress now: no build or push is waiting for it."""
-    if view.feature_level < COMPRESSED_BLOBS_LEVEL or storage_of(view) is not None:
+    if storage_of(view) is not None:
         return False
     images = list(images_with(view, digest))
     return bool(images) and not any(image.kind or image.leased_until for image in images)

@@ -17,7 +17,6 @@ from manager.controllers.images.peers import Peers
 from manager.store.bucket import generation_of, storage_of
 from manager.store.imagecopies import managers_of
 from proto.errors import CorruptError, InvalidError, RuntimeFailedError, UnavailableError
-from proto.levels import IMAGE_STORE_LEVEL
 from proto.objects import ClusterImage, ImageBlob, NodeState
 from proto.system.paths import path_exists
 from worker.diskspace import check_reserve
@@ -269,10 +268,7 @@ class Copies:
         workers = [
             node.id
             for node in view.nodes
-            if node.id != me
-            and node.id not in managers
-            and node.status.state is NodeState.READY
-            and node.description.engine.feature_level >= IMAGE_STORE_LEVEL
+            if node.id != me and node.id not in managers and node.status.state is NodeState.READY
         ]
         self._rng.shuffle(workers)
         # Half of the places stay for a random choice, so that each node is asked sooner or later.

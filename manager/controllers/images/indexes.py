@@ -9,10 +9,9 @@ import msgspec
 from manager.control.images.pinning import find_image
 from manager.store.tables import View
 from proto.access.imageaccess import ImageAccess
-from proto.errors import InvalidError, NotFoundError, PreconditionError
+from proto.errors import InvalidError, NotFoundError
 from proto.images import oci
 from proto.images.imagestore import PLATFORMS_MAX, Export
-from proto.levels import REGISTRY_LEVEL
 from proto.objects import ClusterImage, ImageBlob
 from proto.objects.images import INDEX
 from proto.text import printable
@@ -25,13 +24,7 @@ def combine_images(view: View, references: Sequence[str], access: ImageAccess) -
     Raises:
         NotFoundError: the store has no such image for this caller.
         InvalidError: the images are not for different platforms, or one is an index.
-        PreconditionError: the cluster cannot store indexes yet.
     """
-    if view.feature_level < REGISTRY_LEVEL:
-        raise PreconditionError(
-            f"an image for several platforms requires feature level {REGISTRY_LEVEL}, but the "
-            f"cluster has level {view.feature_level}: finish the upgrade first"
-        )
     if not 0 < len(references) <= PLATFORMS_MAX:
         raise InvalidError(f"an index combines 1 to {PLATFORMS_MAX} images")
     images: dict[tuple[str, str, str], ClusterImage] = {}

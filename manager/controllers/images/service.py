@@ -23,7 +23,6 @@ from manager.reconciler.schedule import Result
 from manager.store import View
 from manager.store.bucket import generation_of, images_with
 from manager.store.repositories import blob_in
-from proto.access.collections import ROOT
 from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.backoff import Backoff
 from proto.clock import Clock
@@ -42,7 +41,6 @@ from proto.images.imagecache import CacheRequest
 from proto.images.imagestore import Export, MoveName, Publication
 from proto.images.references import DEFAULT_DOMAIN, Reference, parse_reference, parse_tagged
 from proto.images.storenames import store_name
-from proto.levels import ACCESS_LEVEL, COMPRESSED_BLOBS_LEVEL, IMAGE_STORE_LEVEL
 from proto.objects import ImageBlob, StorageSettings
 from proto.system.paths import path_exists
 from proto.system.waiting import until_first
@@ -190,8 +188,6 @@ class ClusterImages:
                 "name without a registry"
             )
         name, other = reference.familiar, None if node_id == self._peers.me.node_id else node_id
-        if access.collection != ROOT or not access.is_admin:
-            _require_collections(manager.store.view(), other)
         publisher = Publisher(manager, self._images, self.copies, self._peers, access)
         # Of two builds of one name, the later one must win.
         async with self._publishing.setdefault(name, asyncio.Lock()):
@@ -221,7 +217,6 @@ class ClusterImages:
     async def move_name(self, name: str, collection: str) -> None:
         """Move a name of the store, and its image, to another collection."""
         manager = self._working_manager()
-        _require_collections(manager.store.view(), None)
         await self._peers.tell_leader(manager, MoveName(name, collection))
 
     def _working_manager(self) -> Manager:
@@ -234,12 +229,6 @@ class ClusterImages:
             raise PreconditionError(
                 "this node is a worker; on a manager, run swarm image publish --node with this "
                 "node's name"
-            )
-        level = manager.store.view().feature_level
-        if level < IMAGE_STORE_LEVEL:
-            raise PreconditionError(
-                f"the image store requires feature level {IMAGE_STORE_LEVEL}, but the cluster has "
-                f"level {level}: finish the upgrade first"
             )
         if manager.is_majority_lost:
             raise UnavailableError(f"{NO_QUORUM}; run swarm image publish when they have one")
@@ -281,7 +270,7 @@ class ClusterImages:
             with contextlib.suppress(NotFoundError):
                 return self._images.resolve(text)
             obtain = partial(self._obtain, name)
-            read = partial(self._read, name) if self._splits_layers() else None
+            read = partial(self._read, name)
             image = await install(self._images.content, name, obtain, self._images.platform, read)
             await self._fetched.add(name.digest, self._clock.monotonic())
         except SwarmError as error:
@@ -311,11 +300,6 @@ class ClusterImages:
 
         await self._fetched.add(digest, self._clock.monotonic())
         await install(self._images.content, parse_reference(_COPIED).with_digest(digest), obtain)
-
-    def _splits_layers(self) -> bool:
-        """Tell whether to split fetched layers. A manager that cannot compress links its blobs."""
-        manager = self._parts.managing.manager
-        return manager is None or manager.store.view().feature_level >= COMPRESSED_BLOBS_LEVEL
 
     async def _read(self, name: Reference, blob: ImageBlob, consume: Consume) -> None:
         await self._obtain(name, blob, None, consume)
@@ -481,18 +465,6 @@ class ClusterImages:
         if digest not in self._verifying:
             task = self._verifying[digest] = asyncio.create_task(self.copies.verify(digest))
             task.add_done_callback(lambda _: self._verifying.pop(digest))
-
-
-def _require_collections(view: View, node_id: NodeID | None) -> None:
-    """Refuse a cluster or a node whose version would take every image for an administrator's."""
-    if view.feature_level < ACCESS_LEVEL:
-        raise PreconditionError(
-            f"collections require feature level {ACCESS_LEVEL}, but the cluster has level "
-            f"{view.feature_level}: finish the upgrade first"
-        )
-    node = None if node_id is None else view.nodes.get(node_id)
-    if node is not None and node.description.engine.feature_level < ACCESS_LEVEL:
-        raise PreconditionError(f"node {node.name} does not know collections: upgrade swarmd on it")
 
 
 async def _fresh_view(manager: Manager) -> View:

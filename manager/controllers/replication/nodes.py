@@ -25,7 +25,6 @@ from proto.replication.leases import LEASE_SECONDS, Grant, LeaseRequest
 from proto.replication.reports import CopyReport, Heard
 from proto.system.waiting import timeout_without_pauses, until_first
 from proto.text import printable
-from proto.volumes.labellevels import limit_labels
 from worker.replication import messages as m
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -64,9 +63,6 @@ class NodeSession:
         self, view: View, rows: Sequence[ReplicatedVolume], groups: Sequence[tuple[str, ...]] = ()
     ) -> None:
         """Have the node follow committed rows; `groups` has the IDs of linked volumes."""
-        if (node := view.nodes.get(self._node_id)) is not None:
-            level = node.description.engine.feature_level
-            rows = [replace(row, labels=limit_labels(row.labels, level)) for row in rows]
         ids = {row.id for row in rows}
         own = tuple(group for group in groups if not ids.isdisjoint(group))
         addresses = {key: find_address(view, key) for row in rows for key in row.members}

@@ -18,12 +18,11 @@ from manager.controllers.scanning.jobs import OUTPUT, TakeInventory
 from manager.scanning.inventory import INVENTORY_FORMAT, replace
 from manager.scanning.running import Running, node_platforms
 from manager.scanning.sources import LocalImage, RemoteImage, Source, StoredImage, TaskImage
-from manager.scanning.state import UNUSED_REPORT_SECONDS, require_level
+from manager.scanning.state import UNUSED_REPORT_SECONDS
 from manager.store import View
 from proto.clock import Clock
 from proto.errors import (
     InvalidError,
-    PreconditionError,
     SwarmError,
     TooManyRequestsError,
     UnavailableError,
@@ -33,7 +32,6 @@ from proto.ids import NodeID
 from proto.images.references import parse_tagged
 from proto.images.scanchanges import RecordScan, ScanChange
 from proto.json_text import JsonError, decode_json
-from proto.levels import REGISTRY_LEVEL
 from proto.objects import ScanReport
 from worker.images.blobs.exchange import export
 from worker.images.blobs.transfer import read_all, request
@@ -109,7 +107,6 @@ class Inventories:
         A scan goes on if its caller is cancelled, and the next caller joins it.
         """
         view, kept_until = self._view(), self._clock.wall() + UNUSED_REPORT_SECONDS
-        require_level(view)
         match source:
             case StoredImage(digest=digest):
                 find = partial(fetching.from_store, self._files, view, digest)
@@ -142,13 +139,7 @@ class Inventories:
         """Ask a node for the ID of the image of each of its containers."""
         if node_id == self._files.peers.me.node_id:
             return {row.id: row.image_id for row in self._containers()}
-        manager = self._files.manager()
-        node, peer = (
-            manager.store.view().nodes.get(node_id),
-            self._files.peers.node(manager, node_id),
-        )
-        if node is not None and node.description.engine.feature_level < REGISTRY_LEVEL:
-            raise PreconditionError(f"{peer.name} cannot tell what it runs: upgrade swarmd on it")
+        peer = self._files.peers.node(self._files.manager(), node_id)
         try:
             return decode_json(await request(peer, "GET", "/containers", read_all), dict[str, str])
         except JsonError as error:

@@ -12,7 +12,7 @@ import structlog
 from manager.controllers.images.files import StoredFiles
 from manager.controllers.scanning.child import run_job, scratch_in
 from manager.controllers.scanning.jobs import ARCHIVE_BYTES_MAX, OUTPUT, ImportAdvisories
-from manager.scanning.state import DEFAULT_URLS, check_urls, database_of, require_level
+from manager.scanning.state import DEFAULT_URLS, check_urls, database_of
 from proto.errors import InvalidError, SwarmError, with_message
 from proto.images.scanchanges import RecordDatabase, RecordFailure, ScanChange
 from proto.objects import VulnDatabase
@@ -34,7 +34,6 @@ class Updates:
     async def download(self, urls: Sequence[str] = ()) -> None:
         """Import archives from URLs; by default from the configured ones, and record a failure."""
         view = self._files.manager().store.view()
-        require_level(view)
         check_urls(urls)
         job = ImportAdvisories(urls=tuple(urls) or database_of(view).urls or DEFAULT_URLS)
         try:
@@ -50,7 +49,6 @@ class Updates:
         self, body: AsyncIterator[bytes], files: Sequence[tuple[str, int | None]]
     ) -> None:
         """Import archives that follow each other in a stream; see `_receive`."""
-        require_level(self._files.manager().store.view())
         try:
             async with scratch_in(self._root) as scratch:
                 received = await _receive(body, files, scratch)

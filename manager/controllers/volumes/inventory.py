@@ -16,7 +16,6 @@ from proto.channel.messages import Failed
 from proto.channel.sockets import Channel
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID
-from proto.levels import VOLUMES_LEVEL
 from proto.objects import LocalVolume, Node, NodeState, TrashedVolume
 from proto.text import printable
 from proto.volumes.volumereports import NODE_VOLUMES_MAX, RemovalReport, VolumeOrders, VolumeReport
@@ -35,8 +34,7 @@ _DECODER: msgspec.json.Decoder[VolumeList | Failed] = msgspec.json.Decoder(Volum
 
 def can_report(node: Node) -> bool:
     """Tell whether a node can be asked. The volumes of the others are as they were last known."""
-    is_ready = node.status.state is NodeState.READY
-    return is_ready and node.description.engine.feature_level >= VOLUMES_LEVEL
+    return node.status.state is NodeState.READY
 
 
 async def update_volumes(

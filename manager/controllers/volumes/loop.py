@@ -13,7 +13,7 @@ from manager.store.sources import find_preview_in
 from manager.store.volumes.missing import list_unmarked, mark_awaited
 from manager.store.volumes.reports import forget_orphan
 from manager.store.volumes.rows import list_volume_users
-from manager.store.volumes.trash import forget_trashed, get_trash_seconds, has_trash
+from manager.store.volumes.trash import forget_trashed, get_trash_seconds
 from manager.store.volumes.usage import list_bound_names
 from proto.ids import NodeID
 from proto.objects import Cluster, LocalVolume, Node, Service, StackSource, TrashedVolume
@@ -71,9 +71,7 @@ def _list_previews(view: View) -> tuple[str, ...]:
     return tuple(sorted(path for path in paths if find_preview_in(view, path)))
 
 
-def _compute_orders(view: View, node: Node, previews: tuple[str, ...]) -> VolumeOrders | None:
-    if not has_trash(node):
-        return None
+def _compute_orders(view: View, node: Node, previews: tuple[str, ...]) -> VolumeOrders:
     bound, seconds = list_bound_names(view, node.id), get_trash_seconds(view)
     return VolumeOrders(node_id=node.id, bound=bound, trash_seconds=seconds, previews=previews)
 

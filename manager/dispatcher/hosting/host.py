@@ -35,7 +35,6 @@ from nodeport.claims import checked_instance
 from proto.backoff import grow_pause
 from proto.clock import Clock
 from proto.errors import (
-    NotImplementedYetError,
     NotLeaderError,
     RemovedError,
     SwarmError,
@@ -285,8 +284,6 @@ class SessionHost:
             else:
                 async with self._connect(leader) as uplink:
                     await self._use(uplink, is_own=False)
-        except NotImplementedYetError:
-            self._close_all("the leader has an earlier version, and serves all nodes itself")
         except SwarmError as error:
             log.debug("uplink_ended", leader=leader, reason=error.message)
 

@@ -19,7 +19,6 @@ from manager.store import View
 from manager.store.overlap import has_exclusive_volume
 from manager.store.volume_homes import is_bound, is_released
 from proto.ids import NodeID
-from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     Homing,
     Node,
@@ -40,24 +39,6 @@ from scheduler import (
     volumes_on_nodes,
 )
 from scheduler.filters import may_use_node
-
-
-def remember_homes(draft: Draft, feature_level: int = FEATURE_LEVEL) -> None:
-    """Write into new tasks where their data is, in a cluster that stores no bindings."""
-    service, state = draft.service, draft.state
-    if service is None or draft.rules.is_bound_to_nodes:
-        return
-    if not any(volumes_on_nodes(spec.task) for spec in (service.spec, *state.specs.values())):
-        return
-    from manager.store.volumes.legacy import Homes  # noqa: PLC0415 -- only with volumes
-
-    homes = Homes(service, state.tasks, state.specs)
-    for task in draft.tasks():
-        is_new = task.status.state < TaskState.PENDING and not task.home
-        if is_new and (node_id := homes.find(task.slot)):
-            draft.settle(task, node_id)
-    removed = [number for number, _ in draft.removed_slots()]
-    draft.service = homes.record(removed, draft.nodes.by_id.get, feature_level)
 
 
 def await_former_writers(draft: Draft, view: View) -> None:

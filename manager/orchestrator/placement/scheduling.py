@@ -43,7 +43,6 @@ from proto.objects import (
     Task,
     WaitKind,
 )
-from proto.routing.routes import route_labels
 from proto.services.choices import is_packed
 from proto.services.waits import Blocks, Wait, strip_node_counts
 from proto.states import Actor, TaskState
@@ -60,7 +59,7 @@ from scheduler import (
 )
 from scheduler.filters import names_replicated_driver
 
-UNROUTED_REJECTIONS = 1_000
+NO_PLUGIN_REJECTIONS = 1_000
 """As how many rejections it counts that a node cannot serve a route."""
 
 REJECTION_SECONDS = 300.0
@@ -341,13 +340,10 @@ def _home_of(draft: Draft, group: TaskGroup, task: Task) -> Node | None:
 def _group_of(draft: Draft, spec_version: int, tasks: list[Task], usage: Usage) -> TaskGroup:
     spec = draft.state.specs[spec_version]
     rejections = _rejections(draft, spec_version, tasks, usage)
-    if draft.nodes.without_proxy and route_labels(_labels_of(draft, spec)):
-        # These nodes come last, since the proxies could not reach the tasks there.
-        rejections.update(dict.fromkeys(draft.nodes.without_proxy, UNROUTED_REJECTIONS))
     if draft.context.pin is None and names_replicated_driver(spec.task):
         # The driver is a plugin then, and the scheduler's filter cannot tell.
         lacking = (n.id for n in draft.nodes.all if PLUGIN not in n.description.engine.plugins)
-        rejections.update(dict.fromkeys(lacking, UNROUTED_REJECTIONS))
+        rejections.update(dict.fromkeys(lacking, NO_PLUGIN_REJECTIONS))
     group = TaskGroup(
         service_id=ServiceID(draft.state.service_id),
         spec=with_gpus(spec.task),

@@ -17,11 +17,9 @@ from manager.store import View
 from manager.store.replicated import find_volume, list_local_names, list_migrations, list_mounted
 from manager.store.taskslots import is_wanted, slot_of
 from manager.store.volumes import rows
-from manager.store.volumes.legacy import forget_homes
 from manager.store.volumes.resolve import ServiceVolumes
 from manager.store.volumes.sharing import list_linked, list_nodes
 from proto.ids import NodeID
-from proto.levels import MISSING_LEVEL
 from proto.objects import Resources, Service, StopReason, Task, VolumeContent, WaitKind
 from proto.services.waits import Blocks, await_volume, make_wait
 from proto.states import TaskState
@@ -83,7 +81,6 @@ def locate_tasks(draft: Draft, view: View) -> None:
     assert service is not None
     volumes = draft.volumes = ServiceVolumes(view, service)
     homing = volumes.homing if volumes_on_nodes(service.spec.task) else service.homing
-    draft.service = service = forget_homes(service)
     if service.homing != homing:
         draft.service = replace(service, homing=homing)
     for task in (*draft.tasks(), *draft.unplaced()):
@@ -96,10 +93,9 @@ def locate_tasks(draft: Draft, view: View) -> None:
         if location.wait:
             draft.waits.of_task[task.id] = location.wait
             draft.wake(draft.now + HEARD_SECONDS)
-        existing = location.existing if draft.context.feature_level >= MISSING_LEVEL else ()
-        if task.existing_volumes != existing:
+        if task.existing_volumes != location.existing:
             draft.open(slot_of(task))
-            draft.expect_volumes(task, existing)
+            draft.expect_volumes(task, location.existing)
         if task.home != location.node_id:
             draft.open(slot_of(task))
             draft.settle(task, location.node_id)

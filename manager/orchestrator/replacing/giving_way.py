@@ -19,9 +19,6 @@ from manager.orchestrator.rollout import overlaps_only_with_room
 from manager.store.taskslots import is_wanted, slot_of
 from manager.store.volume_homes import is_bound
 from proto.objects import StopReason, Task
-from proto.services.causes import (
-    read_stop_reason,
-)
 from proto.states import TaskState
 from scheduler import NodeChoice, TaskGroup, Usage, confirm, needs_of
 
@@ -29,7 +26,7 @@ from scheduler import NodeChoice, TaskGroup, Usage, confirm, needs_of
 def has_given_way(task: Task) -> bool:
     """Tell whether a task was stopped first although its service starts new tasks first."""
     has_failed = task.status.state in {TaskState.FAILED, TaskState.REJECTED}
-    return read_stop_reason(task) is StopReason.GAVE_WAY and not has_failed
+    return task.stop_reason is StopReason.GAVE_WAY and not has_failed
 
 
 def is_awaiting_way(draft: Draft, task: Task) -> bool:

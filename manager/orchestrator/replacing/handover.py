@@ -40,7 +40,7 @@ from scheduler import TaskGroup, Usage
 def mark_failed_attempts(draft: Draft) -> None:
     """Mark the attempts of an update that was paused before tasks could be tentative."""
     assert draft.service is not None
-    if not draft.context.keeps_serving or not is_paused(draft.service):
+    if not is_paused(draft.service):
         return
     for task in (*draft.tasks(), *draft.troubled()):
         is_stopped = task.desired_state is TaskState.SHUTDOWN
@@ -67,7 +67,7 @@ def _mark_overtaken(draft: Draft) -> None:
     """Mark the start-first successors of tasks that have begun to serve since they were created."""
     assert draft.service is not None
     status = draft.service.update_status
-    if not draft.context.keeps_serving or status is None or not status.state.is_active:
+    if status is None or not status.state.is_active:
         return
     for task in list(draft.tasks()):
         is_starting = task.status.state < task.desired_state is TaskState.RUNNING

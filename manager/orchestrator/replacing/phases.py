@@ -43,7 +43,7 @@ from manager.orchestrator.rollout import (
 from manager.store.taskslots import NO_NODE, is_wanted, slot_of
 from proto.ids import NodeID
 from proto.objects import Task
-from proto.services.causes import read_update_report, read_wait_kind
+from proto.services.causes import read_update_report
 from proto.services.restarts import is_ended_by_itself, is_replaced, restart_delay_seconds
 from proto.states import TaskState
 from scheduler import TaskGroup, Usage
@@ -148,7 +148,7 @@ def _judge_eviction(draft: Draft, attempt: Task | None) -> tuple[Phase, float]:
         return Phase.EXHAUSTED, 0.0
     if state is TaskState.RUNNING:
         return Phase.SERVING, 0.0
-    if state < TaskState.ASSIGNED and read_wait_kind(attempt.status):
+    if state < TaskState.ASSIGNED and attempt.status.wait:
         # The slot gets an ordinary successor, which may also take the room of other tasks.
         return Phase.UNPLACEABLE, 0.0
     until = draft.times.begin(attempt.created_at) + EVICTION_SECONDS_MAX
@@ -200,7 +200,7 @@ def read_refused(draft: Draft, task: Task, group: TaskGroup, usage: Usage) -> It
 
 def read_unplaced_move(task: Task, *, is_needed: bool) -> Replacement | None:
     """Read the slot of a moved task that is not assigned yet; None if it waits on."""
-    if task.node_id and read_wait_kind(task.status):
+    if task.node_id and task.status.wait:
         return Replacement(Method.MOVE, Phase.UNPLACEABLE, None, task)
     return None if is_needed else Replacement(Method.MOVE, Phase.OBSOLETE, None, task)
 

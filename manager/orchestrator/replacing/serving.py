@@ -18,7 +18,7 @@ from manager.store.history import has_served
 from manager.store.overlap import starts_first
 from manager.store.taskslots import is_wanted, slot_of
 from proto.objects import Task, UpdateState
-from proto.services.causes import read_update_report, read_wait_kind
+from proto.services.causes import read_update_report
 from proto.services.restarts import has_crashed_again, is_ended_by_itself, is_replaced
 from proto.states import TaskState
 from scheduler import Difference, difference_of
@@ -44,7 +44,7 @@ def needs_tentative_successor(draft: Draft, task: Task) -> bool:
     """Tell whether a task's slot has a working version, which a failed update must not take."""
     service = draft.service
     assert service is not None
-    if not draft.context.keeps_serving or runs_once(draft):
+    if runs_once(draft):
         return False
     is_running = task.status.state is TaskState.RUNNING
     if task.is_tentative or is_running or task.spec_version == service.served_version:
@@ -164,7 +164,7 @@ def choose_kept_version(draft: Draft, task: Task) -> int:
 
 def is_spare(draft: Draft, task: Task) -> bool:
     """Tell whether a task finds no node, and the update has not taken one from its slot."""
-    if not draft.context.keeps_serving or not _is_refused(task):
+    if not _is_refused(task):
         return False
     if not task.is_tentative:
         return True
@@ -174,4 +174,4 @@ def is_spare(draft: Draft, task: Task) -> bool:
 
 
 def _is_refused(task: Task) -> bool:
-    return task.status.state < TaskState.ASSIGNED and read_wait_kind(task.status) is not None
+    return task.status.state < TaskState.ASSIGNED and task.status.wait is not None

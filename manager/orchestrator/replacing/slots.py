@@ -93,7 +93,7 @@ def release(draft: Draft) -> None:
                 continue
             if delayed := phases.read_delay(draft, task):
                 advance(draft, delayed)
-            elif wait and holds_start(draft, wait, task):
+            elif wait and holds_start(wait, task):
                 if Blocks.PLACE in wait.blocks:  # Otherwise it is being prepared meanwhile.
                     draft.show_wait(task, wait)
                 draft.wait(wait, task)

@@ -16,7 +16,6 @@ from proto.objects import Service, Task, UpdateState, UpdateStatus
 from proto.routing.outcomes import FAILURES_MIN, Outcome
 from proto.routing.routes import TIMEOUT_SECONDS_DEFAULT, read_routes
 from proto.routing.traffic import KEPT_SECONDS, Traffic, TrafficLog
-from proto.services.causes import read_closed_ports
 from proto.services.choices import MAX_ERROR_RISE, UPDATE_TIMEOUT
 from proto.services.dependencies import Condition, dependencies_of
 from proto.states import TaskState
@@ -127,11 +126,11 @@ def closed_port(service: Service, tasks: Iterable[Task]) -> str:
     status = _judged_status(service)
     running = [task for task in tasks if task.status.state is TaskState.RUNNING]
     old = [task for task in running if task.spec_version != service.spec_version]
-    if status is None or all(read_closed_ports(task.status) for task in old):
+    if status is None or all(task.status.closed_ports for task in old):
         return ""
     for task in running:
         is_new = task.spec_version == service.spec_version
-        ports = read_closed_ports(task.status)
+        ports = task.status.closed_ports
         if ports and is_new and task.created_at >= (status.started_at or 0.0):
             return (
                 f"task {task.id} does not listen on routed port {min(ports)} at 0.0.0.0; if it "

@@ -238,7 +238,7 @@ def _proceed(draft: Draft, fresh: dict[Slot, Task], dirty: dict[Slot, Task]) -> 
 
 def _lacks_nodes(draft: Draft) -> bool:
     """Tell whether a global service's new version is untried, because all its nodes are away."""
-    if not draft.context.keeps_serving or not draft.rules.is_bound_to_nodes or draft.closed.quiet:
+    if not draft.rules.is_bound_to_nodes or draft.closed.quiet:
         return False
     incumbents = [*draft.closed.stale.values(), *map(find_incumbent, draft.slots().values())]
     is_away = any(task.node_id not in draft.nodes.taking for task in incumbents)
@@ -325,7 +325,7 @@ def _choose_method(draft: Draft, old: Task, *, is_running: bool) -> Method:
     """Keep a working task for as long as the update's order allows."""
     assert draft.service is not None
     is_working = needs_tentative_successor(draft, old)
-    is_unplaced = draft.context.keeps_serving and old.status.state < TaskState.ASSIGNED
+    is_unplaced = old.status.state < TaskState.ASSIGNED
     if is_start_first(draft.service) and (is_working or not is_unplaced):
         return Method.START_FIRST
     if is_working and (is_running or not has_replicated_data(draft, old)):
@@ -374,7 +374,7 @@ def _complete(draft: Draft, newest: Iterable[Task], spare: list[Task]) -> None:
     if due > draft.now:
         draft.wait(make_wait(WaitKind.MONITORING, Blocks.UPDATE, until=due))
         return
-    if draft.context.keeps_serving and not list_failures(draft):
+    if not list_failures(draft):
         draft.service = replace(service, served_version=service.spec_version)
     for task in (task for task in spare if task.is_tentative):
         advance(draft, phases.read_spare(draft, task))

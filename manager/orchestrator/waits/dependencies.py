@@ -48,7 +48,6 @@ from manager.store.replicated import has_only_own_drivers, is_up
 from manager.store.taskslots import is_wanted
 from proto.access.collections import ROOT
 from proto.ids import NodeID, ServiceID
-from proto.levels import STAND_IN_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     GlobalJobMode,
@@ -127,9 +126,7 @@ def find_start_wait(
     )
     if holders := _list_removed_holders(view, service):
         # The volumes of a task that serves are bound, so its successor finds their node.
-        may_prepare = view.feature_level >= STAND_IN_LEVEL and has_only_own_drivers(
-            service.spec.task
-        )
+        may_prepare = has_only_own_drivers(service.spec.task)
         is_only_wait = other is None and volume is None
         is_early = (
             may_prepare
@@ -147,9 +144,9 @@ def find_start_wait(
 
 
 def _find_trial_wait(view: View, service: Service, now: float) -> Wait | None:
-    from manager.store.trials import find_isolation_obstacle  # noqa: PLC0415 -- only in a trial
+    from manager.store.trials import find_way_out  # noqa: PLC0415 -- only in a trial
 
-    if reason := find_isolation_obstacle(view, service.spec.task):
+    if reason := find_way_out(view, service.spec.task):
         wait = make_wait(WaitKind.TRIAL, _TASKS, detail=reason)
         return msgspec.structs.replace(wait, recheck_at=now + HEARD_SECONDS)
     return None

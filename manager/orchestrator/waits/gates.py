@@ -10,7 +10,6 @@ from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import has_had_node, is_over
 from manager.orchestrator.rollout import is_dirty, is_rollback
 from manager.store.taskslots import slot_of
-from proto.levels import STAND_IN_LEVEL
 from proto.objects import Task, UpdateCause, WaitKind
 from proto.services.causes import read_update_cause
 from proto.services.dependencies import Condition, dependencies_of
@@ -27,13 +26,10 @@ def holds_placement(wait: Wait, task: Task) -> bool:
     return wait.holds(task) and not may_prepare
 
 
-def holds_start(draft: Draft, wait: Wait, task: Task) -> bool:
+def holds_start(wait: Wait, task: Task) -> bool:
     """Tell whether it keeps a READY task from starting; others are held by their placement."""
     is_restart = task.attempts is not None and task.attempts.restarts > 0
-    may_be_placed = draft.context.feature_level >= STAND_IN_LEVEL
-    return wait.holds(task) and (
-        is_restart or (may_be_placed and wait.kind is WaitKind.REMOVED_SERVICE)
-    )
+    return wait.holds(task) and (is_restart or wait.kind is WaitKind.REMOVED_SERVICE)
 
 
 def find_task_wait(draft: Draft, task: Task) -> Wait | None:
@@ -66,7 +62,7 @@ def is_gated(draft: Draft, task: Task) -> bool:
     assert draft.service is not None
     if draft.is_present(task):
         return True
-    if not draft.context.keeps_serving or task.spec_version <= draft.service.served_version:
+    if task.spec_version <= draft.service.served_version:
         return False
     return task.spec_version not in draft.versions.placed
 

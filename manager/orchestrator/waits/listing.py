@@ -32,7 +32,7 @@ from manager.store.taskslots import is_wanted
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects import Task, UpdateCause, WaitKind
 from proto.routing.outcomes import Outcome
-from proto.services.causes import read_update_cause, read_wait_kind
+from proto.services.causes import read_update_cause
 from proto.services.waits import Awaited, Blocks, Wait, await_volume, make_wait
 from proto.states import TaskState
 from scheduler import Needs, Usage, volumes_on_nodes
@@ -116,7 +116,7 @@ def _list_row_waits(draft: Draft) -> Iterator[tuple[Wait, Task | None]]:
 
 
 def _read_stored_wait(draft: Draft, task: Task) -> Wait | None:
-    if (kind := read_wait_kind(task.status)) is None:
+    if (kind := task.status.wait) is None:
         return None
     pin = draft.get_pin(task.spec_version)
     names = set() if pin is None else set(pin.names)

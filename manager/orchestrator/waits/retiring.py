@@ -20,7 +20,6 @@ from manager.store.replicated import list_kept_names, list_migrations, list_moun
 from manager.store.taskslots import is_wanted, slot_of
 from manager.store.volumes.holders import list_removed_holders
 from proto.ids import TaskID
-from proto.levels import STAND_IN_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     BackupJob,
@@ -30,10 +29,6 @@ from proto.objects import (
     Task,
     WaitKind,
     is_job,
-)
-from proto.services.causes import (
-    read_closed_ports,
-    read_wait_kind,
 )
 from proto.services.waits import Blocks, make_wait
 from proto.states import TaskState
@@ -82,9 +77,7 @@ def _is_settled(view: View, service: Service, now: float) -> bool:
     if not placed:
         return service.spec.mode == ReplicatedMode(replicas=0) or has_completed(view, service)
     return all(
-        t.spec_version in versions
-        and has_served(service, t, now)
-        and not read_closed_ports(t.status)
+        t.spec_version in versions and has_served(service, t, now) and not t.status.closed_ports
         for t in placed
     )
 
@@ -108,8 +101,6 @@ def _are_volumes_needed(view: View, row: RetiringService, tasks: list[Task]) -> 
 
 def _needs_volumes(view: View, service: Service) -> bool:
     """Tell whether a service could use its volumes now; a new one is prepared first."""
-    if view.feature_level < STAND_IN_LEVEL:
-        return not _is_gated(view, service)
     tasks = view.tasks.find("service_id", service.id)
     return any(
         task.status.running_at
@@ -131,14 +122,10 @@ def _is_in_way(draft: Draft, view: View, service: Service, own: list[Task], usag
     is_prepared = any(task.status.state is TaskState.READY for task in wanted)
     if is_prepared and draft.state.service_id in list_removed_holders(view, service):
         return True
-    waiting = [
-        t for t in wanted if t.status.state < TaskState.ASSIGNED and read_wait_kind(t.status)
-    ]
+    waiting = [t for t in wanted if t.status.state < TaskState.ASSIGNED and t.status.wait]
     if not waiting or _is_gated(view, service):
         return False
-    is_held = view.feature_level < STAND_IN_LEVEL or any(
-        read_wait_kind(task.status) is WaitKind.REMOVED_SERVICE for task in waiting
-    )
+    is_held = any(task.status.wait is WaitKind.REMOVED_SERVICE for task in waiting)
     if is_held and draft.state.service_id in list_removed_holders(view, service):
         return True
     if any(task.status.state is TaskState.NEW for task in waiting):

@@ -11,10 +11,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from manager.store.tables import View
-from proto.levels import SERVING_LEVEL
 from proto.objects import NANOSECONDS, ReplicatedMode, Service, Task, WaitKind
 from proto.objects.backups import DONE, FAILED, RUNNING, InterruptedTask, Interruption
-from proto.services.causes import read_wait_kind
 from proto.services.restarts import is_ended_by_itself, is_replaced
 from proto.states import TaskState
 from proto.text import printable
@@ -37,11 +35,9 @@ class _Delay(NamedTuple):
 
 
 def begin_interruption(
-    view: View, tasks: Iterable[Task], earlier: Interruption | None = None
+    tasks: Iterable[Task], earlier: Interruption | None = None
 ) -> Interruption | None:
     """Return the record of tasks that are being stopped, with those of an `earlier` attempt."""
-    if view.feature_level < SERVING_LEVEL:
-        return None
     new = (InterruptedTask(task.id, task.service_id, task.slot, task.node_id) for task in tasks)
     slots = {(t.service_id, t.slot): t for t in (*(earlier.tasks if earlier else ()), *new)}
     return Interruption(tasks=tuple(slots.values())[:_TASKS_MAX]) if slots else None
@@ -120,7 +116,7 @@ def _find_delay(
         return _Delay(last.status.err or "its task has exited", is_final)
     status = newest.status
     has_no_node = status.state < TaskState.ASSIGNED and (
-        has_work_failed or read_wait_kind(status) is WaitKind.NODE
+        has_work_failed or status.wait is WaitKind.NODE
     )
     is_stuck = has_no_node or (status.state.is_terminal and is_last)
     is_late = now > max(since, newest.updated_at) + _UNPLACED_SECONDS_MAX

@@ -1,6 +1,6 @@
 """Writes the bindings of services to local volumes. Pure.
 
-A slot has one binding for each name. Nothing is written below `VOLUMES_LEVEL`.
+A slot has one binding for each name.
 """
 
 from __future__ import annotations
@@ -14,7 +14,6 @@ from manager.store.volume_homes import homing_for
 from manager.store.volumes import missing, rows, unwritten
 from manager.store.volumes.slots import BoundVolume, has_run, list_implied, list_task_volumes
 from proto.ids import NodeID
-from proto.levels import TRASH_LEVEL, VOLUMES_LEVEL
 from proto.objects import (
     BackupJob,
     BackupSet,
@@ -50,7 +49,7 @@ def note_status(tx: Transaction, old: Task, new: Task) -> None:
     # A process writes before it is healthy, but takes no slot from the volume that it has had.
     is_started = bool(new.status.pid) and not old.status.pid and not has_run(new)
     spec = rows.find_spec(tx, new)
-    if spec is None or not (is_started or is_first or is_last) or tx.feature_level < VOLUMES_LEVEL:
+    if spec is None or not (is_started or is_first or is_last):
         return
     if is_job(spec.mode) and new.slot > JOB_SLOTS_MAX:
         return
@@ -193,7 +192,7 @@ def _unbind_slot(tx: Transaction, service: Service, row: LocalVolume, slot: int)
 
 
 def store_implied(tx: Transaction, service: Service) -> None:
-    """Store the bindings that only the tasks and homes of a service imply."""
+    """Store the bindings that only the tasks of a service imply."""
     for bound in list_implied(tx, service, has_waiting=True):
         bind_slot(tx, service, bound)
 
@@ -242,11 +241,7 @@ def _merge_bindings(bindings: Iterable[VolumeBinding]) -> tuple[VolumeBinding, .
 
 def record_content(tx: Transaction, volume: LocalVolume, created_at: float, origin: str) -> None:
     """Note that a restore or a move has just filled a volume, which makes it the current one."""
-    if tx.feature_level >= VOLUMES_LEVEL:
-        bindings = tuple(binding for binding in volume.bindings if binding.slots)
-        row = replace(volume, bindings=bindings, content=VolumeContent.DATA, used_at=tx.now)
-        row = replace(row, removal=None, is_awaited=False, vanished_at=0.0)
-        row = replace(row, arrived_at=tx.now if tx.feature_level >= TRASH_LEVEL else 0.0)
-        put_volume(
-            tx, replace(row, volume_created_at=created_at, origin=origin, is_unconfirmed=False)
-        )
+    bindings = tuple(binding for binding in volume.bindings if binding.slots)
+    row = replace(volume, bindings=bindings, content=VolumeContent.DATA, used_at=tx.now)
+    row = replace(row, removal=None, is_awaited=False, vanished_at=0.0, arrived_at=tx.now)
+    put_volume(tx, replace(row, volume_created_at=created_at, origin=origin, is_unconfirmed=False))

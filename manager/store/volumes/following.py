@@ -9,7 +9,7 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from manager.store.interruptions.successors import find_misfit, find_unrestartable, list_needed
-from manager.store.replicated import is_up, list_migrations, list_mounted, supports_replication
+from manager.store.replicated import is_up, list_migrations, list_mounted
 from manager.store.tables import View
 from manager.store.volume_homes import is_excluded
 from manager.store.volumes import rows
@@ -83,7 +83,7 @@ def plan_move(
     others = list_cargos(view, service).values()
     owners.update(other.node_id for other in others if not set(other.slots).isdisjoint(cargo.slots))
     fitting = sorted(
-        (node for node in nodes if node.id not in taken and supports_replication(node)),
+        (node for node in nodes if node.id not in taken),
         key=lambda node: (node.id not in owners, table.count("node_id", node.id), node.id),
     )
     reasons = []
@@ -100,8 +100,6 @@ def _find_obstacle(view: View, service: Service, cargo: Cargo) -> str:
     source = view.nodes.get(cargo.node_id)
     if source is None or not is_up(view, source.id):
         return "its node is down"
-    if not supports_replication(source):
-        return "its node needs an upgrade of swarmd"
     for row in cargo.volumes:
         if row.content is VolumeContent.MISSING:
             return "it is missing there: first end that wait, as swarm doctor says"

@@ -19,7 +19,6 @@ from manager.store.volumes.candidates import list_unfinished_copies
 from manager.store.volumes.remedies import Remedy, find_backup, join_remedies, suggest_backup
 from manager.store.volumes.trash import is_trashed, list_trashed
 from proto.ids import NodeID
-from proto.levels import MISSING_LEVEL
 from proto.objects import (
     BackupEntry,
     LocalVolume,
@@ -61,7 +60,7 @@ def is_awaited(view: View, row: LocalVolume) -> bool:
 
 def will_be_awaited(view: View, row: LocalVolume) -> bool:
     """Tell whether that holds as soon as a volume is gone."""
-    if view.feature_level < MISSING_LEVEL or not _has_existed(view, row) or is_given_up(view, row):
+    if not _has_existed(view, row) or is_given_up(view, row):
         return False
     return row.is_awaited or has_copy(view, row)
 
@@ -169,6 +168,6 @@ def mark_awaited(tx: Transaction, row_id: str) -> None:
 
 def give_up(tx: Transaction, row: LocalVolume) -> None:
     """Let the tasks of a volume that is gone start empty, as if a user had removed it."""
-    if tx.feature_level >= MISSING_LEVEL and is_gone(tx, row):
+    if is_gone(tx, row):
         row = replace(row, content=VolumeContent.MISSING, removal=RemovalReason.NAME)
         tx.update(replace(row, is_awaited=False, is_unconfirmed=False, vanished_at=0.0))

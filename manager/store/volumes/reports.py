@@ -14,7 +14,6 @@ from manager.store.volumes.bindings import put_volume
 from manager.store.volumes.trash import is_trashed
 from manager.store.volumes.unconfirmed import follow_moves
 from proto.ids import NodeID
-from proto.levels import TRASH_LEVEL
 from proto.names import is_volume_name
 from proto.objects import (
     BackupSet,
@@ -97,11 +96,9 @@ def store_absence(
     row = tx.table(LocalVolume).get(row_id)
     if row is None or (row.version > asked_at and not row.is_unconfirmed):
         return
-    had_data, node = row.content is VolumeContent.DATA, tx.nodes.get(row.node_id)
-    row = _mark_missing(row, removals if tx.feature_level >= TRASH_LEVEL else ())
-    # A node of an earlier release does not say which volumes a user has removed.
-    level = min(tx.feature_level, node.description.engine.feature_level if node else 0)
-    has_vanished = row.removal is None and level >= TRASH_LEVEL
+    had_data = row.content is VolumeContent.DATA
+    row = _mark_missing(row, removals)
+    has_vanished = row.removal is None
     if has_vanished and had_data and not row.is_unconfirmed and missing.is_gone(tx, row):
         row = replace(row, vanished_at=tx.now)
     is_kept = (row.bindings and is_trashed(tx, row)) or (

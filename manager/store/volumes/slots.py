@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from manager.store.replicated import find_volume, list_users
 from manager.store.tables import View
 from manager.store.volume_homes import rank_use
-from manager.store.volumes import legacy, rows
+from manager.store.volumes import rows
 from proto.ids import NodeID, TaskID
 from proto.objects import LocalVolume, Service, ServiceSpec, Task, VolumeUser, ownership_of
 from proto.states import TaskState
@@ -36,10 +36,14 @@ def list_task_volumes(view: View, spec: ServiceSpec, task: Task) -> Iterator[Bou
             yield BoundVolume(task.slot, source, volume)
 
 
-def list_implied(view: View, service: Service, *, has_waiting: bool = False) -> list[BoundVolume]:
+def list_implied(
+    view: View, service: Service, *, has_waiting: bool = False, homes: Mapping[int, NodeID] = {}
+) -> list[BoundVolume]:
     """Return the bindings that tasks imply for slots without stored ones.
 
-    With `has_waiting`, so does the node that a task waits for (`legacy.list_unbound_homes`).
+    With `has_waiting`, so does the node that a task waits for. That is only the scheduler's last
+    answer, so it counts only if the cluster knows no volume of its names. `homes` has nodes for
+    slots about which the tasks say nothing.
     """
     stored = [pair for pair in rows.list_bindings(view, service) if not pair[0].target]
     settled = {s for _, b in stored if b.service_id == service.id and b.has_run for s in b.slots}
@@ -47,7 +51,9 @@ def list_implied(view: View, service: Service, *, has_waiting: bool = False) -> 
     tasks = [task for task in view.tasks.find("service_id", service.id) if task.slot not in settled]
     # A running task decides, and otherwise the one that ran last.
     tasks.sort(key=lambda task: (_is_serving(task), rank_use(task), task.created_at))
-    homes = legacy.list_unbound_homes(view, service, tasks, has_waiting=has_waiting)
+    if has_waiting:
+        waiting = (t for t in tasks if t.home and not _has_rows(view, service, t.slot))
+        homes = {**homes, **{task.slot: task.home for task in waiting}}
     found: list[BoundVolume] = []
     for slot, home in homes.items():
         if slot not in settled and (slot, home) not in places:
@@ -58,6 +64,12 @@ def list_implied(view: View, service: Service, *, has_waiting: bool = False) -> 
         if (own := rows.find_spec(view, task)) is not None:
             found += list_task_volumes(view, own, task)
     return list({(b.slot or b.volume.node_id, b.source): b for b in found}.values())
+
+
+def _has_rows(view: View, service: Service, slot: int) -> bool:
+    sources = rows.list_sources(view, service.spec.task)
+    names = (rows.expand_for_slot(source, service.spec, service.id, slot) for source in sources)
+    return any(view.table(LocalVolume).count("name", name) for name in names)
 
 
 def _is_serving(task: Task) -> bool:

@@ -11,9 +11,8 @@ from manager.store.transaction import Transaction
 from manager.store.volumes.rows import list_bindings
 from proto.access.collections import ROOT
 from proto.ids import NodeID
-from proto.levels import TRASH_LEVEL
 from proto.names import is_volume_name
-from proto.objects import LocalVolume, Node, Service, TrashedVolume, VolumeContent
+from proto.objects import LocalVolume, Service, TrashedVolume, VolumeContent
 from proto.services.choices import VOLUME_TRASH
 from proto.text import printable
 from proto.volumes.volumereports import RemovalReport
@@ -44,15 +43,10 @@ def get_trash_seconds(view: View) -> float:
     return VOLUME_TRASH.of({} if view.cluster is None else view.cluster.spec.labels)
 
 
-def has_trash(node: Node) -> bool:
-    """Tell whether a node's version keeps removed volumes."""
-    return node.description.engine.feature_level >= TRASH_LEVEL
-
-
 def describe_fate(view: View, node_id: NodeID, collection: str) -> str:
     """Say what becomes of an anonymous volume that goes with its container, after "it is"."""
-    node, seconds = view.nodes.get(node_id), get_trash_seconds(view)
-    if node is None or not has_trash(node) or not seconds or find_preview_in(view, collection):
+    seconds = get_trash_seconds(view)
+    if node_id not in view.nodes or not seconds or find_preview_in(view, collection):
         return "deleted"
     return (
         f"put into the trash for {human_duration(seconds).lower()} (see swarm volume trash restore)"
@@ -73,7 +67,7 @@ def describe_anonymous(view: View, service: Service) -> list[str]:
 def store_trashed(tx: Transaction, node_id: NodeID, report: RemovalReport) -> None:
     """Add the row of an entry. An entry never changes."""
     key, table = f"{node_id}/{report.id}", tx.table(TrashedVolume)
-    if key in table or node_id not in tx.nodes or tx.feature_level < TRASH_LEVEL:
+    if key in table or node_id not in tx.nodes:
         return
     is_bound = f"{node_id}/{report.name}" in tx.table(LocalVolume)
     if report.is_kept and is_valid_removal(report) and (is_bound or len(table) < TRASHED_MAX):

@@ -14,7 +14,6 @@ from manager.store.volume_places import move_homes
 from manager.store.volumes import rows
 from manager.store.volumes.slots import list_bound_users
 from proto.ids import NodeID
-from proto.levels import UNCONFIRMED_LEVEL
 from proto.objects import LocalVolume, VolumeContent
 
 _MOVABLE = frozenset({VolumeContent.DATA, VolumeContent.EMPTY})
@@ -25,9 +24,7 @@ def mark_unconfirmed(tx: Transaction, row_id: str) -> None:
     row = tx.table(LocalVolume).get(row_id)
     if row is None or row.target or row.content not in _MOVABLE:
         return
-    if tx.feature_level >= UNCONFIRMED_LEVEL and any(
-        any(binding.slots) for binding in row.bindings
-    ):
+    if any(any(binding.slots) for binding in row.bindings):
         tx.update(replace(row, is_unconfirmed=True))
 
 

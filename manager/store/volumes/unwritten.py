@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volumes import anonymous, missing, rows
-from proto.levels import PROJECTS_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import ContainerSpec, LocalVolume, Mount, Service, ServiceSpec, VolumeContent
 from proto.services.choices import KEEP_VOLUMES
@@ -38,8 +37,7 @@ def settle_mounts(
         if is_copy(mount):
             mount = replace(mount, source=_choose_copy(view, spec, mount.source, overlaps))
         is_unwritten = (
-            view.feature_level >= PROJECTS_LEVEL
-            and _may_lack_data(container, mount)
+            _may_lack_data(container, mount)
             # A mount of an earlier release stays as it is, or its tasks would be replaced.
             and known.get(mount.source, True)
             and not any(_has_data(view, row) for row in _list_volumes(view, spec, mount))

@@ -1,7 +1,7 @@
 """What each feature level may store never changes, and all that is new names its level.
 
-`level-N.json` lists the fields of each stored struct in their order, and the values of each
-enumeration. SWARM_REWRITE=1 writes only the file of a level that has none yet.
+`level-N.json` lists the fields of each stored struct of a release in their order, and the values of
+each enumeration. SWARM_REWRITE=1 writes the file of the previous level, if it has none yet.
 """
 
 import json
@@ -14,13 +14,16 @@ from typing import get_args, get_type_hints
 import pytest
 
 from manager.store.levels import types_in
-from proto.levels import LEVELS
+from proto.levels import ADDITIONS, PREVIOUS_LEVEL
 from proto.objects import FileVersion, Network, Object, ServiceSpec
 
+SAFE_FOR_OLD_WORKERS = set()
+"""The additions that an older worker may ignore, or of which the scheduler gives it no task."""
 
-def schema_at(level):
-    """Describe the stored types without what later levels add."""
-    later = {name for number in LEVELS if number > level for name in LEVELS[number].additions}
+
+def describe_schema():
+    """Describe the stored types without what the present level adds."""
+    later = ADDITIONS
     found = {}
     for kind in types_in(Object):
         if issubclass(kind, Enum):
@@ -44,21 +47,28 @@ def plain(hint):
     return f"{name}[{', '.join(map(plain, parts))}]" if parts else name or repr(hint)
 
 
-@pytest.mark.parametrize("level", LEVELS)
-def test_a_level_stays_what_it_was(level):
-    """If this fails, name the new field, value or struct in a new level of `proto/levels.py`."""
-    path = Path(__file__).with_name(f"level-{level}.json")
+def read_schema(level):
+    """Return the stored types of a release."""
+    return json.loads(Path(__file__).with_name(f"level-{level}.json").read_text())
+
+
+def test_all_that_is_new_is_an_addition():
+    """If this fails, name the new field, value or struct in `ADDITIONS` of `proto/levels.py`."""
+    path = Path(__file__).with_name(f"level-{PREVIOUS_LEVEL}.json")
     if os.environ.get("SWARM_REWRITE") == "1" and not path.exists():
-        path.write_text(json.dumps(schema_at(level), indent=1, sort_keys=True) + "\n")
-    assert schema_at(level) == json.loads(path.read_text())
+        path.write_text(json.dumps(describe_schema(), indent=1, sort_keys=True) + "\n")
+    assert describe_schema() == read_schema(PREVIOUS_LEVEL)
 
 
-def test_a_level_that_adds_to_what_workers_run_waits_for_them():
-    """An older worker would start a container without its new setting."""
+@pytest.mark.parametrize("level", [1, 3, 9, 13, 19])
+def test_fields_of_each_release_keep_their_positions(level):
+    """Rows are encoded by position, so a field that is no longer used has to stay."""
+    present = describe_schema()
+    for name, members in read_schema(level).items():
+        assert set(members) <= set(present[name])
+
+
+def test_workers_of_the_previous_release_can_ignore_the_additions():
+    """Such a worker would start a container without its new setting."""
     sent = {kind.__name__ for kind in types_in(ServiceSpec | Network | FileVersion)}
-    needed = 1
-    for number, level in LEVELS.items():
-        additions = set(level.additions) - set(level.unneeded_by_workers)
-        if any(name.partition(".")[0] in sent for name in additions):
-            needed = number
-        assert needed <= level.worker_level_min <= number
+    assert {name for name in ADDITIONS if name.partition(".")[0] in sent} == SAFE_FOR_OLD_WORKERS

@@ -8,7 +8,6 @@ from collections import defaultdict
 from functools import partial
 from pathlib import Path
 
-from proto.levels import FEATURE_LEVEL
 from proto.states import TaskState
 from tests.sim.node.machine import TASK_LABEL
 
@@ -73,14 +72,9 @@ class DataWatch:
     def _find_task(self, config):
         return self._cluster.committed.tasks.get(config.labels[TASK_LABEL])
 
-    def _has_started(self, task):
-        """A cluster that is not upgraded yet knows only the volumes of tasks that were healthy."""
-        level = self._cluster.committed.feature_level
-        return task.status.pid if level == FEATURE_LEVEL else task.status.running_at
-
     def _await_report(self, host, config, name, content):
         task = self._find_task(config)
-        if task and self._has_started(task) and task.desired_state is TaskState.RUNNING:
+        if task and task.status.pid and task.desired_state is TaskState.RUNNING:
             self._written[name] = content
         elif config.id in host.machine.runtime.running():
             self._cluster.loop.after(0.02, self._await_report, host, config, name, content)

@@ -93,20 +93,6 @@ def test_reuse_of_connections_is_turned_off_and_on(lone):
         assert (read.status, read.backend is not write.backend) == (200, is_reused)
 
 
-def test_no_reuse_needs_every_node_to_know_it():
-    """An older proxy would go on reusing connections without a word."""
-    with open_cluster(1) as cluster:
-        tell = Player(cluster).perform
-        tell("cluster 1 1 upgrade")
-        for name in ("n1", "n2"):
-            outcome = cluster.run("n1", f"{_CREATE} web --route a.test:80,no-reuse web:1")
-            assert (outcome.code, "needs feature level 20" in outcome.errors) == (1, True)
-            tell(f"upgrade {name}")
-            tell(f"after 0 restart {name} for 1")
-            cluster.wait(60)
-        cluster.require("n1", f"{_CREATE} web --route a.test:80,no-reuse web:1")
-
-
 @pytest.mark.parametrize("case", ["moved", "new-leader", "cdn", "split-dns"])
 def test_certificate_is_ordered_once_its_name_leads_here(lone, case):
     """A self-check that always fails, or always passes, leaves the schedule as it is."""

@@ -30,9 +30,7 @@ from manager.replication import checks, local
 from manager.store.replicated import find_pin, is_up
 from manager.store.volumes import holders, resolve
 from manager.store.volumes.reports import forget_orphan, store_absence, store_report
-from manager.store.volumes.upgrade import convert_homes
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError, PreconditionError
-from proto.levels import VOLUMES_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     BackupEntry,
@@ -72,23 +70,15 @@ TAKES_OTHER = "tasks get that of their new node"
 CONSTRAINTS = ((), (), ("node.labels.disk==ssd",), ("node.role==worker",), ("node.id!=w1",))
 
 
-def upgrade(tx):
-    """Raise the feature level, as the leader does."""
-    before = tx.to_view()
-    tx.update(replace(tx.cluster, feature_level=VOLUMES_LEVEL))
-    convert_homes(tx, before)
-
-
 class Story:
     """Two services with volumes, a user and an administrator."""
 
     refusals = (DeniedError, PreconditionError)
 
-    def __init__(self, seed, level=VOLUMES_LEVEL):
+    def __init__(self, seed):
         self.rng = random.Random(seed)
         self.now = 2e9
         self.world = World(clock=self)
-        self.level = level
         self.data = {}  # by service and slot: the node that has run it last
         self.may_leave = set()  # the services and nodes of which a command said so
         self.grant_id = ""
@@ -114,13 +104,11 @@ class Story:
 
     async def play(self):
         """Draw the events, and check each task that starts."""
-        world = await self.world.start(self.level)
+        world = await self.world.start()
         await world.collection(SHOP)
         await world.user("alice", default_collection=SHOP)
         await world.grant("alice", "restricted-control", SHOP)
-        for number in range(STEPS):
-            if number == STEPS // 2 and self.level < VOLUMES_LEVEL:
-                await world.store.update(upgrade)
+        for _ in range(STEPS):
             self.now += 1
             event, name = self.draw_event()
             try:
@@ -279,7 +267,6 @@ class Story:
                 rng=self.rng,
                 obstacle=find_start_wait(store.view(), service_id, self.now),
                 pin=service and find_pin(store.view(), service),
-                feature_level=view.feature_level,
                 view=store.view(),
             )
             assert await store.update(lambda tx, plan=plan: write(tx, plan))
@@ -626,12 +613,11 @@ async def test_the_story_finds_planted_mistakes(monkeypatch, module, name, mista
         await play_all()
 
 
-@pytest.mark.parametrize("level", [VOLUMES_LEVEL - 1, VOLUMES_LEVEL], ids=["upgraded", "new"])
 @pytest.mark.repeated
 @pytest.mark.parametrize("seed", SEEDS)
-async def test_tasks_stay_with_their_data(seed, level):
+async def test_tasks_stay_with_their_data(seed):
     """They leave only after a command that has said so."""
-    story = Story(seed, level)
+    story = Story(seed)
     await story.play()
     assert story.counts["started"] > 0
 

@@ -11,7 +11,6 @@ from manager.control.contents import set_content
 from manager.control.stacks.request import Deployment, WantedService
 from manager.orchestrator.updates.update import is_start_first
 from manager.proxy.htpasswd import read_users
-from manager.proxy.reach import is_proxy_node
 from manager.proxy.table import proxy_settings, route_table
 from proto.errors import DeniedError, InvalidError, PreconditionError
 from proto.names import NAMESPACE_LABEL
@@ -26,7 +25,7 @@ from proto.objects import (
     UpdateConfig,
 )
 from proto.routing.proxywire import ProxySpec
-from tests.unit.access.conftest import BANK, SHOP, World, node_of, replace, spec_of, with_container
+from tests.unit.access.conftest import BANK, SHOP, replace, spec_of, with_container
 from tests.unit.access.test_stacks import deploy
 
 HASH = "$2y$05$" + "a" * 53
@@ -298,27 +297,6 @@ async def test_the_proxy_keeps_its_settings_while_it_is_off(world):
         assert proxy_settings(world.view) is None
         settings = await transact(lambda tx: proxy.enable(tx, ProxySpec()))
         assert (settings.node_label, settings.https_port) == ("edge", 8443)
-
-
-@pytest.mark.parametrize(
-    "option",
-    ["hsts", "compress", "redirect=b.test", "protocol=https", "forward-auth=a:1", "shared-auth"],
-)
-async def test_options_that_older_managers_cannot_read_need_level_10(option):
-    """They could not parse the label if one of them became the leader."""
-    older = await World().start(level=9)
-    with pytest.raises(PreconditionError, match="need feature level 10"):
-        await older.control.services.create(routed("web", f"a.test:80,{option}"))
-    await older.control.services.create(routed("web", "a.test:80"))
-
-
-async def test_an_older_node_runs_no_proxy_behind_a_balancer(world):
-    """It would judge `allow` by the balancer's address."""
-    older = node_of("w9", level=9)
-    for networks, runs in (((), True), (("192.0.2.0/24",), False)):
-        spec = ProxySpec(forwarded_from=networks)
-        settings = await world.control.transact(lambda tx, spec=spec: proxy.enable(tx, spec))
-        assert is_proxy_node(settings, older) is runs
 
 
 async def test_forward_auth_names_only_a_service_that_the_team_may_use(teams):

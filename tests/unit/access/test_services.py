@@ -13,7 +13,6 @@ from proto.errors import (
     InvariantViolationError,
     NameConflictError,
     NotFoundError,
-    PreconditionError,
     SwarmError,
 )
 from proto.objects import (
@@ -272,9 +271,7 @@ async def test_users_get_the_shared_workers_and_managers_only_without_any(world)
     await world.store.update(lambda tx: [tx.delete(Node, name) for name in ("w1", "w2")])
     await world.mark_nodes()
     assert nodes_of(world) == ["m1"]
-    await world.store.update(
-        lambda tx: [tx.create(node_of("w3")), tx.create(node_of("old", level=6))]
-    )
+    await world.store.update(lambda tx: tx.create(node_of("w3")))
     await world.mark_nodes()
     assert nodes_of(world) == ["w3"]
 
@@ -354,19 +351,6 @@ async def test_attaching_a_service_account_takes_its_rights(world):
     )
     with pytest.raises(InvalidError, match='service account "bob" not found'):
         await world.update("", change=with_container(labels={"swarm.api.account": "bob"}))
-
-
-async def test_users_and_collections_need_the_feature_level():
-    """An older manager would take a user's certificate for an administrator's."""
-    world = await World().start(level=6)
-    for attempt in (
-        lambda: world.user("alice"),
-        lambda: world.collection(SHOP),
-        lambda: world.as_("", "/Shared").services.create(spec_of()),
-    ):
-        with pytest.raises(PreconditionError, match="requires feature level 7"):
-            await attempt()
-    await world.control.services.create(spec_of())
 
 
 async def test_a_user_may_follow_pushes_only_with_a_template_that_they_could_write(world):

@@ -5,7 +5,6 @@ import pytest
 from manager.control.stacks.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
 from proto.errors import DeniedError, InvalidError, NameConflictError
-from proto.levels import COMPOSE_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     FileSpec,
@@ -146,7 +145,6 @@ async def test_project_does_not_start_without_its_data_in_another_collection(wor
     await world.grant("bob", "restricted-control", SHOP)
 
     def leave_volume(tx):
-        tx.update(replace(tx.cluster, feature_level=COMPOSE_LEVEL))
         tx.create(LocalVolume(id="n/app_db", name="app_db", collection=SHOP))
 
     await world.store.update(leave_volume)

@@ -18,6 +18,7 @@ from proto.objects import (
     AlertSilence,
     Attempts,
     Cluster,
+    Node,
     NodeRole,
     NodeState,
     NodeStatus,
@@ -31,6 +32,7 @@ from proto.objects import (
     spec_version_id,
 )
 from proto.routing.routefailures import RouteFailures
+from proto.services import oldmessages
 from proto.states import TaskState
 from tests.unit.access.conftest import node_of, spec_of
 
@@ -38,6 +40,19 @@ replace = msgspec.structs.replace
 START = 1_800_000_000.0
 SHOP = "/Shared/shop"
 ROOT_PEM = create_root(START).certificate_pem
+
+
+def add_causes(row):
+    """Give a row the typed causes of its messages, which are all that the stories write."""
+    if isinstance(row, Task):
+        status = replace(row.status, wait=None, failure=None, closed_ports=())
+        return oldmessages.convert_task(replace(row, status=status))
+    if isinstance(row, Node):
+        return replace(row, status=oldmessages.convert_node_status(row.status))
+    if isinstance(row, Service) and (status := row.update_status) and status.report is None:
+        report = oldmessages.parse_update_message(status.message, status.state)
+        return replace(row, update_status=replace(status, report=report))
+    return row
 
 
 class Story:
@@ -64,7 +79,7 @@ class Story:
     def put(self, *rows):
         """Create or replace rows."""
         tx = Transaction(self.view, self.now)
-        for row in rows:
+        for row in map(add_causes, rows):
             old = tx.table(type(row)).get(row.id)
             tx.create(row) if old is None else tx.update(replace(row, version=old.version))
         self.view = tx.to_view()
@@ -133,9 +148,7 @@ class Story:
             conditions = apply_rules((*RULES, *SLOW_RULES), situation)
             silences = list(self.view.table(AlertSilence))
             now = Moment(self.now, self.now - START)
-            self.put(
-                *self.tracker.decide(self.alerts, silences, conditions, now, marks_recoveries=True)
-            )
+            self.put(*self.tracker.decide(self.alerts, silences, conditions, now))
             for channel in self.view.table(AlertChannel):
                 if channel.id not in self.down:
                     self._deliver(channel, silences)

@@ -5,14 +5,12 @@ import pytest
 from manager.alerts.rules.routes import find_rejected_routes
 from manager.alerts.situation import Checkup
 from manager.doctor.proxies import proxy_checks
-from proto.levels import SERVING_LEVEL
 from proto.monitoring.checks import Check
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     AlertSilence,
     Attempts,
     BackupSet,
-    Cluster,
     Departure,
     Node,
     NodeState,
@@ -283,13 +281,6 @@ def test_preview_alerts_only_if_its_stack_asks(story, is_asked):
     story.put(StackSource("shop-x", parent="shop", collection=f"{SHOP}/shop-x"))
     story.deploy("web", collection=f"{SHOP}/shop-x")
     assert crash(story, "web", 10) == ["firing crash-loop service/web"] * is_asked
-
-
-def test_alert_names_no_task_while_an_older_manager_could_not_store_it(shop):
-    """It is raised all the same."""
-    shop.change(Cluster, "c1", feature_level=SERVING_LEVEL - 1)
-    crash(shop, "web", 5)
-    assert [alert.task_id for alert in shop.alerts] == [""]
 
 
 def test_outage_after_a_rename_is_reported_when_the_removed_service_stops(shop):

@@ -26,12 +26,12 @@ from proto.objects import (
 from .test_networks import view_of
 
 
-def cluster_with(*, subnet="", pool="10.9.0.0/24", node_level=FEATURE_LEVEL):
+def cluster_with(*, subnet="", pool="10.9.0.0/24"):
     """Return a transaction with the network "app", whose /29 has five addresses."""
     cluster = Cluster(
         id="c", feature_level=FEATURE_LEVEL, default_address_pool=(pool,), subnet_size=29
     )
-    engine = EngineDescription(feature_level=node_level)
+    engine = EngineDescription(feature_level=FEATURE_LEVEL)
     node = Node(id=NodeID("n"), description=NodeDescription(hostname="n", engine=engine))
     tx = Transaction(view_of(cluster, node), 1.0)
     chosen = (SubnetConfig(subnet=subnet),) if subnet else ()
@@ -66,7 +66,6 @@ def test_a_transaction_grows_the_network_as_often_as_needed():
     [
         ({"subnet": "10.8.0.0/29"}, "larger --subnet"),
         ({"pool": "10.9.0.0/29"}, "pool has no free subnet"),
-        ({"node_level": 4}, "upgrade swarmd on all nodes"),
     ],
 )
 def test_networks_that_cannot_grow_say_why(settings, remedy):

@@ -41,10 +41,12 @@ from proto.objects import (
 from proto.states import TaskState
 
 CLUSTER = Cluster(id=ClusterID("c"), default_address_pool=("10.0.0.0/8",), subnet_size=24)
+FULL_CLUSTER = Cluster(id=ClusterID("c"), default_address_pool=("10.0.1.0/29",), subnet_size=29)
 
 
 def view_of(*rows):
     """Build a view of these rows."""
+    rows = rows if any(type(row) is Cluster for row in rows) else (*rows, FULL_CLUSTER)
     tables = [
         TableView.load(spec, {row.id: row for row in rows if type(row) is spec.kind})
         for spec in TABLES

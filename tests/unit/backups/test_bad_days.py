@@ -13,7 +13,6 @@ from manager.controllers.backups.former import parse_key
 from manager.controllers.backups.layout import is_foreign
 from manager.store.backups import get_keys
 from proto.errors import ConflictError, InvalidError
-from proto.levels import FORMER_TARGETS_LEVEL
 from proto.objects import BackupEntry, BackupJob, BackupKeys, BackupSet
 from proto.volumes.backuplabels import parse_policy
 from proto.volumes.backupwire import TargetAccess, TargetSpec
@@ -76,16 +75,8 @@ def _leave(story, number, records=()):
     story.run(lambda tx: settings.store_target(tx, target, keys, random.Random(1), records))
 
 
-def _set_level(story, level):
-    story.put(replace(story.view.cluster, feature_level=level))
-
-
-def test_cluster_remembers_its_last_targets_once_all_managers_can(story):
+def test_cluster_remembers_its_last_targets(story):
     """The one to which it returns is not among them."""
-    _set_level(story, FORMER_TARGETS_LEVEL - 1)
-    _leave(story, 1)
-    assert formertargets.list_former(story.view) == ()
-    _set_level(story, FORMER_TARGETS_LEVEL)
     for number in (*range(2, 30), 25):
         _leave(story, number)
     urls = [former.url for former in formertargets.list_former(story.view)]

@@ -13,12 +13,10 @@ from manager.backups.sets import find_schedule, record_volume
 from manager.orchestrator.waits.dependencies import find_start_wait
 from manager.store.backups import get_keys
 from manager.store.trials import find_way_out, isolate_spec
-from proto.errors import InvalidError, NotFoundError, PreconditionError
-from proto.levels import BIND_BACKUPS_LEVEL
-from proto.objects import BackupSet, Driver, Mount, Service, WaitKind
+from proto.errors import InvalidError, NotFoundError
+from proto.objects import BackupSet, Driver, Mount, Service
 from proto.states import TaskState
 from proto.volumes.bindlabels import check_bind_labels
-from proto.volumes.labellevels import require_spec_level
 from tests.unit.access.conftest import spec_of
 from tests.unit.backups.conftest import TARGET
 from tests.unit.backups.test_decisions import restore, rights_on
@@ -30,12 +28,6 @@ SHOP = "/Shared/shop"
 def _spec(labels, source="/srv/db/", **fields):
     mount = Mount(type="bind", source=source, target="/data", **fields)
     return replace(spec_of("db", mounts=(mount,)), labels=labels)
-
-
-def _set_level(story, node_id, level):
-    node = story.view.nodes.get(node_id)
-    engine = replace(node.description.engine, feature_level=level)
-    story.put(replace(node, description=replace(node.description, engine=engine)))
 
 
 def _deploy(story, spec):
@@ -69,17 +61,13 @@ def test_bind_mount_is_named_until_it_is_opted_out(story, spec, is_named):
 
 
 def test_labelled_bind_mount_gets_a_set_on_the_nodes_of_its_tasks(story):
-    """Until then it counts as missing. An older node is named."""
+    """Until then it counts as missing."""
     _deploy(story, _spec({INCLUDE: "/data"}, "/srv/db{{.Task.Slot}}"))
     assert [node.id for _, node in find_unlisted(story.view)] == ["w1"]
     (row,) = _update_sets(story)
     assert (row.name, row.directory[:13]) == ("/srv/db1", "bind-srv-db1-")
     assert find_schedule(story.view, row)
     assert list(find_unlisted(story.view)) == list_excluded(story.view) == []
-    _set_level(story, "w1", BIND_BACKUPS_LEVEL - 1)
-    _update_sets(story)
-    (text,) = list_excluded(story.view)
-    assert "upgrade swarmd" in text
 
 
 @pytest.mark.parametrize(
@@ -109,11 +97,9 @@ def test_volume_of_a_standalone_container(story, value, is_named, is_expected):
     assert ("w1" in list_expected_nodes(story.view)) == is_expected
 
 
-def test_label_needs_host_access_and_current_managers():
-    """An older leader would ignore it."""
+def test_label_needs_host_access():
+    """Both labels do."""
     assert len(list(label_violations({INCLUDE: "/data", EXCLUDE: "/cache"}))) == 2
-    with pytest.raises(PreconditionError, match="upgrade all managers"):
-        require_spec_level(_spec({INCLUDE: "/data"}), None, BIND_BACKUPS_LEVEL - 1)
 
 
 def test_backup_exists_only_for_users_with_host_access(story):
@@ -158,12 +144,10 @@ def test_trial_mounts_no_volume_of_another_machine(story, driver, can_leave):
     assert bool(find_way_out(story.view, spec.task)) == can_leave
 
 
-def test_trial_starts_nothing_beside_an_older_node_and_ships_no_logs(story):
-    """That node would not set the rules."""
+def test_trial_ships_no_logs(story):
+    """Its tasks start all the same."""
     spec = spec_of("db", task={"log_driver": Driver(name="gelf", options={"gelf-address": "x"})})
     assert isolate_spec(story.view, spec).task.log_driver == Driver(name="json-file")
     story.put(Service(id="db", spec=spec, spec_version=1))
     story.put(replace(get_keys(story.view), is_isolated=True))
     assert find_start_wait(story.view, "db", story.now) is None
-    _set_level(story, "w1", BIND_BACKUPS_LEVEL - 1)
-    assert find_start_wait(story.view, "db", story.now).kind is WaitKind.TRIAL

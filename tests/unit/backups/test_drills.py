@@ -10,13 +10,10 @@ from manager.backups.drills.schedule import list_due_drills
 from manager.backups.drills.sources import choose_source
 from manager.backups.problems import find_problems
 from manager.backups.runners import find_runner
-from manager.dispatcher.assignments import complete_assignments
 from manager.store.backups import get_target
-from proto.errors import NotFoundError, PreconditionError, RuntimeFailedError
-from proto.objects import Mount, NodeAvailability, spec_version_id
+from proto.errors import NotFoundError, RuntimeFailedError
+from proto.objects import NodeAvailability
 from proto.services.choices import BACKUP_CHECK_LABEL, backup_commands_in
-from proto.volumes.labellevels import require_label_level
-from tests.unit.access.conftest import spec_of
 from tests.unit.backups.conftest import DAY, HOUR
 
 LABELS = {BACKUP_CHECK_LABEL: "true"}
@@ -45,13 +42,6 @@ def end_drill(story, set_id, error):
     job = queue(story, set_id)
     story.run(lambda tx: jobs.end_job(tx, job.id, error, is_failed=bool(error)))
     return "drill-failed" in {problem.rule for problem in find_problems(story.view, story.now)}
-
-
-def set_level(story, name, level):
-    """Give a node another feature level."""
-    node = story.view.nodes.get(name)
-    engine = replace(node.description.engine, feature_level=level)
-    story.put(replace(node, description=replace(node.description, engine=engine)))
 
 
 def test_drill_is_due_by_its_schedule_or_after_a_time_in_the_future(story, db):
@@ -112,9 +102,7 @@ def test_copy_goes_only_where_the_service_may_run(story):
     assert [node.id for node in plans.list_nodes(story.view, alone)] == ["w2"]
     node = story.view.nodes.get("w2")
     story.put(replace(node, spec=replace(node.spec, availability=NodeAvailability.DRAIN)))
-    set_level(story, "w1", 13)
-    with pytest.raises(PreconditionError, match="node w1 cannot run drills"):
-        plans.list_nodes(story.view, row)
+    assert [node.id for node in plans.list_nodes(story.view, row)] == ["w1"]
 
 
 def test_check_runs_only_in_a_service_of_the_volumes_collection(story):
@@ -123,17 +111,3 @@ def test_check_runs_only_in_a_service_of_the_volumes_collection(story):
     assert backup_commands_in(LABELS) == {"true"}
     assert find_runner(story.view, row).check == "true"
     assert find_runner(story.view, replace(row, collection="/Shared/shop")) is None
-
-
-def test_older_versions_neither_get_the_label_nor_set_it(story, db):
-    """The drill then takes it from the service."""
-    spec = spec_of("db", mounts=(Mount(source="db", target="/data", volume_labels=LABELS),))
-    story.put(replace(story.view.services.get("db"), spec=spec))
-    story.put(replace(story.view.spec_versions.get(spec_version_id("db", 1)), spec=spec))
-    assert BACKUP_CHECK_LABEL in repr(complete_assignments(story.view, "w1"))
-    set_level(story, "w1", 13)
-    assert BACKUP_CHECK_LABEL not in repr(complete_assignments(story.view, "w1"))
-    assert story.get(story.report_volume("other", "w1", labels=LABELS)).labels == {}
-    assert find_runner(story.view, story.get(db)).check == "true"
-    with pytest.raises(PreconditionError, match="upgrade all managers"):
-        require_label_level(LABELS, 15)

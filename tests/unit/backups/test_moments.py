@@ -6,8 +6,7 @@ from msgspec.structs import replace
 from manager.backups import jobs, moments, placement
 from manager.backups.retention import apply_retention
 from proto.errors import PreconditionError
-from proto.levels import VOLUMES_LEVEL
-from proto.objects import BackupJob, Mount, Node, Service, Task, VolumeUser
+from proto.objects import BackupJob, Mount, Service, Task, VolumeUser
 from proto.volumes.backuplabels import parse_retention
 from tests.unit.access.conftest import BANK, spec_of
 from tests.unit.backups.conftest import DAY, HOUR
@@ -82,16 +81,6 @@ def test_volumes_with_different_schedules_run_together_when_both_wait(story):
     story.put(replace(story.get(wal), labels=HOURLY))
     queued = [queue(story, data), queue(story, wal)]
     assert jobs.gather_jobs(story.view, queued[0], story.rng) == queued
-
-
-def test_older_node_backs_up_one_volume_at_a_time(story):
-    """It would not understand the order."""
-    for set_id in deploy(story, db=("data", "wal")):
-        queue(story, set_id)
-    description = story.view.nodes.get("w1").description
-    engine = replace(description.engine, feature_level=VOLUMES_LEVEL - 1)
-    story.change(Node, "w1", description=replace(description, engine=engine))
-    assert list_starting(story) == [["data"]]
 
 
 def test_backup_waits_for_a_job_of_its_partner(story):

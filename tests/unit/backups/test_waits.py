@@ -12,7 +12,7 @@ from manager.backups.requestfilter import Access
 from manager.controllers.backups import orders
 from manager.controllers.backups.backends import rest
 from proto.channel.messages import Progress, Text
-from proto.errors import DeniedError, InvalidError, NotFoundError, PreconditionError
+from proto.errors import DeniedError, InvalidError, NotFoundError
 from proto.objects import BackupJob, BackupSet
 from proto.objects.backups import Interruption
 from proto.volumes.backupwire import VolumeChoice
@@ -125,12 +125,10 @@ def test_cancelling_all_jobs_starts_no_service_on_an_empty_volume(story):
     assert (story.get(db).is_awaited, jobs.list_open(story.view)) == (True, [])
 
 
-def test_stall_timeout_needs_its_level():
-    """Without the option, nothing new is stored."""
+def test_stall_timeout_has_a_minimum():
+    """Zero does not turn it off."""
     with pytest.raises(InvalidError):
-        waits.choose_stall_seconds(SimpleNamespace(feature_level=16), 0)
-    with pytest.raises(PreconditionError):
-        waits.choose_stall_seconds(SimpleNamespace(feature_level=15), 60)
+        waits.choose_stall_seconds(None, 0)
 
 
 @pytest.mark.parametrize(

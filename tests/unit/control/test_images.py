@@ -12,7 +12,7 @@ from node.managers.roles import Expel, needed_for_images, plan
 from proto.errors import DeniedError, InvalidError, NotFoundError, PreconditionError
 from proto.images.imagestore import CopyReport, SetName, Upload
 from proto.images.storenames import STORE_LABEL
-from proto.levels import IMAGE_STORE_LEVEL
+from proto.levels import FEATURE_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     ClusterImage,
@@ -33,7 +33,6 @@ from proto.objects import (
 )
 from proto.states import TaskState
 from raft.members import MemberStatus
-from scheduler import eligible
 
 replace = msgspec.structs.replace
 MANAGERS = ("a", "b", "c")
@@ -54,11 +53,10 @@ def spec_of(text, **more):
 @pytest.fixture(autouse=True)
 async def _managers(control, store):
     def change(tx):
-        tx.update(replace(tx.require_cluster(), feature_level=IMAGE_STORE_LEVEL))
         for node in list(tx.nodes):
             tx.delete(Node, node.id)
         for name in MANAGERS:
-            engine = EngineDescription(feature_level=IMAGE_STORE_LEVEL)
+            engine = EngineDescription(feature_level=FEATURE_LEVEL)
             tx.create(
                 Node(
                     id=name,
@@ -190,7 +188,7 @@ async def test_only_unused_images_are_collected_after_the_grace_period(
 
 
 async def test_a_node_reads_only_for_tasks_that_are_to_run(control, store, publish, deploy):
-    """Old nodes get no such tasks."""
+    """And only the blobs of their images."""
     digest, other = await publish("shop:1", 1), await publish("other:1", 2)
     await deploy("shop:1")
     service = control.services.get("web")
@@ -203,10 +201,6 @@ async def test_a_node_reads_only_for_tasks_that_are_to_run(control, store, publi
     assert not may_read(store.view(), "w", other, other)
     await store.update(lambda tx: tx.update(replace(task, desired_state=TaskState.SHUTDOWN)))
     assert not may_read(store.view(), "w", digest, layer)
-
-    new = store.view().nodes.get("a")
-    old = replace(new, id="old", description=replace(new.description, engine=EngineDescription()))
-    assert eligible(service.spec.task, [new, old]) == ["a"]
 
 
 async def test_a_demotion_waits_for_the_copies_of_a_reachable_manager(control, store, publish):

@@ -86,7 +86,7 @@ async def test_a_network_with_an_ipv6_subnet_has_ipv6(control: Control) -> None:
     assert control.networks.get("six").spec.has_ipv6
 
 
-async def test_a_service_can_be_on_bridge_but_not_on_gwbridge(control: Control, store) -> None:
+async def test_a_service_can_be_on_bridge_but_not_on_gwbridge(control: Control) -> None:
     """The reason says what to do, and not that there were no such network."""
 
     def spec_on(network: str) -> ServiceSpec:
@@ -96,9 +96,6 @@ async def test_a_service_can_be_on_bridge_but_not_on_gwbridge(control: Control, 
 
     with pytest.raises(InvalidError, match=r"docker_gwbridge is local to each node .* -d overlay"):
         await control.services.create(spec_on("docker_gwbridge"))
-    with pytest.raises(InvalidError, match="once all managers are upgraded"):
-        await control.services.create(spec_on("bridge"))
-    await store.update(lambda tx: tx.update(msgspec.structs.replace(tx.cluster, feature_level=5)))
     await control.services.create(spec_on("bridge"))
     service = control.services.get("web")
     assert [place.target for place in service.spec.task.networks] == ["bridge"]

@@ -7,7 +7,6 @@ from manager.control.stacks.revisions import Origin
 from proto.deployments.projects import PART_LABEL
 from proto.deployments.stacks import REVISIONS_KEPT
 from proto.errors import InvalidError
-from proto.levels import COMPOSE_LEVEL
 from proto.objects import Mount, ProjectMount, StackProject
 from tests.unit.control.test_stacks import OWN, file, replace, roll_back, service
 
@@ -16,9 +15,8 @@ WEB = service("web")
 
 
 @pytest.fixture
-async def deploy(control, store):
+async def deploy(control):
     """Deploy a service of the stack `shop`."""
-    await store.update(lambda tx: tx.update(replace(tx.cluster, feature_level=COMPOSE_LEVEL)))
 
     async def run(project, wanted=WEB, text="", **more):
         more |= {"project": project, "compose_files": {"compose.yaml": text}}

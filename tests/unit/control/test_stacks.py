@@ -8,8 +8,7 @@ from manager.control.stacks.request import Deployment, WantedService
 from manager.control.stacks.revisions import FOUND, FOUND_FIRST, Origin
 from manager.store.history import lasting_contents
 from proto.deployments.stacks import IMAGE_LABEL, REVISIONS_KEPT
-from proto.errors import InvalidError, NotImplementedYetError, PreconditionError
-from proto.levels import STACK_LEVEL
+from proto.errors import InvalidError, PreconditionError
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     ConfigReference,
@@ -30,11 +29,14 @@ from proto.objects import (
     ServiceSpec,
     SubnetConfig,
     TaskSpec,
+    UpdateCause,
+    UpdateReport,
     UpdateState,
     UpdateStatus,
     contents_of,
     file_version_id,
 )
+from proto.services.oldmessages import parse_update_message
 
 replace = msgspec.structs.replace
 OWN = {NAMESPACE_LABEL: "shop"}
@@ -86,9 +88,8 @@ def content(store, name):
 
 
 @pytest.fixture
-async def deploy(control, store):
+async def deploy(control):
     """Deploy services, and other objects as keywords."""
-    await store.update(lambda tx: tx.update(replace(tx.cluster, feature_level=STACK_LEVEL)))
 
     async def run(*services, stack="shop", is_dry_run=False, request_id="", **objects):
         deployment = Deployment(stack=stack, services=services, **objects)
@@ -101,12 +102,6 @@ async def deploy(control, store):
 async def roll_back(control, number=0):
     """Roll the stack back."""
     return await control.stacks.roll_back("shop", number, {}, Origin())
-
-
-async def test_an_older_feature_level_is_refused(control):
-    """The client then deploys step by step."""
-    with pytest.raises(NotImplementedYetError, match="require feature level 5"):
-        await control.stacks.deploy(Deployment(stack="shop"), Origin())
 
 
 async def test_a_deployment_is_one_transaction(deploy, store):
@@ -155,7 +150,8 @@ async def test_a_dry_run_has_the_plan_of_the_deployment(deploy, store):
     before = rows(store)
     planned = await plan_of(await deploy(*wanted, is_dry_run=True, **objects))
     assert rows(store) == before
-    assert planned == await plan_of(await deploy(*wanted, **objects))
+    deployed = await plan_of(await deploy(*wanted, **objects))
+    assert planned == replace(deployed, deployment=0)
     config, old, web = planned.changes
     assert config.details == ["content changed", "  -b", "  +c"]
     assert (old.name, old.action) == ("old", "remove")
@@ -285,7 +281,8 @@ async def test_a_fixed_config_ends_a_pause_after_a_failure(
     """A pause that the user wanted is kept."""
     web = service("web", configs=["c"])
     await deploy(web, configs=(file("c", b"broken"),))
-    status = UpdateStatus(state=UpdateState.PAUSED, message=message)
+    report = parse_update_message(message, UpdateState.PAUSED)
+    status = UpdateStatus(state=UpdateState.PAUSED, message=message, report=report)
     await store.update(
         lambda tx: tx.update(replace(control.services.get("web"), update_status=status))
     )
@@ -384,7 +381,7 @@ async def test_a_rollback_skips_a_failed_revision(deploy, control, store, state)
     good = control.services.get("web").spec
     await deploy(service("web", "web:bad"))
     web = control.services.get("web")
-    status = UpdateStatus(state=state, message="update paused due to failure of task x")
+    status = UpdateStatus(state=state, report=UpdateReport(UpdateCause.TASK_FAILED))
     failed = replace(web, spec=good if state.is_rollback else web.spec, update_status=status)
     await store.update(lambda tx: tx.update(failed))
     assert [row.has_failed for row in control.stacks.history("shop")] == [True, False]
@@ -428,10 +425,6 @@ async def test_users_of_an_external_secret_follow_its_content(deploy, store):
 
 async def test_a_stack_fits_its_network_or_is_refused(deploy, store):
     """A subnet from the pool is joined by another; one that the user chose is not."""
-    for node in store.view().nodes:
-        engine = replace(node.description.engine, feature_level=STACK_LEVEL)
-        upgraded = replace(node, description=replace(node.description, engine=engine))
-        await store.update(lambda tx, row=upgraded: tx.update(row))
     services = [service(f"s{i}", networks=["net"]) for i in range(300)]
     before = rows(store)
     with pytest.raises(InvalidError, match=r"has 253 IP addresses, but .* would need 600"):

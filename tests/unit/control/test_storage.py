@@ -16,7 +16,6 @@ from proto.images.bucket import BucketChange, ImageStored, ObjectLost
 from proto.images.imagecache import CacheChange, CacheRequest
 from proto.images.imagestore import CopyReport
 from proto.images.references import parse_reference
-from proto.levels import REGISTRY_LEVEL
 from proto.objects import (
     CachedImage,
     ClusterImage,
@@ -55,7 +54,6 @@ def image(number, **more):
 @pytest.fixture(autouse=True)
 async def _one_manager(control, store):
     def change(tx):
-        tx.update(replace(tx.require_cluster(), feature_level=REGISTRY_LEVEL))
         tx.create(Node(id="m", role=NodeRole.MANAGER, manager_status=ManagerStatus()))
 
     await store.update(change)

@@ -25,7 +25,6 @@ from proto.objects import (
 )
 from proto.routing.proxy import RouteCounters
 from proto.routing.proxywire import ProxySpec
-from proto.routing.routes import with_closed_ports
 from proto.routing.traffic import Source, Traffic, TrafficLog
 from proto.services.autoscaling import scaling_rule
 from proto.states import TaskState
@@ -108,7 +107,7 @@ def test_a_version_fails_if_it_does_not_listen_any_more(old, new, fails):
             id=f"t{version}",
             spec_version=version,
             created_at=95.0,
-            status=TaskStatus(TaskState.RUNNING, message=with_closed_ports("started", ports)),
+            status=TaskStatus(TaskState.RUNNING, closed_ports=ports),
         )
         for version, ports in ((1, old), (2, new))
     ]

@@ -12,10 +12,8 @@ from manager.control.validation import (
     REPLICAS_MAX,
     SPEC_BYTES_MAX,
     check_service_spec,
-    check_version,
 )
-from proto.errors import InvalidError, NotImplementedYetError, SequenceConflictError
-from proto.ids import ServiceID
+from proto.errors import InvalidError, NotImplementedYetError
 from proto.objects import (
     DNSConfig,
     Driver,
@@ -34,7 +32,6 @@ from proto.objects import (
     ResourceRequirements,
     Resources,
     RestartPolicy,
-    Service,
     ServiceSpec,
     Ulimit,
     UpdateConfig,
@@ -49,14 +46,6 @@ def refused(spec: ServiceSpec, sentence: str, error: type[Exception] = InvalidEr
     """Expect a refusal with a sentence."""
     with pytest.raises(error, match=sentence):
         check_service_spec(spec)
-
-
-def test_objects_of_an_older_state_have_one_version():
-    """Until their next change: which part the last one was of is not known."""
-    stored = Service(id=ServiceID("s1"), version=5)
-    check_version("service", stored, 5)
-    with pytest.raises(SequenceConflictError):
-        check_version("service", stored, 4)
 
 
 @pytest.mark.parametrize("name", ["a", "web", "stack_web-1", "0", "A" * 63, "a-_-b"])

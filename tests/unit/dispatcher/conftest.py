@@ -8,6 +8,7 @@ import pytest
 from manager.dispatcher.loop import Dispatcher
 from manager.dispatcher.machine import DispatcherMachine
 from manager.store import LogEntry, Store
+from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     Cluster,
     ClusterSpec,
@@ -108,7 +109,8 @@ class World:
 
     async def start(self, **settings):
         """Found the cluster and run the dispatcher."""
-        await self.store.update(lambda tx: tx.create(Cluster(id="c", spec=ClusterSpec(**settings))))
+        cluster = Cluster(id="c", spec=ClusterSpec(**settings), feature_level=FEATURE_LEVEL)
+        await self.store.update(lambda tx: tx.create(cluster))
         await self.add_nodes("n1", "n2", "n3")
         await self.run()
 

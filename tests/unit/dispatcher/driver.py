@@ -34,10 +34,24 @@ from manager.dispatcher.writes import operations_of
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from proto.errors import SwarmError, UnavailableError
-from proto.objects import Cluster, Node, NodeDescription, ServiceSpec, ServiceSpecVersion
+from proto.levels import FEATURE_LEVEL
+from proto.objects import (
+    Cluster,
+    EngineDescription,
+    Node,
+    NodeDescription,
+    ServiceSpec,
+    ServiceSpecVersion,
+)
 from proto.sessions.assignments import Chain, CompleteAssignments, Numbered
 
 WALL_OFFSET = 1_700_000_000.0
+
+
+def describe(hostname="", level=FEATURE_LEVEL, **fields):
+    """Return the description of a node with a feature level."""
+    engine = EngineDescription(version=f"0.{level}", feature_level=level)
+    return NodeDescription(hostname=hostname, engine=engine, **fields)
 
 
 class Reader:
@@ -164,7 +178,7 @@ class Driver:
 
     def register(self, node_id, **options):
         """Tell that a node asks for a session; return the call."""
-        description = options.pop("description", NodeDescription(hostname=node_id))
+        description = options.pop("description", describe(node_id))
         return self.ask(Registration(node_id=node_id, description=description, **options))
 
     def open(self, node_id, **options):

@@ -11,7 +11,6 @@ from manager.dispatcher.mesh import is_serving
 from manager.doctor.cluster import slowness_checks
 from manager.orchestrator.plan import ServicePlan
 from manager.orchestrator.storing import write
-from proto.levels import ABSENCE_LEVEL
 from proto.objects import (
     Attempts,
     Departure,
@@ -54,11 +53,9 @@ def replace(driver, table, row_id, **fields):
     driver.change(lambda tx: tx.update(msgspec.structs.replace(row, **fields)))
 
 
-def make(level=ABSENCE_LEVEL):
+def make():
     """Return three connected nodes; the task `t` runs on `a`."""
     driver = Driver(*map(node, NAMES))
-    cluster = driver.view.cluster
-    driver.change(lambda tx: tx.update(msgspec.structs.replace(cluster, feature_level=level)))
     driver.change(lambda tx: tx.create(Service(id="svc", spec_version=1)))
     driver.change(lambda tx: tx.create(task("t", "a")))
     for name in NAMES:
@@ -235,15 +232,6 @@ def test_a_host_that_has_shut_down_gets_no_extra_time():
     driver.open("a", instance="a", state=AgentState(departure=Departure.SHUTDOWN))
     live(driver, 3.5, silent="a")
     assert driver.view.nodes.get("a").status.message == "the host was shut down"
-
-
-def test_an_unfinished_upgrade_stores_no_absence():
-    """An older manager would drop it; the node is handled as that version does."""
-    driver = make(level=ABSENCE_LEVEL - 1)
-    driver.open("a", instance="a", state=RESTART)
-    assert seen(driver) == (NodeState.READY, True)
-    live(driver, 3.5, silent="a")
-    assert seen(driver) == (NodeState.DOWN, False)
 
 
 def test_the_leader_waits_for_its_own_node():

@@ -19,10 +19,11 @@ from proto.objects import Network, Node, NodeDescription, NodeState, Task, TaskS
 from proto.sessions.assignments import AssignmentChanges, CompleteAssignments, Numbered, SessionInfo
 from proto.sessions.hosting import ANY_MANAGER, Greeting, Ticket
 from proto.sessions.resuming import fingerprint
-from proto.sessions.spread import return_seconds, spread_seconds
+from proto.sessions.spread import cut_seconds, return_seconds, spread_seconds
 from proto.states import TaskState
 from tests.unit.dispatcher.driver import Driver
 from tests.unit.dispatcher.test_networks import RUNNING, view_of
+from tests.unit.dispatcher.test_outages import set_wait
 
 replace = msgspec.structs.replace
 
@@ -313,6 +314,7 @@ def test_a_session_that_a_node_has_left_cannot_come_back():
 def test_a_session_that_opens_after_its_host_was_lost_gets_the_time_to_move():
     """In a large cluster its node waits for its turn."""
     driver = Driver(*(Node(id=f"n{number}") for number in range(200)))
+    set_wait(driver, "0s")
     driver.pass_time(30.0)
     driver.store_all()
     driver.do(HostHeard("b", False))
@@ -321,7 +323,10 @@ def test_a_session_that_opens_after_its_host_was_lost_gets_the_time_to_move():
     driver.store_all()
     driver.end("n1")
 
-    for seconds, state in ((return_seconds(200), NodeState.READY), (TIMEOUT + 1, NodeState.DOWN)):
+    for seconds, state in (
+        (return_seconds(200), NodeState.READY),
+        (TIMEOUT + 1 + cut_seconds(200), NodeState.DOWN),
+    ):
         driver.pass_time(seconds)
         driver.store_all()
         assert driver.view.nodes.get("n1").status.state is state

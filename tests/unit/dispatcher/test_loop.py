@@ -418,6 +418,9 @@ def test_a_new_leader_does_not_wait_for_managers_that_the_log_misses(play):
             await opened(world, name)
         for name in ("n1", "n2"):
             await world.change(msgspec.structs.replace(world.node(name), role=NodeRole.MANAGER))
+        cluster = world.store.view().cluster
+        spec = msgspec.structs.replace(cluster.spec, labels={"swarm.outage.wait": "0s"})
+        await world.change(msgspec.structs.replace(cluster, spec=spec))
         await world.stop()
         world.dispatcher = world.new_dispatcher()
         world.unreachable = {"n1", "n3"}

@@ -6,7 +6,7 @@ import pytest
 from manager.control.nodes import forget_states
 from manager.dispatcher.mesh import is_serving
 from manager.store.replicated import is_up
-from proto.levels import OUTAGES_LEVEL
+from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     ClusterSpec,
     Departure,
@@ -23,13 +23,12 @@ from proto.sessions.assignments import AgentState
 from tests.unit.dispatcher.driver import Driver, node
 from tests.unit.dispatcher.test_absences import next_leader, replace, task
 
-CURRENT = NodeDescription(engine=EngineDescription(feature_level=OUTAGES_LEVEL))
+CURRENT = NodeDescription(engine=EngineDescription(feature_level=FEATURE_LEVEL))
 
 
-def make(names="abcd", level=OUTAGES_LEVEL):
+def make(names="abcd"):
     """Return connected nodes; the task `t` runs on `a`."""
     driver = Driver(*map(node, names))
-    replace(driver, "clusters", "c", feature_level=level)
     driver.change(lambda tx: tx.create(Service(id="svc", spec_version=1)))
     driver.change(lambda tx: tx.create(task("t", "a")))
     hear(driver, names, 1)
@@ -171,22 +170,12 @@ def test_setting_applies_to_a_wait_that_has_begun():
     assert list_nodes(driver) == ("", "abcd")
 
 
-def test_no_wait_if_it_is_off_or_cannot_be_stored():
+def test_no_wait_if_it_is_off():
     """Nor are the tasks replaced at a limited rate."""
-    set_wait(off := make(), "0s")
-    for driver in (off, make(level=OUTAGES_LEVEL - 1)):
-        hear(driver, "", 3.25)
-        assert list_nodes(driver) == ("", "abcd")
-        assert not driver.view.nodes.get("a").is_down_by_outage
-
-
-def test_leader_takes_held_tasks_out_for_a_node_that_cannot_ping():
-    """A worker of an earlier version would send to them for the whole wait."""
-    driver = make()
-    replace(driver, "nodes", "d", description=NodeDescription())
-    hear(driver, "cd", 4)
-    assert list_nodes(driver) == ("ab", "")
-    assert not is_serving(driver.view, driver.view.tasks.get("t"))
+    set_wait(driver := make(), "0s")
+    hear(driver, "", 3.25)
+    assert list_nodes(driver) == ("", "abcd")
+    assert not driver.view.nodes.get("a").is_down_by_outage
 
 
 def elect_after(driver, seconds):

@@ -5,12 +5,8 @@ import pytest
 from manager.allocator.ports import allocate_ports
 from manager.dispatcher.mesh import MeshPorts
 from proto.errors import PreconditionError
-from proto.levels import PORT_RANGES_LEVEL
 from proto.objects import (
     EndpointSpec,
-    EngineDescription,
-    Node,
-    NodeDescription,
     PortConfig,
     Service,
     ServiceEndpoint,
@@ -22,25 +18,14 @@ PORTS = tuple(PortConfig(published_port=n, target_port=n) for n in (80, 81, *ran
 WEB = Service(id="web", spec=ServiceSpec(name="web"), endpoint=ServiceEndpoint(ports=PORTS))
 
 
-def node(level):
-    """Return a node with a feature level."""
-    return Node(id="n", description=NodeDescription(engine=EngineDescription(feature_level=level)))
-
-
-def test_each_port_has_an_entry_while_a_node_of_an_earlier_version_is_there():
-    """It would ignore the count, and publish only the first port."""
-    view = view_of(WEB, node(PORT_RANGES_LEVEL))
+def test_consecutive_ports_are_one_entry():
+    """Two are too few for that."""
+    view = view_of(WEB)
     mesh = MeshPorts(view, 1, lambda: None)
 
     def counts():
         return {number: port.count for (number, _), port in mesh.ports.current.items()}
 
-    assert counts() == {80: 1, 81: 1, 1000: 100}
-    mesh.put_node(view, node(PORT_RANGES_LEVEL - 1))
-    assert mesh.settle(2)
-    assert counts() == {port.published_port: 1 for port in PORTS}
-    mesh.put_node(view, node(PORT_RANGES_LEVEL))
-    assert mesh.settle(3)
     assert counts() == {80: 1, 81: 1, 1000: 100}
     mesh.put_service(view, WEB, is_gone=True)
     assert mesh.settle(4)

@@ -12,10 +12,9 @@ from manager.dispatcher import proxies
 from manager.dispatcher.events import NetworksApplied, Registration, TimerExpired
 from manager.dispatcher.machine import DispatcherMachine
 from manager.dispatcher.networks import PROXY_KINDS
-from manager.doctor.proxies import proxy_checks
 from manager.proxy import table
 from proto.errors import PreconditionError
-from proto.levels import PROXY_LEVEL
+from proto.levels import FEATURE_LEVEL
 from proto.networking.networks import NetworkUpdate, PartsReader, merged
 from proto.objects import (
     EndpointSpec,
@@ -92,16 +91,15 @@ class Cluster(driver.Driver):
                 for name in NODES
             )
         )
-        self.update(self.view.cluster, feature_level=PROXY_LEVEL)
         for name in NODES:
             self.connect(name)
         spec = ServiceSpec(name="web", labels={"swarm.route": "a.test:80"})
         self.create(Service(id="svc", spec=spec, spec_version=1), ProxySettings(node_label="edge"))
 
-    def connect(self, name, level=PROXY_LEVEL, status=None):
+    def connect(self, name, status=None):
         """Open a session."""
         description = NodeDescription(
-            hostname=name, engine=EngineDescription(feature_level=level), proxy=status
+            hostname=name, engine=EngineDescription(feature_level=FEATURE_LEVEL), proxy=status
         )
         self.ask(Registration(node_id=name, description=description, address=f"192.0.2.{name[1]}"))
         self.store_all()
@@ -216,11 +214,12 @@ def test_numbers_are_given_in_turn_and_go_with_their_node(cluster):
 
 
 def test_keys_go_only_to_nodes_that_run_a_proxy(cluster):
-    """A node without the label, or of an earlier version, gets none; losing it ends the proxy."""
+    """A node without the label gets none; losing it ends the proxy."""
     row = ManagedCertificate(certificate_id("cluster", "a.test"), chain_pem="C", key_pem="SECRET")
     cluster.create(row)
+    cluster.update(cluster.view.nodes.get("n2"), spec=NodeSpec())
     cluster.end("n2")
-    cluster.connect("n2", level=PROXY_LEVEL - 1)
+    cluster.connect("n2")
     assert cluster.at("n1").state.certificates["a.test"].key_pem == "SECRET"
     assert "SECRET" not in repr(cluster.at("n1").updates)
     assert not any(update.proxy for name in ("n2", "n3") for update in cluster.at(name).updates)
@@ -264,18 +263,6 @@ def test_task_on_an_encrypted_network_has_an_address_on_the_encrypted_link(clust
     assert servers(cluster)["t2"][0] == "253.1.0.1"
     needs = [cluster.at(name).whole.proxy_access.needs_encryption for name in NODES]
     assert needs == [True, True, False]
-
-
-def test_unreachable_tasks_are_no_servers_and_the_doctor_says_why(cluster):
-    """The node's version is too old."""
-    cluster.end("n3")
-    cluster.connect("n3", level=PROXY_LEVEL - 1)
-    cluster.run("t2", "n3")
-    assert list(servers(cluster)) == ["t1"]
-    assert proxy_checks(cluster.view)[-1].what == (
-        "The proxy cannot reach tasks of web: node n3 runs an earlier version of swarmd: "
-        "upgrade it."
-    )
 
 
 def test_task_waits_for_its_own_node_and_for_requests_in_flight(cluster):

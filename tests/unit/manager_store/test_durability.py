@@ -13,6 +13,7 @@ import msgspec
 
 from manager.store import Store
 from proto.ids import ClusterID
+from proto.levels import FEATURE_LEVEL
 from proto.objects import Cluster, ClusterSpec, Task
 from raft.keys import KeyRing
 from raft.node import RaftNode
@@ -38,7 +39,9 @@ async def test_what_was_acknowledged_is_there_after_a_crash(
     log = await RaftNode.create(home, keys, **settings)
     store = Store.open(log, clock)
     spec = ClusterSpec(raft_snapshot_interval=15)
-    await store.update(lambda tx: tx.create(Cluster(id=ClusterID("c"), spec=spec)))
+    await store.update(
+        lambda tx: tx.create(Cluster(id=ClusterID("c"), spec=spec, feature_level=FEATURE_LEVEL))
+    )
     for attempt in range(1, 4):
         futures = [
             store.update(lambda tx, i=i: tx.create(make_task(f"t{i:04}", slot=i)))

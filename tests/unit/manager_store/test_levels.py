@@ -3,11 +3,11 @@
 import msgspec
 import pytest
 
-from manager.store import Transaction, View, levels, transaction
+from manager.store import Transaction, View, levels
 from manager.store.codec import decode_entry
 from manager.store.snapshot import Restorer, snapshot_chunks
 from proto.errors import PreconditionError
-from proto.levels import FEATURE_LEVEL, LEVELS, FeatureLevel
+from proto.levels import FEATURE_LEVEL, PREVIOUS_LEVEL
 from proto.objects import (
     Cluster,
     ContainerSpec,
@@ -25,18 +25,16 @@ from proto.objects import (
     TaskSpec,
 )
 
-NEXT = FEATURE_LEVEL + 1
-
 
 @pytest.fixture
-def _next_level(monkeypatch):
-    """Pretend that a field, a value and a table come with another level."""
-    additions = ("Mount.read_only", "NodeState.DISCONNECTED", "Secret")
-    monkeypatch.setitem(LEVELS, NEXT, FeatureLevel(additions, NEXT))
-    monkeypatch.setattr(transaction, "FEATURE_LEVEL", NEXT)
-    levels._additions.cache_clear()
+def _additions(monkeypatch):
+    """Pretend that a field, a value and a table come with the present level."""
+    monkeypatch.setattr(
+        levels, "ADDITIONS", {"Mount.read_only", "NodeState.DISCONNECTED", "Secret"}
+    )
+    levels._list_additions.cache_clear()
     yield
-    levels._additions.cache_clear()
+    levels._list_additions.cache_clear()
 
 
 def at_level(level):
@@ -52,7 +50,7 @@ def mounting(mount):
     return Service(id="s", spec=ServiceSpec(name="s", task=task))
 
 
-@pytest.mark.usefixtures("_next_level")
+@pytest.mark.usefixtures("_additions")
 @pytest.mark.parametrize(
     "row",
     [
@@ -63,19 +61,19 @@ def mounting(mount):
 )
 def test_what_a_later_level_adds_waits_for_it(row):
     """However deep it lies; a new field with its default may be stored."""
-    tx = at_level(FEATURE_LEVEL)
-    with pytest.raises(PreconditionError, match=f"requires feature level {NEXT}"):
+    tx = at_level(PREVIOUS_LEVEL)
+    with pytest.raises(PreconditionError, match=f"requires feature level {FEATURE_LEVEL}"):
         tx.create(row)
     assert tx.change_count == 0
     tx.create(mounting(Mount(target="/data")))
-    at_level(NEXT).create(row)
+    at_level(FEATURE_LEVEL).create(row)
 
 
 async def test_the_entry_that_raises_the_level_is_the_first_that_is_refused():
     """And so are all snapshots after it."""
     tx = at_level(FEATURE_LEVEL)
     assert decode_entry(tx.to_entry(), 1).base == 1
-    tx.update(msgspec.structs.replace(tx.cluster, feature_level=NEXT))
+    tx.update(msgspec.structs.replace(tx.cluster, feature_level=FEATURE_LEVEL + 1))
     with pytest.raises(PreconditionError, match="a downgrade would lose data"):
         decode_entry(tx.to_entry(), 1)
     chunks = [chunk async for chunk in snapshot_chunks(tx.to_view())]
@@ -83,15 +81,13 @@ async def test_the_entry_that_raises_the_level_is_the_first_that_is_refused():
         Restorer().load_snapshot(chunks)
 
 
-@pytest.mark.usefixtures("_next_level")
 @pytest.mark.parametrize(
     ("role", "level", "state", "holds"),
     [
-        (NodeRole.MANAGER, NEXT, NodeState.READY, False),
-        (NodeRole.MANAGER, NEXT, NodeState.DOWN, True),
-        (NodeRole.MANAGER, FEATURE_LEVEL, NodeState.READY, True),
-        (NodeRole.WORKER, FEATURE_LEVEL, NodeState.READY, True),
-        (NodeRole.WORKER, FEATURE_LEVEL, NodeState.DOWN, False),
+        (NodeRole.MANAGER, FEATURE_LEVEL, NodeState.READY, False),
+        (NodeRole.MANAGER, FEATURE_LEVEL, NodeState.DOWN, True),
+        (NodeRole.MANAGER, PREVIOUS_LEVEL, NodeState.READY, True),
+        (NodeRole.WORKER, PREVIOUS_LEVEL, NodeState.READY, False),
     ],
 )
 def test_whom_a_level_waits_for(role, level, state, holds):
@@ -102,4 +98,4 @@ def test_whom_a_level_waits_for(role, level, state, holds):
         status=NodeStatus(state=state),
         description=NodeDescription(engine=EngineDescription(feature_level=level)),
     )
-    assert bool(levels.holding_back([node], NEXT, lambda _: state is NodeState.READY)) is holds
+    assert bool(levels.list_old_managers([node], lambda _: state is NodeState.READY)) is holds

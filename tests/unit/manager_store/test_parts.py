@@ -7,9 +7,9 @@ import pytest
 
 from manager.store import Store
 from manager.store.backup import load_state
-from proto.errors import InvalidError, ResourceExhaustedError, UnavailableError
+from proto.errors import ResourceExhaustedError, UnavailableError
 from proto.ids import ClusterID, NodeID
-from proto.levels import STACK_LEVEL
+from proto.levels import FEATURE_LEVEL
 from proto.objects import Cluster, FileVersion, Node, StackRevision
 
 CONTENTS = {f"f{i}": random.Random(i).randbytes(900_000) for i in range(4)}
@@ -34,10 +34,12 @@ async def settle():
         await asyncio.sleep(0)
 
 
-async def start(log, clock, level=STACK_LEVEL):
+async def start(log, clock):
     """Return a store with a cluster."""
     store = Store.open(log, clock)
-    created = store.update(lambda tx: tx.create(Cluster(id=ClusterID("c"), feature_level=level)))
+    created = store.update(
+        lambda tx: tx.create(Cluster(id=ClusterID("c"), feature_level=FEATURE_LEVEL))
+    )
     log.commit()
     await created
     return store
@@ -96,17 +98,9 @@ async def test_a_refused_part_voids_the_transaction(manual_log, clock, refused):
     assert contents(store) == contents(Store.open(manual_log, clock)) == CONTENTS
 
 
-async def test_parts_need_the_feature_level(manual_log, clock):
-    """An older manager could not read them."""
-    store = await start(manual_log, clock, STACK_LEVEL - 1)
-    with pytest.raises(InvalidError, match="the limit is 1572864"):
-        await store.update(write_large)
-    assert not manual_log.waiting
-
-
 async def test_a_backup_with_a_large_revision_is_restored(store, log, clock):
     """The row is larger than a log entry."""
-    cluster = Cluster(id=ClusterID("c"), feature_level=STACK_LEVEL)
+    cluster = Cluster(id=ClusterID("c"), feature_level=FEATURE_LEVEL)
     data = b"".join(CONTENTS.values())
     await store.update(lambda tx: tx.create(cluster))
     await store.update(lambda tx: tx.restore(StackRevision(id="shop.1", data=data)))

@@ -18,7 +18,6 @@ from manager.orchestrator.plan import ServicePlan, ServiceState
 from manager.orchestrator.times import Times
 from manager.store import View
 from proto.ids import NodeID, SecretID, ServiceID, TaskID
-from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     GlobalMode,
     NetworkAttachmentConfig,
@@ -76,7 +75,6 @@ class World:
         self.now = 1000.0
         self.leads_since = 0.0
         self.history_limit = 5
-        self.feature_level = FEATURE_LEVEL
         self.addresses: AddressSource = lambda _spec, _task: ()
         # What an update waits for.
         self.obstacle: Wait | None = None
@@ -100,6 +98,10 @@ class World:
         specs = {number: self.specs[number] for number in sorted(used)}
         return ServiceState("svc", self.service, tuple(self.tasks.values()), specs)
 
+    def read_view(self):
+        """Return the state of the cluster; only tests with volumes need one."""
+        return
+
     def usage(self) -> Usage:
         """Count what is taken of the nodes."""
         return Usage(self.tasks.values(), lambda task: needs_of(self.specs[task.spec_version]))
@@ -117,7 +119,7 @@ class World:
             is_thorough=is_thorough,
             update_obstacle=self.obstacle,
             kept=kept,
-            feature_level=self.feature_level,
+            view=self.read_view(),
         )
 
     def step(self) -> ServicePlan:
@@ -149,13 +151,15 @@ class World:
             self.service = plan.service
         return plan
 
-    def report(self, task: Task, state: TaskState, *, err: str = "") -> None:
+    def report(self, task: Task, state: TaskState, *, err: str = "", failure=None) -> None:
         """Play the agent: report a state of a task."""
         current = self.tasks[task.id]
         running_at = current.status.running_at
         if state is TaskState.RUNNING:
             running_at = self.now
-        status = TaskStatus(state=state, timestamp=self.now, err=err, running_at=running_at)
+        status = TaskStatus(
+            state=state, timestamp=self.now, err=err, failure=failure, running_at=running_at
+        )
         self.tasks[task.id] = msgspec.structs.replace(current, status=status, updated_at=self.now)
 
     def obey(self) -> None:

@@ -16,7 +16,7 @@ from proto.objects import (
     UpdateStatus,
     WaitKind,
 )
-from proto.services import causes
+from proto.services import causes, oldmessages
 from proto.services.updatereports import format_report, with_report
 from proto.services.waits import Awaited, Blocks, make_wait
 from proto.states import TaskState
@@ -47,11 +47,11 @@ MESSAGES = [
 
 @pytest.mark.parametrize(("state", "cause", "message"), MESSAGES)
 def test_message_of_update_is_parsed_and_rendered_again(state, cause, message):
-    """So a row of an earlier release is not rewritten."""
+    """So the migration keeps the message."""
     status = UpdateStatus(state=UpdateState(state), message=message)
-    report = causes.read_update_report(status)
+    report = oldmessages.parse_update_message(message, status.state)
     assert (report.cause, format_report(report, status.state)) == (cause, message)
-    assert with_report(status, report) is status
+    assert with_report(status, report).message == message
 
 
 def test_each_cause_and_each_wait_has_a_wording():
@@ -67,7 +67,7 @@ def test_typed_cause_wins_over_the_message():
     report = UpdateReport(cause=UpdateCause.TASK_FAILED, detail="x; it is; waiting for y")
     assert causes.read_update_report(with_report(status, report)) == report
     waiting = TaskStatus(err="no suitable node", wait=WaitKind.ADDRESS)
-    assert causes.read_wait_kind(waiting) is WaitKind.ADDRESS
+    assert oldmessages.convert_task(Task(id="t", status=waiting)).status.wait is WaitKind.ADDRESS
 
 
 @pytest.mark.parametrize(
@@ -81,7 +81,7 @@ def test_typed_cause_wins_over_the_message():
 )
 def test_failure_from_a_node_of_an_earlier_release(err, cause):
     """It reports only the error."""
-    assert causes.read_failure_cause(TaskStatus(state=TaskState.FAILED, err=err)) is cause
+    assert oldmessages.convert_status(TaskStatus(state=TaskState.FAILED, err=err)).failure is cause
 
 
 def test_node_cannot_report_a_wait_or_endless_lists():

@@ -15,7 +15,6 @@ from manager.orchestrator.waits.dependencies import HeardNodes, find_start_wait
 from manager.store import Store
 from manager.store.taskslots import is_wanted
 from proto.ids import ClusterID, NodeID, ServiceID
-from proto.levels import LEFT_DATA_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Cluster,
@@ -464,7 +463,6 @@ async def test_a_job_with_a_schedule_has_done_its_work_after_one_run(stack):
 async def test_a_service_that_is_created_again_follows_the_removed_one_to_its_volume(stack):
     """It waits for the end of the former task, and passes by the node that it would choose."""
     replace, store = msgspec.structs.replace, stack.store
-    await store.update(lambda tx: tx.update(replace(tx.cluster, feature_level=LEFT_DATA_LEVEL)))
     services = ServiceControl(store, random.Random(7))
     container = ContainerSpec(image="db:1", mounts=(Mount(source="data", target="/data"),))
     spec = ServiceSpec(name="db", task=TaskSpec(container=container))

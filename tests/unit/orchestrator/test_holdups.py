@@ -6,7 +6,7 @@ import pytest
 from manager.dispatcher.statuses import write_status
 from manager.orchestrator.times import ClockWatch, Times
 from manager.store import Transaction, View
-from proto.levels import FEATURE_LEVEL, VOLUMES_LEVEL
+from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     NANOSECONDS,
     Cluster,
@@ -237,7 +237,6 @@ def test_a_new_leader_goes_on_if_no_node_reports_a_crash(make_world, replicas, o
 def test_a_tolerated_one_lets_the_others_pass(make_world):
     """With the action continue, the update ends without the task that no node takes."""
     world = make_world(replicas=3, nodes=3)
-    world.feature_level = VOLUMES_LEVEL
     world.settle()
     world.now += 100
     placement = Placement(max_replicas_per_node=1)
@@ -246,8 +245,9 @@ def test_a_tolerated_one_lets_the_others_pass(make_world):
     world.live(30, lifetimes={})
     assert world.service.update_status.state == "updating"
 
-    world.now += 600
-    world.live(10, lifetimes={})
+    for _ in range(2):  # The lost task was replaced beside another, so two slots wait in turn.
+        world.now += 600
+        world.live(30, lifetimes={})
 
     assert world.service.update_status.state == "completed"
 

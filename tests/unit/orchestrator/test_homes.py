@@ -4,13 +4,19 @@ import msgspec
 import pytest
 
 from manager.orchestrator.replacing.phases import EVICTION_SECONDS_MAX
+from manager.store import Transaction, View
+from manager.store.volume_places import note_volume_use
 from proto.objects import (
     NANOSECONDS,
+    Cluster,
     Mount,
     NodeState,
     Ownership,
     Resources,
+    ServiceSpecVersion,
+    Task,
     UpdateConfig,
+    spec_version_id,
     with_ownership,
 )
 from proto.services.choices import VOLUME_STAY
@@ -28,6 +34,37 @@ def with_mount(world, mount):
     )
     world.service = msgspec.structs.replace(world.service, spec=spec)
     world.specs[1] = spec
+    world.read_view = Mirror(world).read_view
+
+
+class Mirror:
+    """A store with the rows of a world, which binds volumes as the dispatcher does."""
+
+    def __init__(self, world):
+        self._world, self._view = world, View.empty()
+
+    def read_view(self):
+        """Store what has changed, and return the state."""
+        world, tx = self._world, Transaction(self._view, self._world.now)
+        versions = (
+            ServiceSpecVersion(
+                id=spec_version_id("svc", n), service_id="svc", spec_version=n, spec=spec
+            )
+            for n, spec in world.specs.items()
+        )
+        rows = (Cluster(id="c"), *world.nodes, world.service, *versions, *world.tasks.values())
+        for row in (*tx.nodes, *tx.tasks):
+            if row.id not in {other.id for other in rows}:
+                tx.delete(type(row), row.id)
+        for row in rows:
+            if (old := tx.table(type(row)).get(row.id)) is None:
+                tx.create(row)
+            else:
+                tx.update(msgspec.structs.replace(row, version=old.version))
+            if isinstance(row, Task):
+                note_volume_use(tx, old or Task(id=row.id), row)
+        self._view = tx.to_view()
+        return self._view
 
 
 def restarted(world):

@@ -96,7 +96,8 @@ async def led():
         description=NodeDescription(resources=Resources(nano_cpus=4 * NANOSECONDS)),
         status=NodeStatus(state=NodeState.READY),
     )
-    await store.update(write(Cluster(id=ClusterID("c1")), node))
+    cluster = Cluster(id=ClusterID("c1"), default_address_pool=("10.0.0.0/29",), subnet_size=29)
+    await store.update(write(cluster, node))
     loop = Orchestrator(store, clock=StandingClock(), rng=random.Random(1))
     running = asyncio.create_task(loop.run())
     await settle()

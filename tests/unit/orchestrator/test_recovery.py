@@ -18,6 +18,7 @@ from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     Absence,
     Cluster,
+    FailureCause,
     Node,
     NodeAvailability,
     NodeDescription,
@@ -144,7 +145,7 @@ async def test_drain_and_removal_wait_for_nothing(led, is_down):
     await led.deploy(web=9)
     running, tasks = TaskStatus(state=TaskState.RUNNING), list(led.store.view().tasks)
     await led.change(lambda tx, task: tx.update(replace(task, status=running)), tasks)
-    held = HeldNodes((), until=led.wall() + 30, is_lost=True, is_silent=False)
+    held = HeldNodes((), until=led.wall() + 30, is_lost=True)
     await led.change(lambda tx, name: mark_held(tx, name, held), "bc")
     assert led.count() == {"a": 3, "b": 3, "c": 3}
     if is_down:
@@ -276,7 +277,7 @@ def test_node_gets_its_share_again_after_a_power_failure(make_world):
     world.settle()
     for task in world.running():
         if task.node_id == "node0":
-            world.report(task, TaskState.FAILED, err=UNSEEN)
+            world.report(task, TaskState.FAILED, err=UNSEEN, failure=FailureCause.UNMONITORED)
     world.settle()
     assert Counter(task.node_id for task in world.running()) == {"node0": 6, "node1": 6}
 

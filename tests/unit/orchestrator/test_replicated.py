@@ -4,14 +4,12 @@ import msgspec
 import pytest
 
 from proto.errors import InvalidError
-from proto.levels import VOLUMES_LEVEL
 from proto.networking.fixed_addresses import IPV4_OPTION
 from proto.objects import (
     NANOSECONDS,
     Attempts,
     NetworkAttachmentConfig,
     NodeState,
-    NodeStatus,
     Placement,
     Platform,
     RegistryAuth,
@@ -449,28 +447,6 @@ def test_start_first_updates_keep_one_replica_on_each_node(make_world, before, a
         world.change(image=f"web:{number}", update=update)
         world.settle()
         assert len({task.node_id for task in world.running()}) == after
-
-
-def test_two_versions_that_wait_do_not_get_the_same_cores(make_world):
-    """Tasks of an old and of a new spec are placed in one step, each beside the other's."""
-    world = make_world(replicas=1)
-    world.feature_level = VOLUMES_LEVEL  # Later levels drop the old task, which has no node.
-    world.nodes[0] = msgspec.structs.replace(
-        world.nodes[0], status=NodeStatus(state=NodeState.DOWN)
-    )
-    world.change(resources=Resources(nano_cpus=3 * NANOSECONDS))
-    world.step()
-    update = UpdateConfig(order="start-first")
-    world.change(resources=Resources(nano_cpus=2 * NANOSECONDS), update=update)
-    world.step()
-    assert sorted(task.spec_version for task in world.wanted()) == [2, 3]
-
-    world.nodes[0] = msgspec.structs.replace(
-        world.nodes[0], status=NodeStatus(state=NodeState.READY)
-    )
-    world.step()
-
-    assert sum(bool(task.node_id) for task in world.wanted()) == 1
 
 
 def test_a_failing_start_first_update_waits_as_the_restart_policy_says(make_world):

@@ -6,13 +6,12 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from manager.orchestrator.draft import Context, Draft
+from manager.orchestrator.draft import Draft
 from manager.orchestrator.modes import mode_of
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.replacing.phases import Replacement
 from manager.orchestrator.replacing.procedure import advance
 from manager.orchestrator.replacing.table import TRANSITIONS, Action, Method, Phase
-from proto.levels import FEATURE_LEVEL
 from proto.objects import Attempts, TaskStatus
 from proto.states import TaskState
 from tests.unit.orchestrator.conftest import World
@@ -71,7 +70,6 @@ def _open_slot():
         now=world.now,
         rng=random.Random(0),
         is_thorough=True,
-        context=Context(feature_level=FEATURE_LEVEL),
     )
     return draft, old, new
 

@@ -5,10 +5,8 @@ import pytest
 from gotext.durations import since_to_instant
 from node.settings.options import parse_options
 from proto.containers.logdrivers import log_settings_of
-from proto.errors import InvalidError, PreconditionError
-from proto.levels import REPLICATION_LEVEL as OLD_LEVEL
-from proto.levels import UNITS_LEVEL
-from proto.objects import ContainerSpec, Driver, Mount, ServiceSpec, TaskSpec
+from proto.errors import InvalidError
+from proto.objects import Driver
 from proto.replication.options import format_settings, parse_settings
 from proto.routing.routes import parse_routes
 from proto.services.autoscaling import scaling_rule
@@ -17,7 +15,6 @@ from proto.services.updatesteps import update_steps
 from proto.units.durations import parse_seconds
 from proto.units.sizes import parse_bytes
 from proto.volumes.backuplabels import parse_policy, parse_retention
-from proto.volumes.labellevels import limit_spec, require_spec_level
 
 
 @pytest.mark.parametrize("text", ["864s", "14m24s", "24s14m", "0.24h", ".01d", "+864000000µs"])
@@ -89,57 +86,3 @@ def test_a_large_max_loss_can_be_read_back():
     """A node reports the options of a left copy as texts."""
     settings = parse_settings({"size": "1g", "max-loss": "9999999h"})
     assert parse_settings(format_settings(settings)) == settings
-
-
-def build_spec(key, text):
-    """Return a spec with a label or option in its place."""
-    texts, labels, mounts, log = {key: text}, {}, (), None
-    if key.startswith("swarm.backup"):
-        mounts = (Mount(type="volume", target="/d", volume_labels=texts),)
-    elif key.startswith("swarm."):
-        labels = texts
-    elif key == "max-size":
-        log = Driver(options=texts)
-    else:
-        driver = Driver(name="replicated", options=texts)
-        mounts = (Mount(type="volume", target="/d", volume_driver=driver),)
-    task = TaskSpec(container=ContainerSpec(image="web", mounts=mounts), log_driver=log)
-    return ServiceSpec(name="web", labels=labels, task=task)
-
-
-FOR_WORKERS = [
-    ("swarm.drain.timeout", "1.5m", "90s"),
-    ("swarm.backup.keep", "last=2, within = 7d", "last=2, within = 168h"),
-    ("swarm.backup.max-pause", "1500us", "0.0015s"),
-    ("max-size", "1e", str(10**18)),
-]
-FOR_MANAGERS = [
-    ("swarm.update.poll", "1d", "24h"),
-    ("swarm.update.steps", "1,0.5h,50%,pause", "1,30m,50%,pause"),
-    ("swarm.autoscale", "max=2,cpu=5%,up=0,down=1m30s", "max=2,cpu=5%,up=0s,down=90s"),
-    (
-        "swarm.route.a",
-        "a:80,header=A:timeout=1d timeout=1d",
-        "a:80,header=A:timeout=1d timeout=24h",
-    ),
-    ("size", "0.0078125p", str(2**43)),
-    ("interval", "0.5m", "30s"),
-    ("max-loss", "1w", "168h"),
-]
-
-
-@pytest.mark.parametrize(("key", "new", "old"), FOR_WORKERS + FOR_MANAGERS)
-def test_a_new_form_is_not_stored_while_a_manager_is_older(key, new, old):
-    """The error has a form that works."""
-    require_spec_level(build_spec(key, new), None, UNITS_LEVEL)
-    require_spec_level(build_spec(key, old), None, OLD_LEVEL)
-    with pytest.raises(PreconditionError, match=f'upgrade all managers, or write "{old}"'):
-        require_spec_level(build_spec(key, new), build_spec(key, old), OLD_LEVEL)
-
-
-@pytest.mark.parametrize(("key", "new", "old"), FOR_WORKERS)
-def test_an_older_worker_gets_the_old_form(key, new, old):
-    """It would ignore the label, or reject the task."""
-    spec = build_spec(key, new)
-    assert limit_spec(spec, OLD_LEVEL) == build_spec(key, old)
-    assert limit_spec(spec, UNITS_LEVEL) is spec

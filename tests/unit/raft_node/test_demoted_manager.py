@@ -24,7 +24,12 @@ class PortlessManager(Manager):
 def make_manager(peer, store, follow):
     """Return the manager of a member; the test decides when its store stops leading."""
     return PortlessManager(
-        SimpleNamespace(store=store, raft=peer.node, close=store.close),
+        SimpleNamespace(
+            store=store,
+            raft=peer.node,
+            close=store.close,
+            copies=SimpleNamespace(expire=lambda *_: False),
+        ),
         SimpleNamespace(source=None),
         SimpleNamespace(node_id=peer.name),
         Remotes(),

@@ -28,7 +28,7 @@ from proto.objects.replication import TAKEN
 from proto.replication.leases import LEASE_SECONDS, LeaseRequest
 from proto.replication.reports import NAME_TAKEN
 from proto.replication.wire import VolumeChange
-from tests.unit.access.conftest import node_of, spec_of
+from tests.unit.access.conftest import spec_of
 
 
 def mount(story, service, *volumes, constraints=()):
@@ -75,9 +75,8 @@ def list_problems(story):
     return [problem.summary for problem in story.find("db").problems]
 
 
-def test_copies_avoid_old_nodes_and_those_that_constraints_exclude(story):
+def test_copies_avoid_nodes_that_constraints_exclude(story):
     """The missing copy is a problem."""
-    story.put(node_of("w0", level=12))
     story.create("db", copies="3")
     mount(story, "db", "db", constraints=("node.hostname!=w2",))
     story.settle()

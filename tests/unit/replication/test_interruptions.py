@@ -258,15 +258,6 @@ def test_paused_update_is_judged_by_the_version_that_runs(story):
     assert [(task.node_id, task.spec_version) for task in story.list_running()] == [("w2", 1)]
 
 
-def test_former_level_stores_nothing_new(story):
-    """The move works as it did."""
-    story.change(Cluster, "c1", feature_level=14)
-    story.move("w2")
-    assert story.last_operation.unchecked == ()
-    story.settle(10)
-    assert (story.last_operation.interruption, story.locate()) == (None, ["w2"])
-
-
 def test_restore_is_reported_but_not_undone(story):
     """The program rejects the restored data."""
     story.outcomes["w1"] = TaskState.FAILED

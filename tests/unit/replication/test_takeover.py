@@ -9,11 +9,19 @@ from manager.control.replicated import is_lost
 from manager.replication import requests
 from manager.replication.problems import check_volumes
 from proto.errors import InUseError, PreconditionError
-from proto.objects import Mount, Node, Placement, ReplicatedJobMode, Service
+from proto.objects import (
+    LocalVolume,
+    Mount,
+    Node,
+    Placement,
+    ReplicatedJobMode,
+    Service,
+    VolumeBinding,
+)
 from proto.replication.reports import CutReport
 from proto.replication.wire import VolumeChange
 from proto.states import TaskState
-from tests.unit.access.conftest import node_of, spec_of
+from tests.unit.access.conftest import spec_of
 from tests.unit.replication.test_decisions import drain, kill, list_problems, mount, revive, start
 
 AUTOMATIC = {"max-loss": "30s"}
@@ -90,16 +98,6 @@ def test_copies_from_different_moments_need_the_flag(story):
     assert story.find("wal").owner == "w2"
 
 
-def test_group_of_an_older_owner_still_fails_over_and_doctor_warns(story):
-    """That version sends no cuts."""
-    start_pair(story)
-    story.change(Node, "w1", description=node_of("w1", level=13).description)
-    story.reports = {("w2", name): {"cuts": ()} for name in ("db", "wal")}
-    assert "Upgrade swarmd on w1" in str(list(check_volumes(story.view)))
-    lose_owner(story)
-    assert story.find("db").owner == "w2"
-
-
 def test_copy_can_be_promoted_without_a_linked_volume_that_has_none(story):
     """The deployment has warned of it."""
     start_pair(story, copies="1")
@@ -123,7 +121,8 @@ def test_service_that_cannot_fail_over_is_told_and_not_promoted(
     start(story, **AUTOMATIC)
     assert warn_of_obstacles(story.view, story.view.services.get("db")) == []
     mount(story, "db", "db", *volumes, constraints=constraints)
-    story.change(Service, "db", homes={1: "w1"})
+    bound = VolumeBinding(service_id="db", service_name="db", slots=(1,), has_run=True)
+    story.put(LocalVolume(id="w1/cache", name="cache", bindings=(bound,)))
     assert reason in warn_of_obstacles(story.view, story.view.services.get("db"))[0]
     assert reason in str(list(check_volumes(story.view)))
     lose_owner(story)

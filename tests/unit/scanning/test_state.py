@@ -107,11 +107,10 @@ def test_a_dismissal_lifts_only_policies_within_its_authors_rights():
     assert applicable(rows, [shop], "", 10, shop) == rows
 
 
-@pytest.mark.parametrize(("level", "age_days"), [(9, 1), (FEATURE_LEVEL, 700)])
-def test_the_database_is_as_old_as_its_oldest_ecosystem(level, age_days):
-    """Updates and dismissals also work before the cluster can store the newer fields."""
+def test_the_database_is_as_old_as_its_oldest_ecosystem():
+    """A fresh ecosystem does not hide a stale one."""
     tx = Transaction(View.empty(), 701 * DAY)
-    tx.create(Cluster("cluster", feature_level=level))
+    tx.create(Cluster("cluster", feature_level=FEATURE_LEVEL))
     tx = Transaction(tx.to_view(), tx.now)
     tx.create(ClusterImage("file"))
     newest = {"Debian": DAY, "npm": 700 * DAY}
@@ -123,7 +122,7 @@ def test_the_database_is_as_old_as_its_oldest_ecosystem(level, age_days):
     )
     for change in (RecordDatabase(row), Dismiss(dismissal)):
         state.apply_change(tx, ScanChange(change))
-    assert database_status(tx, tx.now).age_seconds == age_days * DAY
+    assert database_status(tx, tx.now).age_seconds == 700 * DAY
 
 
 def test_the_default_archives_have_every_supported_ecosystem():

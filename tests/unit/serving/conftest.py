@@ -8,7 +8,6 @@ from manager.dispatcher.statuses import write_status
 from manager.store.replicated import is_up
 from manager.store.volumes.rows import find_spec
 from proto.objects import NodeState, ResourceRequirements, Resources, TaskStatus
-from proto.routing.routes import with_closed_ports
 from proto.sessions.assignments import StatusUpdate
 from proto.states import TaskState
 from tests.unit.volumes.conftest import VolumeWorld, service
@@ -58,7 +57,7 @@ class ServingWorld(VolumeWorld):
         err = {TaskState.REJECTED: "No such image", TaskState.FAILED: "exit 1"}.get(state, "")
         status = TaskStatus(state=state, timestamp=self.now, err=err)
         if self.read_version(task) == "deaf":
-            status = replace(status, message=with_closed_ports("started", [80]))
+            status = replace(status, closed_ports=(80,))
         assert not write_status(tx, task.node_id, StatusUpdate(task.id, status))
 
     async def lose_tasks(self, how="crash"):

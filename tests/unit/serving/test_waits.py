@@ -140,21 +140,6 @@ async def test_removed_service_waits_for_the_rest_of_its_deployment(world):
     assert (wait.blocks, task_ids) == (Blocks.STOP, (task.id,))
 
 
-async def test_cluster_of_last_release_stores_only_messages(world):
-    """Its waits are listed all the same, and a pass that finds nothing new writes nothing."""
-    await world.store.update(lambda tx: tx.update(replace(tx.cluster, feature_level=19)))
-    await world.deploy(app("web", "1"), app("big", "1", resources=TOO_LARGE))
-    await world.deploy(app("web", "missing"), app("big", "1", resources=TOO_LARGE))
-    status = world.service("web").update_status
-    assert (status.report, read_update_cause(status)) == (None, UpdateCause.TASK_FAILED)
-    assert {(task.stop_reason, task.status.wait) for task in world.view.tasks} == {(None, None)}
-    assert list(_list(world, "big")) == [WaitKind.NODE]
-    rows = (*world.view.tasks, *world.view.services)
-    await world.store.update(lambda tx: tx.update(replace(tx.cluster, feature_level=20)))
-    await world.settle()
-    assert (*world.view.tasks, *world.view.services) == rows
-
-
 async def test_each_mount_has_the_rule_that_chose_its_volume(world):
     """For the mounts of a service that has run, and of services that are about to be created."""
 

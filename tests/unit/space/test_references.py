@@ -4,7 +4,7 @@ import pytest
 
 from manager.control.images import retention
 from manager.control.stacks.state import StackState, encode_state
-from proto.errors import InvalidError, PreconditionError
+from proto.errors import InvalidError
 from proto.images.imagestore import RemovalCandidate
 from proto.objects import (
     ClusterImage,
@@ -143,12 +143,3 @@ async def test_a_bad_rule_is_rejected(world, rule, message):
     """The error says how to fix it."""
     with pytest.raises(InvalidError, match=message):
         await world.control.images.set_retention([rule])
-
-
-async def test_an_unfinished_upgrade_has_prunes_but_no_rules():
-    """Older managers could not store the rules."""
-    world = await World().start(level=10)
-    await publish(world, "shop:1")
-    assert await world.control.images.prune_names((), None) == ["shop:1"]
-    with pytest.raises(PreconditionError, match="feature level 11"):
-        await world.control.images.set_retention([RetentionRule(keep_last=1)])

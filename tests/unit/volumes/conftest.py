@@ -1,6 +1,7 @@
 """A cluster in memory whose nodes run what they are told, and report volumes on request."""
 
 from functools import partial
+from unittest import mock
 
 import pytest
 from msgspec.structs import replace
@@ -17,10 +18,10 @@ from manager.orchestrator.storing import state_of, write
 from manager.orchestrator.waits.dependencies import find_start_wait, find_update_wait
 from manager.store.occupancy import usage_in
 from manager.store.replicated import find_pin, is_up
+from manager.store.volumes import following
 from manager.store.volumes.reports import store_report
 from manager.store.volumes.rows import get_volume
 from manager.store.volumes.usage import describe_use
-from proto.levels import REPLICATION_LEVEL
 from proto.names import NAMESPACE_LABEL
 from proto.objects import Mount, NodeStatus, Placement, ReplicatedMode, TaskStatus, VolumeContent
 from proto.sessions.assignments import StatusUpdate
@@ -70,15 +71,9 @@ class VolumeWorld(World):
         return "\n".join(outcome.warnings)
 
     async def leave(self, *specs):
-        """Deploy while the nodes are too old to move volumes, so that constraints leave them."""
-        descriptions = {node.id: node.description for node in self.view.nodes}
-        for name, description in descriptions.items():
-            engine = replace(description.engine, feature_level=REPLICATION_LEVEL - 1)
-            await self.change_node(name, description=replace(description, engine=engine))
-        said = await self.deploy(*specs)
-        for name, description in descriptions.items():
-            await self.change_node(name, description=description)
-        return said
+        """Deploy while volumes cannot be moved, so that constraints leave them."""
+        with mock.patch.object(following, "_find_obstacle", return_value="it is pinned"):
+            return await self.deploy(*specs)
 
     async def remove_stack(self):
         """Remove all services."""
@@ -103,7 +98,6 @@ class VolumeWorld(World):
                     obstacle=find_start_wait(view, service_id, self.now),
                     update_obstacle=find_update_wait(view, service_id),
                     addresses=partial(allocate_places, view, AddressAllocator(view)),
-                    feature_level=view.feature_level,
                     view=view,
                     pin=(row := view.services.get(service_id)) and find_pin(view, row),
                     clients=self.clients,

@@ -10,7 +10,7 @@ from manager.store.volumes.rows import find_spec
 from manager.store.volumes.slots import list_task_volumes
 from manager.store.volumes.unwritten import list_left
 from proto.containers.archives import ARCHIVES_LABEL, Archive, format_archives
-from proto.errors import InvalidError
+from proto.errors import ImageVolumesError, InvalidError
 from proto.objects import (
     GlobalMode,
     Mount,
@@ -25,7 +25,7 @@ from proto.services.dependencies import DEPENDS_ON, RUNS_ONCE
 from proto.sessions.assignments import StatusUpdate
 from proto.states import TaskState
 from proto.volumes.anonymous import FROM_LABEL, check_image_volumes, parse_adoptions
-from tests.unit.access.conftest import SHOP, node_of
+from tests.unit.access.conftest import SHOP
 from tests.unit.serving.conftest import ServingWorld, app
 
 NEVER = RestartPolicy(condition=RestartCondition.NONE)
@@ -46,8 +46,10 @@ class _ImageWorld(ServingWorld):
             try:
                 if is_due and KEEP_VOLUMES in container.labels:
                     check_image_volumes(container, paths)
-            except InvalidError as error:
-                status = TaskStatus(state=TaskState.REJECTED, err=error.message)
+            except ImageVolumesError as error:
+                status = TaskStatus(
+                    state=TaskState.REJECTED, err=error.message, image_volumes=error.paths
+                )
                 write_status(tx, task.node_id, StatusUpdate(task.id, status))
         super()._report_tasks(tx)
 
@@ -222,14 +224,6 @@ async def test_restricted_user_keeps_volumes(world):
     for _ in range(2):
         await world.deploy(_kept("1-data", Mount(target="/own")), by="alice")
     assert (len(world.list_volumes()), world.take_events()) == (2, ["start db 1-data"])
-
-
-async def test_switch_waits_for_an_old_node(world):
-    """The task would move, and its volume be deleted."""
-    await world.deploy(app("db", "1-data", on="w2"))
-    await world.change_node("w2", description=node_of("w2", level=17).description)
-    with pytest.raises(InvalidError, match="upgrade swarmd there"):
-        await world.deploy(_kept("1-data"))
 
 
 def _once(version):

@@ -8,7 +8,6 @@ from manager.control.runs import ENDED_SECONDS, RunRequest, create_run, list_idl
 from manager.store.volumes.rows import get_volume
 from proto.errors import ConflictError, NotFoundError, PreconditionError
 from proto.ids import new_id
-from proto.levels import RUN_LEVEL
 from proto.objects import EndpointSpec, NodeState, PortConfig
 from tests.unit.access.conftest import with_container
 from tests.unit.volumes.conftest import service
@@ -75,15 +74,10 @@ async def test_single_writer_holds_in_both_directions(world):
 
 
 async def test_run_never_starts_without_the_data(world):
-    """Neither if its node is down, nor if that is too old to wait for a client."""
+    """Its node is down."""
     await world.deploy(service("db", "rows", on="w1"))
     await world.fill("w1", "rows")
-    description = world.view.nodes.get("w1").description
-    old = replace(description, engine=replace(description.engine, feature_level=RUN_LEVEL - 1))
-    await world.change_node("w1", description=old)
-    with pytest.raises(PreconditionError, match="is on node w1: upgrade swarmd"):
-        await run(world, "db")
-    await world.change_node("w1", NodeState.DOWN, description=description)
+    await world.change_node("w1", NodeState.DOWN)
     with pytest.raises(PreconditionError, match="is on node w1: "):
         await run(world, "db")
 

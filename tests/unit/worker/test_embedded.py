@@ -1,13 +1,11 @@
 """Secrets that are archives or variables: their validation, placement, updates and values."""
 
 import pytest
-from msgspec.structs import replace
 
 from manager.control.container import check_container
 from proto.containers.archives import ARCHIVES_LABEL, Archive, format_archives
 from proto.containers.variables import VARIABLES_LABEL, SecretVariables, format_variables
-from proto.errors import InvalidError, PreconditionError
-from proto.levels import COMPOSE_LEVEL
+from proto.errors import InvalidError
 from proto.objects import (
     ContainerSpec,
     FileTarget,
@@ -19,10 +17,8 @@ from proto.objects import (
     with_contents,
 )
 from proto.sessions.assignments import Assignment, FileContent
-from proto.volumes.labellevels import require_spec_level
-from scheduler import Difference, Fleet, difference_of
+from scheduler import Difference, difference_of
 from tests.unit.orchestrator import test_former
-from tests.unit.scheduler.test_place import node
 from worker.backups.messages import name_staging_volume
 from worker.runtime.spec.secretvalues import SecretValues
 from worker.task.container import NodeFacts, Templates
@@ -74,21 +70,6 @@ def test_managers_reject_invalid_labels(labels, message):
     """The user hears of it before any task is replaced."""
     with pytest.raises(InvalidError, match=message):
         check_container(build_spec(labels))
-
-
-@both_kinds
-def test_older_nodes_and_clusters_get_no_such_task(labels):
-    """The answer for a plain spec is not reused."""
-    old, spec = node("old"), build_spec(labels)
-    engine = replace(old.description.engine, feature_level=COMPOSE_LEVEL)
-    fleet = Fleet(
-        [old, replace(old, id="new", description=replace(old.description, engine=engine))]
-    )
-    assert list(fleet.suitable(build_spec({}).task).nodes) == ["old", "new"]
-    assert list(fleet.suitable(spec.task).nodes) == ["new"]
-    require_spec_level(spec, None, COMPOSE_LEVEL)
-    with pytest.raises(PreconditionError, match="upgrade all managers"):
-        require_spec_level(spec, None, COMPOSE_LEVEL - 1)
 
 
 @both_kinds

@@ -1,7 +1,7 @@
 """A task's status follows the routed ports on which it listens."""
 
 from proto.ids import TaskID
-from proto.services.causes import parse_closed_ports
+from proto.services.oldmessages import parse_closed_ports
 from worker.task.events import Found, PortsChecked, Prepared, PrepareDone, Started, Unassigned
 from worker.task.machine import TaskMachine
 

@@ -23,7 +23,7 @@ from engine.webstate import WebState
 from node.settings.auditing import audit_trail
 from proto.access.csr import new_key_and_csr
 from proto.clock import SystemClock
-from proto.levels import ACCESS_LEVEL
+from proto.levels import FEATURE_LEVEL
 from tests.integration.engine.conftest import Answer
 
 PASSWORD = "correct horse battery"
@@ -172,7 +172,7 @@ async def web(managers, monkeypatch):
     monkeypatch.setattr(passwords, "REST_SECONDS", 0)
     monkeypatch.setattr(passwords, "_MEMORY_KIB", 8)
     await managers.store.update(
-        lambda tx: tx.update(msgspec.structs.replace(tx.cluster, feature_level=ACCESS_LEVEL))
+        lambda tx: tx.update(msgspec.structs.replace(tx.cluster, feature_level=FEATURE_LEVEL))
     )
     folder, manager = managers.folder / "audit", managers.all["m2"]
     async with audit_trail(folder, AuditSettings(), manager, SystemClock()) as trail:

@@ -1,4 +1,4 @@
-"""The cluster begins at the feature level of version 0.2, and its nodes are upgraded one by one."""
+"""The cluster begins at the previous feature level, and its nodes are upgraded one by one."""
 
 import contextlib
 from unittest import mock
@@ -7,11 +7,10 @@ from msgspec.structs import replace
 
 from node.host import machine
 from node.managers import membership
-from proto.levels import FEATURE_LEVEL
+from proto.levels import FEATURE_LEVEL, PREVIOUS_LEVEL
 from proto.world import get_world
 from tests.sim.cluster.feature import Feature
 
-_RELEASED_LEVEL = 13
 _FAULTS = ("unplug", "isolate", "fill-disk", "fail-disk")
 
 
@@ -42,18 +41,18 @@ class Upgrade(Feature):
 
         def found_cluster(*arguments, create=membership._first_cluster, **options):
             cluster = create(*arguments, **options)
-            return replace(cluster, spec=replace(cluster.spec, refuses_harm=False))
+            spec = replace(cluster.spec, refuses_harm=False)
+            return replace(cluster, spec=spec, feature_level=PREVIOUS_LEVEL)
 
         with (
-            mock.patch("node.managers.membership.FEATURE_LEVEL", _RELEASED_LEVEL),
-            # That release founded its clusters without today's settings.
+            # A cluster from before 0.4 still only warns of harm.
             mock.patch.object(membership, "_first_cluster", found_cluster),
             mock.patch.object(machine, "EngineDescription", describe_engine),
         ):
             yield
 
     def list_models(self, host):
-        self._levels[host.name] = FEATURE_LEVEL if host.name in self._upgraded else _RELEASED_LEVEL
+        self._levels[host.name] = FEATURE_LEVEL if host.name in self._upgraded else PREVIOUS_LEVEL
         return {}
 
     def perform(self, words):

@@ -1,25 +1,15 @@
 """Typed causes agree with their messages, each stop has a reason, and each wait is listed."""
 
 from manager.orchestrator.waits.listing import list_waits
-from manager.store.levels import drop_causes
-from proto.levels import CAUSES_LEVEL
-from proto.objects import Service, Task, WaitKind
-from proto.services import causes
+from proto.objects import Service, Task
+from proto.services import causes, oldmessages
 from proto.services.updatereports import format_report
 from proto.states import TaskState
 
 
-def _read_task(task):
-    """Return what decisions learn of a task, which must not depend on the feature level."""
-    status = task.status
-    is_unplaced = status.state < TaskState.ASSIGNED and task.desired_state <= TaskState.RUNNING
-    kind = causes.read_wait_kind(status) if is_unplaced else None
-    return (
-        (kind is not None, kind is WaitKind.NODE),
-        causes.read_failure_cause(status),
-        causes.read_closed_ports(status),
-        causes.read_image_volumes(status),
-    )
+def _has_all_causes(task):
+    """Tell whether the migration would find nothing in a task's messages that it lacks."""
+    return oldmessages.convert_task(task) == task
 
 
 class TypedCauses:
@@ -34,7 +24,7 @@ class TypedCauses:
             self._check_task(old, new)
         elif isinstance(new, Service) and (status := new.update_status):
             report = causes.read_update_report(status)
-            parsed = causes.parse_update_message(status.message, status.state)
+            parsed = oldmessages.parse_update_message(status.message, status.state)
             if (
                 format_report(report, status.state) != status.message
                 or parsed.cause != report.cause
@@ -43,13 +33,12 @@ class TypedCauses:
 
     def _check_task(self, old, new):
         cluster, view = self._cluster, self._cluster.committed
-        if _read_task(new) != _read_task(drop_causes(new)):
+        if not _has_all_causes(new):
             cluster.violate(f"a task's causes and messages differ: {new.status}")
         is_wanted = new.desired_state <= TaskState.RUNNING
-        if old and old.desired_state is not new.desired_state:
-            has_reason = not is_wanted and view.feature_level >= CAUSES_LEVEL
-            if has_reason != (new.stop_reason is not None):
-                cluster.violate(f"a task's stop and its reason differ: {new}")
+        has_changed = old and old.desired_state is not new.desired_state
+        if has_changed and is_wanted != (new.stop_reason is None):
+            cluster.violate(f"a task's stop and its reason differ: {new}")
         if is_wanted and new.status.wait and not (old and old.status.wait):
             self._check_listed(view, new)
 

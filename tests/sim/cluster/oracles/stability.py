@@ -6,7 +6,6 @@ from itertools import pairwise
 
 from msgspec.structs import asdict
 
-from proto.levels import OUTAGES_LEVEL
 from proto.objects import (
     Node,
     NodeAvailability,
@@ -67,8 +66,7 @@ class Stability:
         if all(map(_is_blip, faults)) and _are_apart(faults):
             return False
         wait = len(faults) == 1 and _OUTAGE_WAIT_SECONDS.get(faults[0].kind)
-        can_wait = cluster.committed.feature_level >= OUTAGES_LEVEL
-        if wait and can_wait and len(cluster.hosts) >= _OUTAGE_NODES_MIN:
+        if wait and len(cluster.hosts) >= _OUTAGE_NODES_MIN:
             if faults[0].kind == "disconnect" and self._is_brief(faults[0]):
                 return True
             if any(f.kind == "reform" and f.ended > faults[0].began for f in cluster.faults):

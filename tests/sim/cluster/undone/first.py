@@ -19,8 +19,8 @@ from manager.orchestrator.replacing.serving import outlasts_attempt
 from manager.orchestrator.times import Times
 from manager.orchestrator.updates import update
 from manager.store.volumes.bindings import note_status
-from manager.store.volumes.legacy import Homes, list_unbound_homes, nodes_with_data
 from manager.store.volumes.resolve import ServiceVolumes
+from manager.store.volumes.slots import list_implied
 from node.managers.managing import Managing
 from nodeport.certificates import CAService
 from nodeport.claims import session_address
@@ -76,10 +76,6 @@ FIRST_DRAW = {
     "69eb5fe8 a secret's rollback restores the earlier version itself": [
         (set_content, "if not number:", "if True:")
     ],
-    "726257e7 tasks find their data, whatever became of their slot": [
-        (nodes_with_data, "else task.home", "else ''"),
-        (Homes.record, "for slot in removed if", "for slot in () if"),
-    ],
     "77779fa2 a colleague's rollback keeps unchanged services": [
         (_Application._put_service, "service_changes.completed_spec(tx, spec, former)", "spec")
     ],
@@ -92,7 +88,7 @@ FIRST_DRAW = {
     ],
     "c6532be0 a service that waits for its volumes is bound to them": [
         (ServiceVolumes.resolve, "places), found)", "places))"),
-        (list_unbound_homes, " and not _has_rows(view, service, t.slot)", ""),
+        (list_implied, " and not _has_rows(view, service, t.slot)", ""),
     ],
     "e41de81a nodes answer a new heartbeat period at once": [
         (_ClientSession._take, "self._is_beat_due.set()", "pass")

@@ -63,7 +63,7 @@ SECOND_DRAW = {
         (service_changes._no_previous_spec, *_AS_CONFLICT),
     ],
     "ba290459 damaged backups are marked, and new ones do not rely on them": [
-        (Verification._apply, "if not self._repository.stores_marks:", "if True:"),
+        (Verification._apply, "row = damage.mark_damage(row, damaged, self._now)", "return row"),
         (Verification._find_damage, "await self._repair.repair_files(key, found)", "pass"),
         (Verification.prepare_backup, "if is_unrepaired or (", "if False and ("),
         (Verification.review_backup, "if not row.verify_error:", "if True:"),

@@ -10,8 +10,7 @@ _PURGE, _REMOVING = "volume.purge", frozenset({"volume.remove", "volume.prune"})
 
 
 def grant_purge(tx: Transaction) -> None:
-    """Amend the custom roles and narrowed tokens of a cluster that reaches `TRASH_LEVEL`."""
-    tx.allow_parts()
+    """Amend the custom roles and narrowed tokens of a cluster."""
     for role in [row for row in tx.roles if not _REMOVING.isdisjoint(row.actions)]:
         tx.update(replace(role, actions=tuple(sorted({*role.actions, _PURGE}))))
     for token in [row for row in tx.tokens if not _REMOVING.isdisjoint(row.actions)]:

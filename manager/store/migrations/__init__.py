@@ -1,0 +1,1 @@
+"""Converts the state that an earlier release has stored; see README.md."""

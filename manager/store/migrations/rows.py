@@ -1,0 +1,29 @@
+"""Fills in the fields that earlier releases have left empty. Pure."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from manager.store.transaction import Transaction
+from proto.objects import ObservedObject
+from proto.services import oldmessages
+
+
+def add_causes(tx: Transaction) -> None:
+    """Give tasks, updates and nodes the typed causes that only their messages have."""
+    for task in tx.tasks:
+        tx.update(oldmessages.convert_task(task))
+    for service in tx.services:
+        if (status := service.update_status) is not None and status.report is None:
+            report = oldmessages.parse_update_message(status.message, status.state)
+            tx.update(replace(service, update_status=replace(status, report=report)))
+    for node in tx.nodes:
+        tx.update(replace(node, status=oldmessages.convert_node_status(node.status)))
+
+
+def add_asked_versions(tx: Transaction) -> None:
+    """Take the last change of an object for a user's, if it does not say which one was."""
+    for table in tx.tables:
+        for row in table:
+            if isinstance(row, ObservedObject) and not row.asked_version:
+                tx.update(replace(row, asked_version=row.version))
