@@ -123,7 +123,7 @@ class CertificateAuthority:
             hostname: the node's host name.
             availability: whether it is to be given tasks, as the user who joins it asked for.
             address: where the node is reached, with or without a port.
-            data_path: its `--data-path-addr`; None from an earlier version, which does not tell.
+            data_path: its `--data-path-addr`; None if it does not tell.
 
         Raises:
             NotLeaderError: another manager leads.

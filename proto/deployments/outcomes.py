@@ -8,7 +8,6 @@ FAILURES_MAX = 4
 """How often a slot of a new service fails until its deployment has. A few failures are usual."""
 DEPLOY, ROLLBACK = "deploy", "rollback"
 """The causes of the deployments that are not those of a commit."""
-LEVEL_PROBLEM = "--on-failure rollback requires version 0.4 on all managers: finish the upgrade"
 
 
 class DeploymentOutcome(StrEnum):

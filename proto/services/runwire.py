@@ -12,7 +12,6 @@ from enum import IntEnum
 from proto.errors import InvalidError
 
 RUNS_PATH = "/runs/v1"
-LEVEL_PROBLEM = "swarm run needs all managers on this version: upgrade them first"
 HEARTBEAT_SECONDS = 3.0
 SILENCE_SECONDS_MAX = 30.0
 """After so long without a frame, each side gives the other up. So long a node awaits the client."""
