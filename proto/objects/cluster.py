@@ -719,7 +719,6 @@ class Cluster(Stored, frozen=True):
     asked_version: int = 0
     # What may be stored; see `proto/levels.py`.
     feature_level: int = FIRST_LEVEL
-    # Of the services that were removed last, the newest first.
     # Retired: only a migration reads it.
     left_data: tuple[LeftData, ...] = ()
     # Whether logs without `max-size` are rotated. Clusters from before level 11 do not.

@@ -25,6 +25,8 @@ import tempfile
 import time
 from pathlib import Path
 
+from proto.levels import FEATURE_LEVEL
+
 AGENTS = 1_000
 AGENTS_MANY = 5_000
 PROCESSES = 4
@@ -80,7 +82,7 @@ async def manage(directory, port, agents):
     )
     store = Store.open(raft, clock)
     if is_new:
-        await store.update(lambda tx: tx.create(Cluster(id=CLUSTER)))
+        await store.update(lambda tx: tx.create(Cluster(id=CLUSTER, feature_level=FEATURE_LEVEL)))
         await store.batch(range(agents), lambda tx, n: tx.create(Node(id=node_id(n))))
     peers = (ManagerPeer("manager", address),)
     dispatcher = Dispatcher(store, clock=clock, rng=rng, managers=lambda: peers)

@@ -30,6 +30,7 @@ from manager.orchestrator.storing import state_of
 from manager.store import Store
 from manager.store.tables import TABLES, TableView, View
 from proto.ids import NodeID, ServiceID, TaskID
+from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     Cluster,
     GlobalMode,
@@ -243,7 +244,7 @@ async def turns(down):
     ]
     store = Store(MemoryLog(), StandingClock(), view_of(services, tasks, nodes), 0)
     store.lead(1)
-    await store.update(lambda tx: tx.create(Cluster(id="cluster")))
+    await store.update(lambda tx: tx.create(Cluster(id="cluster", feature_level=FEATURE_LEVEL)))
     looked_at = []
     real = loop_module.step
 

@@ -39,6 +39,7 @@ from proto.services.waits import Awaited, Blocks, make_wait
 from proto.states import TaskState
 from scheduler import eligible
 from tests.support.repetitions import choose_count
+from tests.unit.orchestrator.test_homes import Mirror
 
 _path = Path(__file__).parents[1] / "unit" / "orchestrator" / "conftest.py"
 _spec = importlib.util.spec_from_file_location("orchestrator_world", _path)
@@ -493,6 +494,7 @@ def test_a_slot_with_data_never_runs_on_another_node(actions, limit):
     container = msgspec.structs.replace(world.service.spec.task.container, mounts=(mount,))
     task = msgspec.structs.replace(world.service.spec.task, container=container)
     world.ask(task=task)
+    world.read_view = Mirror(world).read_view
     homes = {}
     for kind, value in [*actions, *(("READY", n) for n in range(NODES)), ("scale", 2)]:
         if kind in {"DOWN", "READY"}:

@@ -18,6 +18,7 @@ from pki.tokens import new_join_token
 from proto.access.csr import new_key_and_csr
 from proto.clock import SystemClock
 from proto.ids import ClusterID
+from proto.levels import FEATURE_LEVEL
 from proto.objects import Cluster, JoinTokens, NodeAvailability
 from tests.integration.authority.cfssl import Cfssl, issue
 
@@ -68,6 +69,7 @@ async def store(root):
     rng = random.Random(1)
     store = Store.open(MemoryLog(), SystemClock())
     cluster = Cluster(
+        feature_level=FEATURE_LEVEL,
         id=ClusterID("cluster1"),
         root_ca_certificate_pem=root.certificate_pem,
         root_ca_key_pem=root.key_pem,

@@ -33,6 +33,7 @@ from proto.access.csr import new_key_and_csr
 from proto.clock import SystemClock
 from proto.errors import LockedError, NotLeaderError, SwarmError, UnavailableError
 from proto.ids import ClusterID, NodeID
+from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     Cluster,
     JoinTokens,
@@ -301,6 +302,7 @@ class Managers:
         rng = random.Random(1)
         pem = self.pki.root.certificate_pem
         cluster = Cluster(
+            feature_level=FEATURE_LEVEL,
             id=CLUSTER_ID,
             root_ca_certificate_pem=pem,
             root_ca_key_pem=self.pki.root.key_pem,

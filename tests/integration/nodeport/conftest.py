@@ -30,6 +30,7 @@ from pki.identity import MANAGER_ROLE, WORKER_ROLE, Credentials
 from proto.access.csr import new_key_and_csr
 from proto.clock import SystemClock
 from proto.errors import NotLeaderError
+from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     Cluster,
     ClusterSpec,
@@ -114,7 +115,9 @@ class ManagersService(managers_pb2_grpc.ManagersServicer):
 def cluster_row(**settings):
     """Make the cluster's row."""
     removed = (RemovedNode(id="removed"),)
-    return Cluster(id=CLUSTER, spec=ClusterSpec(**settings), removed_nodes=removed)
+    return Cluster(
+        id=CLUSTER, spec=ClusterSpec(**settings), removed_nodes=removed, feature_level=FEATURE_LEVEL
+    )
 
 
 class Manager:

@@ -42,6 +42,7 @@ from proto.errors import (
     SwarmError,
 )
 from proto.ids import ClusterID, NodeID, TaskID, container_id_of
+from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     Cluster,
     ClusterSpec,
@@ -137,6 +138,7 @@ class Host(Trace):
         store = Store.open(log, self.clock)
         root = create_root(self.clock.wall())
         cluster = Cluster(
+            feature_level=FEATURE_LEVEL,
             id=ClusterID("thecluster"),
             spec=ClusterSpec(),
             root_ca_certificate_pem=root.certificate_pem,

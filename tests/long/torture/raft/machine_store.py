@@ -19,6 +19,7 @@ from state import EMPTY_DIGEST, next_digest
 from manager.store import Store, Transaction, View
 from proto.clock import SystemClock
 from proto.ids import ClusterID, NodeID
+from proto.levels import FEATURE_LEVEL
 from proto.objects import Cluster, ClusterSpec, Node, NodeSpec
 from raft.node import RaftNode
 
@@ -49,7 +50,7 @@ class StoreMachine:
     def _append(self, tx: Transaction, key: str, value: int) -> None:
         if not tx.clusters:
             spec = ClusterSpec(raft_snapshot_interval=self._config.snapshot_entries)
-            tx.create(Cluster(id=ClusterID("torture"), spec=spec))
+            tx.create(Cluster(id=ClusterID("torture"), spec=spec, feature_level=FEATURE_LEVEL))
         length, digest = _read(tx, key)
         # In every entry, so that one that is not encrypted is found.
         labels = {
