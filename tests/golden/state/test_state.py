@@ -7,52 +7,42 @@ fields by their position in a struct, so a struct that is reordered shows here a
 `*.answer.json` is what the Engine API said of the objects; SWARM_REWRITE=1 writes it anew when the
 API itself changes.
 
-`level-N.tar.xz` is such a directory of each feature level, with a network and a secret, and
-`level-N.backup` a backup of it. `tests/golden/state/record.py` makes both for a new level.
+The recordings of the releases are decoded here too, without a daemon; see README.md.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import random
 import tarfile
+from collections.abc import Awaitable
 from pathlib import Path
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
-from cli.files import backupfile
 from engine.convert.node import node_to_json
 from engine.convert.service import service_spec_to_json, service_to_json
 from engine.convert.swarm import swarm_to_json
 from engine.convert.task import task_to_json
 from manager.control.stacks.state import decode_state, state_of
-from manager.store import Transaction, View
-from manager.store.backup import open_backup
+from manager.store import View
 from manager.store.backups import get_keys
-from manager.store.volumes.upgrade import convert_homes
 from node.managers.membership import ManagerMembership
 from pki.kek import Kek
 from proto.clock import SystemClock
 from proto.errors import LockedError
-from proto.levels import (
-    ALERTS_LEVEL,
-    BACKUPS_LEVEL,
-    HOMING_LEVEL,
-    LEVELS,
-    RESTORE_LEVEL,
-    STACK_LEVEL,
-    VOLUMES_LEVEL,
-)
-from proto.objects import Alert, AlertChannel, BackupSet, LocalVolume, spec_version_id
+from proto.objects import Alert, AlertChannel, BackupSet, spec_version_id
 from proto.volumes.backuprecords import open_record
-from tests.golden.state.record import STACK
+from tests.golden.state import recordings as since
+from tests.golden.state.recordings import Recording
+from tests.support.releases import RELEASES
 from worker.execution.db import WorkerDB
 
 HERE = Path(__file__).parent
-STATES = ["plain", "autolock", *(f"level-{level}" for level in LEVELS)]
+STATES = ["plain", "autolock"]
 UNLOCK_KEY = "SWMKEY-1-1JUYPADsVE2+8Rv4mwNw/b4ydhe+HkEZgQuEFLqjZY0"
 """Of the cluster in `autolock.tar.xz`, which is no more."""
 
@@ -90,46 +80,29 @@ def cluster_of(view: View) -> Any:
     }
 
 
-def read_volumes(view: View) -> list[LocalVolume]:
-    """Return the volumes of a state, after the conversion that an earlier one gets."""
-    tx = Transaction(view, 0.0)
-    if view.feature_level < VOLUMES_LEVEL:
-        tx.update(replace(view.cluster, feature_level=VOLUMES_LEVEL))
-        convert_homes(tx, view)
-    return list(tx.table(LocalVolume))
-
-
-def check_contents(view: View, name: str) -> None:
-    """Compare with what `record.py` has made."""
-    assert f"level-{view.feature_level}" == name
-    assert [one.data for one in view.file_versions] == [b"sesame"]
-    assert {one.spec.name for one in view.networks} == {"ingress", "back"}
-    names = {service.spec.name for service in view.services}
-    if view.feature_level >= STACK_LEVEL:
-        (revision,) = view.stack_revisions
-        state = decode_state(revision.data)
-        assert (state.services, state.compose_files) == (
-            state_of(view, "shop").services,
-            {"-": STACK},
-        )
-        names.remove("shop_db")
-    if view.feature_level >= HOMING_LEVEL:
-        (cache,) = view.services.find("name", "cache")
-        assert cache.homing.constraints == ("node.role==manager",)
-        (row,) = read_volumes(view)
-        assert (row.name, row.node_id) == ("cache", next(iter(view.nodes)).id)
-        assert [(found.service_id, found.slots) for found in row.bindings] == [(cache.id, (1,))]
-        names.remove("cache")
-    if view.feature_level >= ALERTS_LEVEL:
+def check_contents(view: View, recording: Recording) -> None:
+    """Compare a state that is not converted yet with what `record.py` has created."""
+    level, answers = recording.level, recording.read_answers()["m1"]
+    assert view.feature_level == level
+    assert {row.id for row in view.nodes} == {row["ID"] for row in answers["/nodes"]}
+    services = {row.id: row.spec.name for row in view.services}
+    assert services == {row["ID"]: row["Spec"]["Name"] for row in answers["/services"]}
+    if level >= since.STACKS:
+        assert {b"hidden", b"plain", b"stack key"} <= {row.data for row in view.file_versions}
+    if level >= since.REVISIONS:
+        states = [decode_state(row.data) for row in view.stack_revisions if row.stack == "shop"]
+        assert len(states) == len(answers["/stacks/v1/shop/revisions"]) == 2
+        assert state_of(view, "shop").services in [state.services for state in states]
+    if level >= since.ALERTS:
         assert [row.url for row in view.table(AlertChannel)] == ["http://localhost:1/"]
         assert [row.told for row in view.table(Alert) if row.subject == "service/broken"] == [{}]
-    if view.feature_level >= BACKUPS_LEVEL:
-        (volume,) = (row for row in view.table(BackupSet) if row.name)
-        record = Path(__file__).with_name(f"level-{view.feature_level}.record").read_bytes()
-        opened = open_record(record, get_keys(view).key)
-        assert (opened.password, opened.entries) == (volume.password, volume.entries)
-        assert [entry.method for entry in volume.entries] == ["pause"]
-    assert names == {"web", "nightly"}
+
+
+def open_membership(directory: Path, key: Kek | None = None) -> Awaitable[ManagerMembership]:
+    """Open the Raft log of a state directory."""
+    return ManagerMembership.open(
+        directory / "raft", key, clock=SystemClock(), rng=random.Random(7)
+    )
 
 
 def _id(row: Any) -> str:
@@ -140,16 +113,11 @@ def _id(row: Any) -> str:
 async def test_the_clusters_objects_are_what_they_were(name: str, tmp_path: Path):
     """Log, snapshot and keys open; every object is shown as the version that wrote it did."""
     directory = unpacked(name, tmp_path)
-    membership = await ManagerMembership.open(
-        directory / "raft",
-        Kek.parse(UNLOCK_KEY) if name == "autolock" else None,
-        clock=SystemClock(),
-        rng=random.Random(7),
+    membership = await open_membership(
+        directory, Kek.parse(UNLOCK_KEY) if name == "autolock" else None
     )
     try:
         found = cluster_of(membership.store.view())
-        if name.startswith("level"):
-            check_contents(membership.store.view(), name)
         credentials = membership.open_credentials(directory / "certificates", None)
         node = json.loads((directory / "node.json").read_text())
         assert credentials.identity.node_id == node["node_id"]
@@ -162,9 +130,7 @@ async def test_a_locked_manager_stays_locked(tmp_path: Path):
     """Without the key nothing opens."""
     directory = unpacked("autolock", tmp_path)
     with pytest.raises(LockedError):
-        await ManagerMembership.open(
-            directory / "raft", None, clock=SystemClock(), rng=random.Random(7)
-        )
+        await open_membership(directory)
 
 
 @pytest.mark.parametrize("name", STATES)
@@ -188,9 +154,24 @@ def test_the_workers_assignments_are_what_they_were(name: str, tmp_path: Path):
     check(f"{name}.worker", found)
 
 
-@pytest.mark.parametrize("level", [level for level in LEVELS if level >= RESTORE_LEVEL])
-def test_earlier_backups_open(level: int):
-    """A backup may be needed years later."""
-    line, _, body = (HERE / f"level-{level}.backup").read_bytes().partition(b"\n")
-    key = backupfile.by_passphrase(backupfile.read_header(line), "sesame")
-    check_contents(open_backup(body, key).view, f"level-{level}")
+@pytest.mark.parametrize("commit", RELEASES)
+async def test_files_of_a_release_decode(commit: str, tmp_path: Path):
+    """These are the Raft log, the worker's database, and a record of the backup target."""
+    recording = Recording(commit)
+    recording.unpack("m1", tmp_path, "state/raft")
+    recording.unpack("w1", tmp_path, "state/worker")
+    membership = await open_membership(tmp_path / "state")
+    try:
+        view = membership.store.view()
+    finally:
+        await membership.close()
+    check_contents(view, recording)
+    with contextlib.closing(WorkerDB(tmp_path / "state/worker/worker.db", wall=0.0)) as db:
+        assert db.fault == ""
+        assert {"web", "right", "paused"} <= {row.spec.name for row, _ in db.load()}
+    if recording.level >= since.TARGETS:
+        (volume,) = (row for row in view.table(BackupSet) if row.name == "pages")
+        record = max(recording.unpack("target", tmp_path).glob("target/records/pages-*"))
+        opened = open_record(record.read_bytes(), get_keys(view).key)
+        assert (opened.password, opened.entries) == (volume.password, volume.entries)
+        assert [entry.method for entry in volume.entries] == ["pause"]
