@@ -18,6 +18,7 @@ from disk.files import Files, disk_error
 from disk.replace import replace_file
 from manager.store import Store
 from proto.clock import Clock
+from raft.storage import SNAPSHOTS_NAME, WAL_NAME
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -52,17 +53,23 @@ class UpgradeCopies:
     def _archive(self) -> Iterator[bytes]:
         import tarfile  # noqa: PLC0415 -- only in an upgrade
 
-        for name in sorted(self._files.names(self._directory)):
-            if not name.startswith(_PREFIX) and not name.endswith(".lock"):
-                with self._files.read(self._directory / name) as file:
-                    member = tarfile.TarInfo(name)
-                    member.size, member.mode = file.seek(0, os.SEEK_END), 0o600
-                    file.seek(0)
-                    yield member.tobuf()
-                    while chunk := file.read(_CHUNK_BYTES):
-                        yield chunk
-                    yield bytes(-member.size % tarfile.BLOCKSIZE)
+        for name in self._list_files():
+            with self._files.read(self._directory / name) as file:
+                member = tarfile.TarInfo(name)
+                member.size, member.mode = file.seek(0, os.SEEK_END), 0o600
+                file.seek(0)
+                yield member.tobuf()
+                while chunk := file.read(_CHUNK_BYTES):
+                    yield chunk
+                yield bytes(-member.size % tarfile.BLOCKSIZE)
         yield bytes(2 * tarfile.BLOCKSIZE)
+
+    def _list_files(self) -> Iterator[str]:
+        for name in self._files.names(self._directory):
+            if name in {WAL_NAME, SNAPSHOTS_NAME}:
+                yield from (f"{name}/{file}" for file in self._files.names(self._directory / name))
+            elif not name.startswith(_PREFIX) and not name.endswith(".lock"):
+                yield name
 
     def remove(self, prefix: str = _PREFIX) -> None:
         """Delete all copies, or those whose names begin with a prefix."""
