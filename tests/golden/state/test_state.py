@@ -34,6 +34,7 @@ from node.managers.membership import ManagerMembership
 from pki.kek import Kek
 from proto.clock import SystemClock
 from proto.errors import LockedError
+from proto.levels import PREVIOUS_LEVEL
 from proto.objects import Alert, AlertChannel, BackupSet, spec_version_id
 from proto.volumes.backuprecords import open_record
 from tests.golden.state import recordings as since
@@ -60,7 +61,15 @@ def check(name: str, found: Any) -> None:
     path = HERE / f"{name}.answer.json"
     if os.environ.get("SWARM_REWRITE") == "1":
         path.write_text(json.dumps(found, indent=1, sort_keys=True) + "\n")
-    assert found == json.loads(path.read_text())
+    assert drop_versions(found) == drop_versions(json.loads(path.read_text()))
+
+
+def drop_versions(value: Any) -> Any:
+    """Return JSON without the members that change when a migration writes an object."""
+    if isinstance(value, dict):
+        keys = value.keys() - {"Version", "UpdatedAt"}
+        return {key: drop_versions(value[key]) for key in keys}
+    return list(map(drop_versions, value)) if isinstance(value, list) else value
 
 
 def cluster_of(view: View) -> Any:
@@ -81,9 +90,9 @@ def cluster_of(view: View) -> Any:
 
 
 def check_contents(view: View, recording: Recording) -> None:
-    """Compare a state that is not converted yet with what `record.py` has created."""
+    """Compare a state, which was converted when it was opened, with what `record.py` has created."""
     level, answers = recording.level, recording.read_answers()["m1"]
-    assert view.feature_level == level
+    assert view.feature_level == PREVIOUS_LEVEL
     assert {row.id for row in view.nodes} == {row["ID"] for row in answers["/nodes"]}
     services = {row.id: row.spec.name for row in view.services}
     assert services == {row["ID"]: row["Spec"]["Name"] for row in answers["/services"]}
