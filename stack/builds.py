@@ -14,12 +14,12 @@ from typing import Any, NamedTuple
 from proto.errors import InvalidError
 from proto.images.references import parse_reference, with_tag
 from proto.images.storenames import store_name
-from stack.buildkey import is_built, is_remote
-from stack.keys import BUILD
-from stack.loading import LoadSettings, Manifest
-from stack.mounts import absolute
-from stack.names import undefined
-from stack.reading import Spot
+from stack.loading.manifest import LoadSettings, Manifest
+from stack.schema.buildkey import is_built, is_remote
+from stack.schema.keys import BUILD
+from stack.schema.mounts import absolute
+from stack.schema.used_names import undefined
+from stack.schema.values import Spot
 
 _SERVICE_CONTEXT = "service:"
 

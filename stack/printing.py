@@ -7,7 +7,7 @@ from typing import Any
 import yaml
 from typing_extensions import override
 
-from stack.compose.meaning import IS_COMPOSE, PROJECT_MOUNT
+from stack.compose_mode import IS_COMPOSE, PROJECT_MOUNT
 from stack.document import plain_value
 
 _FIRST = ("version", "name", "services", "networks", "volumes", "secrets", "configs")

@@ -11,7 +11,7 @@ from cli.parsing.values import csv_pairs
 from proto.address import PORT_MAX
 from proto.errors import InvalidError
 from proto.text import whole_number
-from stack.ports import MODES, PROTOCOLS, Port, parse_short, split_host
+from stack.schema.ports import MODES, PROTOCOLS, Port, parse_short, split_host
 
 
 def parse_publish(text: str) -> list[Port]:

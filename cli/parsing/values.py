@@ -17,7 +17,7 @@ from proto.containers.ulimits import ULIMITS
 from proto.errors import InvalidError
 from proto.networking.fixed_addresses import IPV4_OPTION, IPV6_OPTION
 from proto.text import whole_number
-from stack.envfile import env_lines
+from stack.variables.envfile import env_lines
 
 _DOMAIN = re.compile(
     r"(:?(?:[a-zA-Z0-9]|[a-zA-Z0-9][a-zA-Z0-9\-]*[a-zA-Z0-9])"

@@ -49,9 +49,9 @@ from proto.services.choices import (
 )
 from proto.services.dependencies import DEPENDS_ON
 from proto.services.updatesteps import UPDATE_STEPS
-from stack.capabilities import effective_capabilities
-from stack.order import ROLLBACK, UPDATE, choose_orders
-from stack.ports import Port, common_address
+from stack.conversion.capabilities import effective_capabilities
+from stack.conversion.order import ROLLBACK, UPDATE, choose_orders
+from stack.schema.ports import Port, common_address
 
 Spec: TypeAlias = dict[str, Any]
 

@@ -37,8 +37,8 @@ from cli.specs.servicespec import (
     ports,
 )
 from proto.errors import InvalidError
-from stack.capabilities import ALL, RESET, capability
-from stack.ports import Port
+from stack.conversion.capabilities import ALL, RESET, capability
+from stack.schema.ports import Port
 
 PROGRESS = ("pause", "resume", "cancel")
 """The flags that tell an update in progress what to do; the API has the same words."""

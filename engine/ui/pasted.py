@@ -20,19 +20,19 @@ from engine.convert.stack import WireDeployment
 from proto.deployments.gitwire import WireVariable
 from proto.deployments.projects import WireProject
 from proto.errors import InvalidError
-from stack.buildkey import is_built
-from stack.conversion import Conversion
-from stack.deployment import check_size, objects_of
+from stack.conversion.deployment import check_size, objects_of
+from stack.conversion.requests import Conversion
+from stack.conversion.warnings import warnings_of
 from stack.document import Path, Position, read_document
-from stack.dotenv import OptionalDotenv
-from stack.loading import DOT_ENV, LoadSettings, Manifest, load
-from stack.names import undefined_names
+from stack.loading.manifest import DOT_ENV, LoadSettings, Manifest, load
 from stack.project.planning import plan_project
 from stack.project.texts import TextFolder
 from stack.report import LimitError, LoadError, Report
-from stack.stored import StoredVariables, describe_lacking
-from stack.variables import ExpressionError, SecretVariableError, Variables
-from stack.warnings import warnings_of
+from stack.schema.buildkey import is_built
+from stack.schema.used_names import undefined_names
+from stack.variables.dotenv import OptionalDotenv
+from stack.variables.interpolation import ExpressionError, SecretVariableError, Variables
+from stack.variables.stored import StoredVariables, describe_lacking
 
 MAIN_FILE = "compose.yaml"
 

@@ -15,7 +15,7 @@ from proto.errors import InvalidError
 from proto.images.storenames import store_name
 from proto.routing.routes import ROUTE_LABEL, route_labels, split_routes
 from proto.services.choices import BACKUP_LABEL
-from stack.loading import Manifest
+from stack.loading.manifest import Manifest
 
 DEFAULT_PORT = 80
 _PREVIEW_OOM_SCORE = 900

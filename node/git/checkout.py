@@ -12,7 +12,7 @@ from cli.commands.stacks.folder import OUTSIDE, is_inside
 from cli.files.contentfile import read_text
 from proto.errors import InvalidError
 from stack.builds import ServiceBuild
-from stack.loading import Manifest
+from stack.loading.manifest import Manifest
 from stack.report import LoadError
 
 _IMAGE_CONTEXT = "docker-image://"

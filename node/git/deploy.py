@@ -26,11 +26,11 @@ from node.git.images import build_changed, find_missing_inputs
 from node.git.loading import Notes, read_commit
 from proto.deployments.gitwire import CommitJob, CommitResult
 from proto.deployments.projects import VOLUME
-from stack.conversion import Body, Conversion
-from stack.deployment import objects_of
-from stack.hostaccess import allowable
+from stack.conversion.deployment import objects_of
+from stack.conversion.hostaccess import allowable
+from stack.conversion.requests import Body, Conversion
+from stack.conversion.warnings import warnings_of
 from stack.report import LoadError
-from stack.warnings import warnings_of
 
 
 def _drop_seeds(objects: Body, loaded: LoadedStack) -> Body:

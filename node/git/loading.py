@@ -21,13 +21,13 @@ from proto.deployments.gitwire import HOST_VARIABLE, CommitJob
 from proto.errors import InvalidError, SwarmError
 from proto.text import system_reason
 from stack.builds import ServiceBuild
-from stack.dotenv import OptionalDotenv
-from stack.keys import BUILD
-from stack.loading import DOT_ENV, LoadSettings, Manifest, load
-from stack.reading import Spot
+from stack.loading.manifest import DOT_ENV, LoadSettings, Manifest, load
 from stack.report import LoadError
-from stack.stored import StoredVariables
-from stack.variables import Variables
+from stack.schema.keys import BUILD
+from stack.schema.values import Spot
+from stack.variables.dotenv import OptionalDotenv
+from stack.variables.interpolation import Variables
+from stack.variables.stored import StoredVariables
 
 _DEVELOPMENT = re.compile(r"[._-](override|dev|development|local|debug|test)[._-]", re.IGNORECASE)
 

@@ -8,9 +8,9 @@ from collections.abc import Callable, Collection, Iterable
 from node.git.adapt import is_generated_file
 from proto.deployments.gitwire import CommitJob
 from proto.errors import InvalidError
-from stack.loading import Manifest
-from stack.stored import list_passed_on
-from stack.variables import Variables
+from stack.loading.manifest import Manifest
+from stack.variables.interpolation import Variables
+from stack.variables.stored import list_passed_on
 
 _DEFINITION = re.compile(r"\s*(?:export\s+)?(\w+)\s*(?:([=:])\s*(.*))?")
 _WITHOUT_DEFAULT = re.compile(r"[$\\]\$|\$(\w+)|\$\{(\w+)\}")

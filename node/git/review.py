@@ -26,8 +26,8 @@ from proto.deployments.gitwire import (
 )
 from proto.errors import InvalidError, SwarmError
 from proto.text import printable
-from stack.conversion import Conversion
-from stack.warnings import warnings_of
+from stack.conversion.requests import Conversion
+from stack.conversion.warnings import warnings_of
 
 _CANDIDATE = re.compile(r"(?=.*(?:compose|stack))[\w. -]+\.ya?ml")
 _EXAMPLE_FILES = (".env.example", ".env.sample", ".env.template", ".env.dist", "example.env")

@@ -2,8 +2,8 @@
 
 With Docker's default, stop-first, a routed service with one replica answers no requests during an
 update. Managers apply this rule to a spec without update settings and reservations. To any other,
-the client applies it (`stack.order`), and adds a label: such an order holds only while the rule
-does, and where two tasks fit.
+the client applies it (`stack.conversion.order`), and adds a label: such an order holds only while
+the rule does, and where two tasks fit.
 """
 
 from __future__ import annotations

@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from stack.dependencies import Services, apply_one_off_policies
 from stack.report import Report
+from stack.schema.dependencies import Services, apply_one_off_policies
 
 _IGNORED = ("container_name", "cpu_quota", "links", "shm_size")
 

@@ -7,17 +7,17 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from proto.errors import InvalidError
-from stack.buildkey import is_remote
 from stack.compose.keys import HARMLESS_OPTIONS, list_refusals
-from stack.compose.meaning import IS_COMPOSE
 from stack.compose.merging import FILE_SOURCES
 from stack.compose.networking import find_link_conflicts, find_port_problem
 from stack.compose.restarts import list_servers
 from stack.compose.sharing import list_lenders, share_volumes
-from stack.dependencies import Mention, Mentions
-from stack.names import used_names
-from stack.reading import Spot
+from stack.compose_mode import IS_COMPOSE
 from stack.report import Report
+from stack.schema.buildkey import is_remote
+from stack.schema.dependencies import Mention, Mentions
+from stack.schema.used_names import used_names
+from stack.schema.values import Spot
 
 
 def imply_dependencies(name: str, service: dict[str, Any], spot: Spot, mentions: Mentions) -> None:

@@ -9,7 +9,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from stack.securityoptions import ignored_security_options
+from stack.schema.securityoptions import ignored_security_options
 
 _HARMLESS = frozenset(
     {"annotations", "attach", "cpu_count", "cpu_percent", "credential_spec", "develop", "expose"}

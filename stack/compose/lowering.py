@@ -8,12 +8,12 @@ from proto.services.choices import KEEP_VOLUMES
 from proto.services.dependencies import RUNS_ONCE
 from proto.volumes.anonymous import FROM_LABEL, PER_REPLICA, SHARED
 from stack.compose.keys import convert_security_options, is_harmless
-from stack.compose.meaning import IS_COMPOSE
 from stack.compose.networking import MODE_NETWORKS, attach_with_aliases, label_addresses, list_ports
 from stack.compose.restarts import list_one_offs, list_servers
 from stack.compose.sharing import list_lenders
-from stack.compose.tmpfs import add_tmpfs_mounts
-from stack.securityoptions import has_no_new_privileges
+from stack.compose_mode import IS_COMPOSE
+from stack.schema.securityoptions import has_no_new_privileges
+from stack.schema.tmpfs import add_tmpfs_mounts
 
 _REWRITTEN = frozenset(
     {"container_name", "cpu_period", "cpu_quota", "links", "network_mode", "security_opt"}

@@ -9,8 +9,8 @@ import posixpath
 from collections.abc import Callable, Hashable, Mapping
 from typing import Any
 
-from stack.buildkey import merged_builds
-from stack.duplicates import file_target
+from stack.schema.buildkey import merged_builds
+from stack.schema.duplicates import file_target
 
 _REPLACED_LISTS = frozenset({"command", "entrypoint", "test"})
 FILE_SOURCES = frozenset({"file", "content", "environment", "driver"})

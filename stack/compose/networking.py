@@ -7,8 +7,8 @@ from typing import Any
 
 from proto.services.choices import PUBLISH_ADDRESS
 from proto.services.portaddresses import ADDRESSES_LABEL, format_addresses
-from stack.dependencies import Services
-from stack.names import DEFAULT_NETWORK
+from stack.schema.dependencies import Services
+from stack.schema.used_names import DEFAULT_NETWORK
 
 MODE_NETWORKS: Mapping[str, dict[str, Any]] = {
     "mode-host": {"external": True, "name": "host"},

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from stack.document import read_document
 from stack.report import Report
-from stack.variables import Variables, expand
+from stack.variables.interpolation import Variables, expand
 
 PROJECT_NAME = "COMPOSE_PROJECT_NAME"
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from proto.routing.routes import route_labels
 from proto.services.choices import SCHEDULE
-from stack.dependencies import Services
+from stack.schema.dependencies import Services
 
 
 def _list_awaited(services: Services, condition: str) -> set[str]:

@@ -9,8 +9,8 @@ import posixpath
 from collections.abc import Mapping
 from typing import Any
 
-from stack.dependencies import Services, in_order
-from stack.reading import Spot
+from stack.schema.dependencies import Services, in_order
+from stack.schema.values import Spot
 
 
 def list_lenders(service: Mapping[str, Any]) -> dict[str, bool]:

@@ -14,7 +14,7 @@ from proto.deployments.projects import FILES, VOLUME, WireMount, WireStoredProje
 from proto.errors import InvalidError
 from proto.monitoring.checks import some_of
 from proto.text import printable
-from stack.loading import Manifest
+from stack.loading.manifest import Manifest
 from stack.project import guessing
 from stack.project.archive import Entry, Folder, describe_files, measure_entries, walk
 from stack.project.sources import EMPTY, Source, format_override, list_parents

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from proto.deployments.projects import FILES, HOST, MOUNTS_MAX, WireMount, WireStoredProject
 from proto.errors import InvalidError
 from proto.text import printable, system_reason
-from stack.loading import Manifest
+from stack.loading.manifest import Manifest
 from stack.project import nesting
 from stack.project.archive import Entry, Folder, Packer, join_path, walk
 from stack.project.choosing import Chooser

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from proto.containers.archives import ARCHIVES_LABEL, Archive, format_archives
 from proto.deployments.projects import FILES, HOST, PART_LABEL, WireMount
 from proto.volumes.copies import COPY_LABEL
-from stack.loading import Manifest
+from stack.loading.manifest import Manifest
 from stack.project.guessing import is_server_target
 from stack.project.sources import REPLACE, Source, is_project_mount, list_parents
 

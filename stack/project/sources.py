@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 
 from proto.deployments.projects import FILES, VOLUME
 from proto.text import printable, quoted
-from stack.compose.meaning import MOUNT_CHOICES, PROJECT_MOUNT
-from stack.loading import Manifest
+from stack.compose_mode import MOUNT_CHOICES, PROJECT_MOUNT
+from stack.loading.manifest import Manifest
 
 EMPTY, WRITABLE = "empty", "writable"
 KEEP, REPLACE = "keep", "replace"

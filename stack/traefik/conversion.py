@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from proto.routing.routes import ROUTE_LABEL, check_routes, read_routes
-from stack.loading import Manifest
+from stack.loading.manifest import Manifest
 from stack.traefik.entrypoints import read_static_config
 from stack.traefik.labels import read_labels
 from stack.traefik.routers import Candidate, candidates_of

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from stack.loading import Manifest
+from stack.loading.manifest import Manifest
 from stack.traefik.labels import is_true, split_list
 
 HTTP, HTTPS = "http", "https"

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from stack.loading import Manifest
+from stack.loading.manifest import Manifest
 
 _OBJECT = re.compile(r"traefik\.http\.(routers|services|middlewares)\.([^.]+)\.(.+)")
 _NEEDLESS = re.compile(r"traefik\.(enable|(docker|swarm)\.(network|lbswarm)|constraint-label|tags)")

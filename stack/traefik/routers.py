@@ -11,7 +11,7 @@ import msgspec
 from proto.errors import InvalidError
 from proto.routing.routes import parse_routes
 from proto.text import quoted, whole_number
-from stack.loading import Manifest
+from stack.loading.manifest import Manifest
 from stack.traefik.entrypoints import HTTP, HTTPS, EntryPoint, StaticConfig
 from stack.traefik.labels import Definition, Labels, is_true, split_list
 from stack.traefik.middlewares import Effects, effects_of

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from proto.errors import InvalidError
-from stack.conversion import Conversion
-from stack.difference import changes_of, lines_of
-from stack.loading import LoadSettings, load
+from stack.conversion.requests import Conversion
+from stack.loading.manifest import LoadSettings, load
+from stack.plan.diff import changes_of, lines_of
 from stack.printing import to_yaml
-from stack.variables import Variables
+from stack.variables.interpolation import Variables
 from tests.conformance.test_stacks import FILES, SERVICES, VARIABLES
 from tests.long.machines.environments import conda_program
 

@@ -11,9 +11,9 @@ import pytest
 
 from proto.errors import InvalidError
 from stack.document import read_document
-from stack.loading import LoadSettings, load
+from stack.loading.manifest import LoadSettings, load
 from stack.printing import plain, to_yaml
-from stack.variables import Variables
+from stack.variables.interpolation import Variables
 
 DOCKER = shutil.which("docker")
 pytestmark = pytest.mark.skipif(DOCKER is None, reason="no docker client is installed")

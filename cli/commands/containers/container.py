@@ -23,7 +23,7 @@ from gotext.units import human_size, parse_nano_cpus
 from proto.errors import InvalidError
 from proto.text import whole_number
 from proto.units.sizes import parse_bytes
-from stack.ports import Port, parse_short, split_host
+from stack.schema.ports import Port, parse_short, split_host
 
 _CONTAINERS = "[OPTIONS] CONTAINER [CONTAINER...]"
 

@@ -48,7 +48,7 @@ def _set(console: Console, flags: Flags, arguments: list[str]) -> None:
     stack, *pairs = arguments
     is_secret, values = flags.is_on("secret"), dict[str, str]()
     if "env-file" in flags:
-        from stack.dotenv import read_dotenv  # noqa: PLC0415 -- slow to load
+        from stack.variables.dotenv import read_dotenv  # noqa: PLC0415 -- slow to load
 
         values = read_dotenv(given_text(flags["env-file"]), {}, flags["env-file"])
     if is_secret and (pairs or "env-file" not in flags):

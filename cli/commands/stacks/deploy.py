@@ -28,9 +28,9 @@ from cli.errors import CommandError, DaemonError
 from cli.files.contentfile import STDIN
 from cli.parsing.flags import Flags
 from cli.program import Console
-from stack.conversion import Body, Conversion
-from stack.hostaccess import allowable
-from stack.warnings import warnings_of
+from stack.conversion.hostaccess import allowable
+from stack.conversion.requests import Body, Conversion
+from stack.conversion.warnings import warnings_of
 
 if TYPE_CHECKING:
     from stack.builds import ServiceBuild

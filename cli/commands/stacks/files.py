@@ -22,15 +22,15 @@ from proto.containers.hostaccess import ALLOWABLE
 from proto.deployments.stacks import Substitution, check_stack_name
 from proto.errors import InvalidError, SwarmError
 from stack.compose.projectname import find_project_name
-from stack.conversion import Conversion
+from stack.conversion.requests import Conversion
+from stack.conversion.warnings import warnings_of
 from stack.document import read_document
-from stack.dotenv import OptionalDotenv, read_dotenv
-from stack.loading import DOT_ENV, LoadSettings, Manifest, load
-from stack.names import undefined_names
+from stack.loading.manifest import DOT_ENV, LoadSettings, Manifest, load
 from stack.report import LoadError, Report
-from stack.stored import StoredVariables, list_passed_on, list_substitutions
-from stack.variables import Variables, expand
-from stack.warnings import warnings_of
+from stack.schema.used_names import undefined_names
+from stack.variables.dotenv import OptionalDotenv, read_dotenv
+from stack.variables.interpolation import Variables, expand
+from stack.variables.stored import StoredVariables, list_passed_on, list_substitutions
 
 if TYPE_CHECKING:
     from stack.builds import ServiceBuild

@@ -14,8 +14,8 @@ from cli.files.contentfile import read_content
 from cli.parsing.flags import Flags
 from cli.program import Console
 from proto.errors import InvalidError
-from stack.conversion import Body, Conversion
-from stack.deployment import check_size, objects_of
+from stack.conversion.deployment import check_size, objects_of
+from stack.conversion.requests import Body, Conversion
 from stack.report import LoadError
 
 if TYPE_CHECKING:

@@ -15,9 +15,9 @@ from cli.program import Console
 from proto.deployments.stacks import IMAGE_LABEL
 from proto.errors import InvalidError
 from proto.images.storenames import store_name
-from stack.conversion import Body, Conversion
-from stack.deployment import check_size, objects_of
-from stack.stored import describe_lacking, describe_overridden
+from stack.conversion.deployment import check_size, objects_of
+from stack.conversion.requests import Body, Conversion
+from stack.variables.stored import describe_lacking, describe_overridden
 
 ALWAYS, CHANGED, NEVER = "always", "changed", "never"
 _NO_PULL = frozenset({"missing", "if_not_present", "never"})

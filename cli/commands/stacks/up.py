@@ -19,7 +19,7 @@ from cli.formats.stack import plan_lines
 from cli.parsing.flags import Flags
 from cli.program import Console
 from proto.text import printable
-from stack.conversion import Conversion
+from stack.conversion.requests import Conversion
 from stack.report import LoadError
 
 if TYPE_CHECKING:

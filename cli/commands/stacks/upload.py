@@ -21,7 +21,7 @@ from gotext.units import human_size
 from proto.access.collections import COLLECTION_PARAMETER
 from proto.text import printable, system_reason
 from proto.volumes.uploads import END, UPLOAD_PATH, WireUpload, WireUploadGroup, encode_header
-from stack.conversion import Body
+from stack.conversion.requests import Body
 from stack.project.data import Upload, describe_leftover
 
 _PIECE_BYTES = 120 * 1024  # For larger ones, malloc maps new pages each time.

@@ -9,7 +9,7 @@ from typing import Any
 from cli.commands.stacks.objects import stack_path
 from cli.program import Console
 from proto.marks import override
-from stack.stored import StackSource, StoredVariables
+from stack.variables.stored import StackSource, StoredVariables
 
 
 class ClusterVariables(StackSource):

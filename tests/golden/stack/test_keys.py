@@ -20,10 +20,10 @@ import yaml
 
 from proto.errors import InvalidError
 from stack.builds import plan_builds
-from stack.conversion import Conversion
-from stack.loading import LoadSettings, load
-from stack.variables import Variables
-from stack.warnings import warnings_of
+from stack.conversion.requests import Conversion
+from stack.conversion.warnings import warnings_of
+from stack.loading.manifest import LoadSettings, load
+from stack.variables.interpolation import Variables
 from tests.support.packages import ROOT
 
 HERE = Path(__file__).parent

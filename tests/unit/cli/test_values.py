@@ -25,7 +25,7 @@ from proto.errors import InvalidError
 from proto.images.references import parse_reference
 from proto.units.durations import parse_duration, parse_positive_duration
 from proto.units.sizes import parse_bytes
-from stack.envfile import env_lines
+from stack.variables.envfile import env_lines
 
 SECOND = 1_000_000_000
 

@@ -8,12 +8,12 @@ from manager.control.stacks.variables import VARIABLES_MAX, change_variables, re
 from proto.deployments.gitwire import VariablesChange, WireVariable
 from proto.errors import DeniedError, InvalidError, NameConflictError, NotFoundError
 from proto.objects import StackVariables
-from stack.conversion import Conversion
-from stack.deployment import objects_of
-from stack.dotenv import OptionalDotenv
-from stack.loading import LoadSettings, load
-from stack.stored import StoredVariables, describe_lacking
-from stack.variables import Variables
+from stack.conversion.deployment import objects_of
+from stack.conversion.requests import Conversion
+from stack.loading.manifest import LoadSettings, load
+from stack.variables.dotenv import OptionalDotenv
+from stack.variables.interpolation import Variables
+from stack.variables.stored import StoredVariables, describe_lacking
 from tests.unit.access.conftest import BANK, SHOP, replace
 from tests.unit.access.test_stacks import HOST_ROOT, deploy, deployment
 

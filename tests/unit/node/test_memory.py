@@ -98,7 +98,9 @@ def test_an_idle_daemon_loads_nothing_that_replicates_volumes():
 
 def test_stack_loads_without_the_client():
     """The daemon can convert a compose file without loading `cli` or `lab`."""
-    loaded = output_of("import sys, stack.loading, stack.conversion; print(*sys.modules)")
+    loaded = output_of(
+        "import sys, stack.loading.manifest, stack.conversion.requests; print(*sys.modules)"
+    )
     assert {name.partition(".")[0] for name in loaded} & {*PACKAGES} == {"stack", "gotext", "proto"}
 
 

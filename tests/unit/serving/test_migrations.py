@@ -18,7 +18,7 @@ from proto.objects import (
 )
 from proto.services.dependencies import DEPENDS_ON, ORDER_SECONDS_MAX
 from proto.states import TaskState
-from stack.dependencies import apply_one_off_policies
+from stack.schema.dependencies import apply_one_off_policies
 from tests.unit.serving.conftest import app
 
 POLICY = RestartPolicy(condition=RestartCondition.ON_FAILURE, max_attempts=2)

@@ -4,9 +4,9 @@ import pytest
 
 from proto.errors import InvalidError
 from stack.builds import plan_builds
-from stack.loading import LoadSettings, load
-from stack.variables import Variables
-from stack.warnings import warnings_of
+from stack.conversion.warnings import warnings_of
+from stack.loading.manifest import LoadSettings, load
+from stack.variables.interpolation import Variables
 
 FILES = {"/s/db/db.yml": "services: {db: {build: {additional_contexts: [x=../x]}}}"}
 

@@ -3,11 +3,11 @@
 import pytest
 
 from gotext import template
-from stack.conversion import Conversion
-from stack.loading import LoadSettings, load
+from stack.conversion.requests import Conversion
+from stack.conversion.warnings import warnings_of
+from stack.loading.manifest import LoadSettings, load
 from stack.report import LoadError
-from stack.variables import Variables
-from stack.warnings import warnings_of
+from stack.variables.interpolation import Variables
 
 FILES = {"/p/Dockerfile": "FROM i", "/p/env": '\ufeffPW="p w"\r\nSHELL_SET\r\nU=${PW}!'}
 

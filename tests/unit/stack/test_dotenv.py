@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from proto.errors import InvalidError
-from stack.dotenv import read_dotenv
+from stack.variables.dotenv import read_dotenv
 
 ENVIRONMENT = {"HOST": "h"}
 

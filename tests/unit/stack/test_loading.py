@@ -8,11 +8,11 @@ import pytest
 
 from proto.errors import InvalidError
 from proto.services.portaddresses import read_addresses
-from stack.conversion import Conversion
-from stack.loading import LoadSettings, Manifest, load
+from stack.conversion.requests import Conversion
+from stack.conversion.warnings import warnings_of
+from stack.loading.manifest import LoadSettings, Manifest, load
 from stack.printing import to_yaml
-from stack.variables import Variables
-from stack.warnings import warnings_of
+from stack.variables.interpolation import Variables
 
 FILES = {
     "/s/base.yml": "services: {web: {image: base, environment: {A: 1}, labels: [x=1]}}",

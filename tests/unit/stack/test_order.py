@@ -7,8 +7,8 @@ import pytest
 from manager.store.overlap import starts_first
 from proto.objects import ContainerSpec, Mount, ServiceSpec, TaskSpec, UpdateConfig
 from proto.services.defaultorder import ROLLBACK_ORDER_LABEL, UPDATE_ORDER_LABEL
-from stack.conversion import Conversion
-from stack.order import choose_orders
+from stack.conversion.order import choose_orders
+from stack.conversion.requests import Conversion
 
 ROUTE = {"swarm.route": "shop.test:80"}
 RESERVING = {"Labels": ROUTE, "TaskTemplate": {"Resources": {"Reservations": {"NanoCPUs": 1}}}}

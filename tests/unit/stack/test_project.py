@@ -12,10 +12,10 @@ import pytest
 from cli.commands.stacks.folder import LocalFolder, find_origin
 from manager.control.files import SECRET_BYTES_MAX
 from proto.deployments.projects import PACKED_BYTES_MAX, WireStoredProject, name_repository
-from stack.loading import LoadSettings, load
+from stack.loading.manifest import LoadSettings, load
 from stack.project.planning import plan_project
 from stack.project.texts import TextFolder
-from stack.variables import Variables
+from stack.variables.interpolation import Variables
 
 
 def plan(path, *mounts, setup="", stored=None, folder=None, overrides=None, **more):

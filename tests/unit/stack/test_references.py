@@ -7,13 +7,13 @@ import pytest
 
 from proto.containers.variables import parse_variables
 from proto.errors import InvalidError
-from stack.conversion import Conversion
-from stack.deployment import objects_of
-from stack.dotenv import OptionalDotenv
-from stack.loading import LoadSettings, load
-from stack.references import name_variable_secret
-from stack.stored import StoredVariables, describe_overridden
-from stack.variables import Variables
+from stack.conversion.deployment import objects_of
+from stack.conversion.requests import Conversion
+from stack.loading.manifest import LoadSettings, load
+from stack.variables.dotenv import OptionalDotenv
+from stack.variables.interpolation import Variables
+from stack.variables.secret_references import name_variable_secret
+from stack.variables.stored import StoredVariables, describe_overridden
 
 STORED = StoredVariables({"TITLE": "Shop", "STACK_HOST": "shop.test"}, ["KEY"])
 KEY = "${secret:KEY}"

@@ -3,10 +3,10 @@
 import pytest
 
 from proto.errors import InvalidError
-from stack.conversion import Conversion
-from stack.loading import LoadSettings, load
-from stack.variables import Variables, expand
-from stack.warnings import warnings_of
+from stack.conversion.requests import Conversion
+from stack.conversion.warnings import warnings_of
+from stack.loading.manifest import LoadSettings, load
+from stack.variables.interpolation import Variables, expand
 
 FILES = {
     "/s/quoted.env": 'TITLE="Corner shop"\nPLAIN=a#b\nNOTE=x # why\n',

@@ -1,10 +1,10 @@
 """Plans name changes as the compose file does."""
 
-from stack.conversion import Conversion
-from stack.difference import changes_of, lines_of
-from stack.loading import LoadSettings, load
-from stack.variables import Variables
-from stack.wording import reword_object_changes, reword_service_changes
+from stack.conversion.requests import Conversion
+from stack.loading.manifest import LoadSettings, load
+from stack.plan.compose_terms import reword_object_changes, reword_service_changes
+from stack.plan.diff import changes_of, lines_of
+from stack.variables.interpolation import Variables
 
 TOP = "volumes: {data: }\nsecrets: {key: {external: true}}\n"
 

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from proto.services.choices import SCHEDULE
 from proto.services.dependencies import DEPENDS_ON, Condition, dependencies_of, dependencies_text
 from proto.text import did_you_mean
-from stack.reading import Spot, is_false
+from stack.schema.values import Spot, is_false
 
 CONDITIONS = {
     "service_started": Condition.STARTED,

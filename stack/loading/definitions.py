@@ -7,9 +7,9 @@ from typing import Any, NamedTuple
 
 from proto.errors import InvalidError
 from proto.text import quoted
-from stack.mounts import absolute
-from stack.reading import Spot
-from stack.variables import SecretVariableError, Variables
+from stack.schema.mounts import absolute
+from stack.schema.values import Spot
+from stack.variables.interpolation import SecretVariableError, Variables
 
 
 class Definitions(NamedTuple):

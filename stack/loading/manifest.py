@@ -14,29 +14,34 @@ import msgspec
 
 from proto.errors import InvalidError
 from proto.text import did_you_mean, system_reason
-from stack import keys, versions
-from stack.buildkey import is_built, with_absolute_paths
 from stack.compose.differences import note_differences
 from stack.compose.finishing import finish_manifest, imply_dependencies, prefer_build
-from stack.compose.meaning import MOUNT_CHOICES, PROJECT_MOUNT
 from stack.compose.merging import merge_files
 from stack.compose.projectname import PROJECT_NAME, find_project_name
-from stack.containerkeys import refusals, with_equivalents
-from stack.definitions import Definitions
-from stack.dependencies import Mentions, checked_dependencies, mentions_of
+from stack.compose_mode import MOUNT_CHOICES, PROJECT_MOUNT
 from stack.document import read_document, value_count
-from stack.dotenv import OptionalDotenv, read_dotenv
-from stack.merging import merged
-from stack.mounts import absolute, is_relative
-from stack.names import used_names
-from stack.overrides import Effect, Override, Overrides, losses, service_losses, take_back
-from stack.profiles import check_profiles, read_compose_profiles, split_by_profiles
-from stack.reading import Reader, Spot, anything, fields, mapping, text, unknown_key
-from stack.references import bind_references
+from stack.loading.definitions import Definitions
+from stack.loading.merging import merged
+from stack.loading.profiles import check_profiles, read_compose_profiles, split_by_profiles
+from stack.loading.servicefiles import labels_in, read_compose_variables, variables_in
 from stack.report import LimitError, LoadError, Report
-from stack.servicefiles import labels_in, read_compose_variables, variables_in
-from stack.stored import complete_dotenv, read_stand_in
-from stack.variables import ExpressionError, SecretVariableError, Variables, expand_all
+from stack.schema import keys, versions
+from stack.schema.buildkey import is_built, with_absolute_paths
+from stack.schema.containerkeys import refusals, with_equivalents
+from stack.schema.dependencies import Mentions, checked_dependencies, mentions_of
+from stack.schema.mounts import absolute, is_relative
+from stack.schema.overrides import Effect, Override, Overrides, losses, service_losses, take_back
+from stack.schema.used_names import used_names
+from stack.schema.values import Reader, Spot, anything, fields, mapping, text, unknown_key
+from stack.variables.dotenv import OptionalDotenv, read_dotenv
+from stack.variables.interpolation import (
+    ExpressionError,
+    SecretVariableError,
+    Variables,
+    expand_all,
+)
+from stack.variables.secret_references import bind_references
+from stack.variables.stored import complete_dotenv, read_stand_in
 
 Manifest = dict[str, Any]
 

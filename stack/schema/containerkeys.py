@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
-from stack.reading import (
+from stack.schema.values import (
     Reader,
     Spot,
     anything,

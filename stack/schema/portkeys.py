@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Any
 
 from proto.errors import InvalidError
-from stack.ports import parse_short, split_host
-from stack.reading import Spot, fields, ignored, items, port, text
 from stack.report import LimitError
+from stack.schema.ports import parse_short, split_host
+from stack.schema.values import Spot, fields, ignored, items, port, text
 
 PORTS_MAX = 10_000
 """How many ports a service may publish."""

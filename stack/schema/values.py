@@ -20,9 +20,9 @@ from proto.text import did_you_mean, quoted
 from proto.units.durations import parse_duration
 from proto.units.sizes import parse_bytes
 from stack.document import Path, Position
-from stack.overrides import Effect, Override, Overrides
 from stack.report import Report
-from stack.variables import UNEXPANDED, Computed
+from stack.schema.overrides import Effect, Override, Overrides
+from stack.variables.interpolation import UNEXPANDED, Computed
 
 COMMAND_CHARACTERS_MAX = 262_144
 """How long a command may be that is split into words: twice what Linux allows for one of them."""

@@ -14,8 +14,13 @@ from typing import Any
 
 from proto.errors import InvalidError
 from proto.marks import override
-from stack.references import allows_references, find_references, format_reference, show_references
 from stack.report import LimitError
+from stack.variables.secret_references import (
+    allows_references,
+    find_references,
+    format_reference,
+    show_references,
+)
 
 _NAME = re.compile(r"[_a-zA-Z][_a-zA-Z0-9]*")
 _PART = re.compile(rf"[^$}}]+|\$\$|\$(?P<name>{_NAME.pattern})|.")

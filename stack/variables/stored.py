@@ -8,8 +8,8 @@ from typing import Any
 from proto.deployments.gitwire import HOST_VARIABLE
 from proto.deployments.stacks import Substitution
 from proto.marks import override
-from stack.references import find_references
-from stack.variables import SecretVariableError, Variables
+from stack.variables.interpolation import SecretVariableError, Variables
+from stack.variables.secret_references import find_references
 
 
 class StackSource(Mapping[str, str]):

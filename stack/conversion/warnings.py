@@ -11,14 +11,14 @@ from typing import Any
 from proto.containers.hostaccess import ALLOWABLE
 from proto.services.labelhints import warn_of_labels
 from stack.compose.lowering import lower_manifest
-from stack.compose.meaning import is_compose
-from stack.containerkeys import IGNORED
-from stack.dependencies import apply_one_off_policies
-from stack.duplicates import duplicated
-from stack.hostaccess import RESERVED_DEVICES, allowable, hint, is_honoured, keys_of
-from stack.loading import Manifest
-from stack.ports import label_ports
-from stack.securityoptions import has_no_new_privileges, ignored_security_options
+from stack.compose_mode import is_compose
+from stack.conversion.hostaccess import RESERVED_DEVICES, allowable, hint, is_honoured, keys_of
+from stack.loading.manifest import Manifest
+from stack.schema.containerkeys import IGNORED
+from stack.schema.dependencies import apply_one_off_policies
+from stack.schema.duplicates import duplicated
+from stack.schema.ports import label_ports
+from stack.schema.securityoptions import has_no_new_privileges, ignored_security_options
 
 UNSUPPORTED = frozenset(
     (

@@ -11,9 +11,9 @@ from typing import Any
 from proto.deployments.stacks import DEPLOYMENT_BYTES_MAX
 from proto.errors import InvalidError
 from proto.text import system_reason
-from stack.conversion import NODE_NETWORKS, Body, Conversion, Wanted
-from stack.references import is_variable_secret
-from stack.variables import Variables
+from stack.conversion.requests import NODE_NETWORKS, Body, Conversion, Wanted
+from stack.variables.interpolation import Variables
+from stack.variables.secret_references import is_variable_secret
 
 SECTIONS = ("secrets", "configs")
 

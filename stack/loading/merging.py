@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from stack.buildkey import merged_builds
+from stack.schema.buildkey import merged_builds
 
 Merge = Callable[[Any, Any], Any]
 

@@ -14,7 +14,7 @@ from proto.errors import InvalidError
 from proto.marks import override
 from proto.text import system_reason
 from stack.report import LimitError
-from stack.variables import ExpressionError, Variables, expand, refuse_references
+from stack.variables.interpolation import ExpressionError, Variables, expand, refuse_references
 
 _SKIPPED = re.compile(r"(?:\s+|#[^\n]*)*")
 _NAME = re.compile(r"(?:export[ \t]+)?([\w.-]+)[ \t]*(?:([=:])[ \t]*|(?=\n|\Z))")

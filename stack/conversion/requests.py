@@ -21,19 +21,19 @@ from proto.services.choices import PUBLISH_ADDRESS
 from proto.services.dependencies import DEPENDS_ON
 from proto.text import whole_number
 from proto.units.durations import parse_duration
-from stack.capabilities import effective_capabilities
 from stack.compose.lowering import lower_manifest
-from stack.compose.meaning import PROJECT_MOUNT, is_compose
-from stack.dependencies import apply_one_off_policies, dependencies_label, in_order
-from stack.duplicates import duplicated, file_target
-from stack.hostaccess import host_labels
-from stack.keys import CHOICE_KEYS
-from stack.loading import Manifest
-from stack.names import DEFAULT_NETWORK, undefined, undefined_names
-from stack.order import ROLLBACK, UPDATE, choose_orders
-from stack.ports import label_ports
-from stack.references import is_variable_secret, name_variable_secret
-from stack.securityoptions import has_no_new_privileges
+from stack.compose_mode import PROJECT_MOUNT, is_compose
+from stack.conversion.capabilities import effective_capabilities
+from stack.conversion.hostaccess import host_labels
+from stack.conversion.order import ROLLBACK, UPDATE, choose_orders
+from stack.loading.manifest import Manifest
+from stack.schema.dependencies import apply_one_off_policies, dependencies_label, in_order
+from stack.schema.duplicates import duplicated, file_target
+from stack.schema.keys import CHOICE_KEYS
+from stack.schema.ports import label_ports
+from stack.schema.securityoptions import has_no_new_privileges
+from stack.schema.used_names import DEFAULT_NETWORK, undefined, undefined_names
+from stack.variables.secret_references import is_variable_secret, name_variable_secret
 
 NODE_NETWORKS = frozenset({"host", "none", "bridge"})
 

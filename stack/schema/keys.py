@@ -14,14 +14,14 @@ from proto.errors import InvalidError
 from proto.services.choices import FILE_SIGNAL, FILE_UPDATE, PRIORITY
 from proto.services.updatesteps import UPDATE_STEPS, check_update_steps
 from proto.text import printable, quoted
-from stack.buildkey import checked_build, long_form
-from stack.compose.meaning import PROJECT_MOUNT
-from stack.compose.tmpfs import parse_tmpfs
-from stack.containerkeys import CONTAINER_KEYS, RESERVED_DEVICE, device
-from stack.dependencies import CONDITIONS
-from stack.mounts import ignored_options, is_relative, parse_volume
-from stack.portkeys import ports
-from stack.reading import (
+from stack.compose_mode import PROJECT_MOUNT
+from stack.schema.buildkey import checked_build, long_form
+from stack.schema.containerkeys import CONTAINER_KEYS, RESERVED_DEVICE, device
+from stack.schema.dependencies import CONDITIONS
+from stack.schema.mounts import ignored_options, is_relative, parse_volume
+from stack.schema.portkeys import ports
+from stack.schema.tmpfs import parse_tmpfs
+from stack.schema.values import (
     Reader,
     Spot,
     anything,

@@ -15,7 +15,7 @@ from typing import Any
 
 from proto.containers.variables import VARIABLES_LABEL, SecretVariables, format_variables
 from proto.names import NAME_LENGTH_MAX
-from stack.compose.meaning import MOUNT_CHOICES
+from stack.compose_mode import MOUNT_CHOICES
 
 _REFERENCE = re.compile("\ud800([_a-zA-Z0-9]+)\ud801")
 _FIELDS = ("environment", "command", "entrypoint", "healthcheck")

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from stack.document import Path
-from stack.reading import Spot
+from stack.schema.values import Spot
 
 LATEST = 13
 

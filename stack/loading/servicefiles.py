@@ -7,11 +7,11 @@ from collections.abc import Mapping
 
 from proto.errors import InvalidError
 from proto.text import printable
-from stack.dotenv import read_dotenv
-from stack.envfile import env_lines
-from stack.reading import Spot
 from stack.report import LimitError
-from stack.variables import SecretVariableError, Variables
+from stack.schema.values import Spot
+from stack.variables.dotenv import read_dotenv
+from stack.variables.envfile import env_lines
+from stack.variables.interpolation import SecretVariableError, Variables
 
 NAMES_SHOWN_MAX = 5
 _BARE_NAME = re.compile(r"^\ufeff?[ \t]*(?:export[ \t]+)?([\w.-]+)[ \t\r]*$", re.MULTILINE)

@@ -1,0 +1,1 @@
+"""Combines compose files into one manifest."""

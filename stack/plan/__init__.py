@@ -1,0 +1,1 @@
+"""Finds and prints what a deployment would change."""

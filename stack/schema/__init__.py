@@ -1,0 +1,1 @@
+"""The keys of compose files, and the functions that read their values."""

@@ -1,0 +1,1 @@
+"""Variables in compose files: their sources, and their expansion."""
