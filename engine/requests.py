@@ -37,7 +37,7 @@ from proto.json_text import JsonError, decode_json
 from proto.objects import RegistryAuth
 from proto.system.pacing import Pace
 from proto.text import printable, whole_number
-from worker.images.gojson import decode_like_go
+from worker.images.formats.gojson import decode_like_go
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -47,9 +47,9 @@ from raft.core import NOBODY
 from worker.build.supervisor import BuildSupervisor
 from worker.children import find_module
 from worker.execution.apisockets import ApiSockets
-from worker.images.cached import PullCache
-from worker.images.clusterroots import use_cluster_roots
+from worker.images.distribution.clusterroots import use_cluster_roots
 from worker.images.store import ImageStore
+from worker.images.transfer.pull_through import PullCache
 from worker.network.networking import ContainerNetworks
 from worker.proxy.proxying import NodeProxy
 from worker.runtime.api import Runtime

@@ -20,8 +20,8 @@ from proto.deployments.buildwire import DOCKERFILE_BYTES_MAX
 from proto.errors import InvalidError
 from proto.text import quoted, system_reason
 from worker.files.beneath import open_regular
-from worker.images.compression import decompressed
-from worker.images.tarstream import data_of, lexical_parts, members_of
+from worker.images.layers.compression import decompressed
+from worker.images.layers.tarstream import data_of, lexical_parts, members_of
 from worker.images.work import Reader
 
 _WHAT = "the build context"

@@ -13,7 +13,7 @@ from proto.images.platform import architecture_of, os_of
 from proto.objects import Node, NodeAvailability, NodeState
 from proto.validation.fields import ENTRIES_MAX
 from scheduler.constraints import parse_constraint
-from worker.images.config import ImagePlatform, parse_platform
+from worker.images.formats.config import ImagePlatform, parse_platform
 
 
 class PlatformBuild(msgspec.Struct, frozen=True, rename="pascal"):

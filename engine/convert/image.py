@@ -9,7 +9,7 @@ from engine.schema.write import to_json
 from gotext.timestamps import rfc3339
 from proto.objects import StandaloneSpec
 from worker.images.api import Deletion, Image, ImageConfig
-from worker.images.config import RawConfig, RawHealth
+from worker.images.formats.config import RawConfig, RawHealth
 
 MISSING_ID = "<missing>"
 

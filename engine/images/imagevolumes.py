@@ -18,8 +18,8 @@ from proto.errors import NotFoundError, SwarmError, reason_of
 from proto.images.references import Reference, parse_reference
 from proto.objects import ServiceSpec
 from proto.volumes.shadowing import describe_shadowing
-from worker.images.config import digest_of, parse_config
-from worker.images.manifests import checked_digest, choose_platform, parse_manifest
+from worker.images.formats.config import digest_of, parse_config
+from worker.images.formats.manifests import checked_digest, choose_platform, parse_manifest
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -65,7 +65,7 @@ async def _read_volumes(request: web.Request, name: str, access: ImageAccess) ->
 async def _fetch_volumes(
     request: web.Request, reference: Reference, access: ImageAccess
 ) -> Sequence[str]:
-    from worker.images import sources  # noqa: PLC0415 -- loaded on first use
+    from worker.images.transfer import sources  # noqa: PLC0415 -- loaded on first use
 
     name, limits = reference.familiar, sources.quick_limits(READ_SECONDS_MAX)
     async with sources.open_repository(

@@ -13,8 +13,8 @@ from proto.images.references import is_digest
 from proto.objects import ClusterImage, ImageBlob
 from proto.objects.images import ARTIFACT, INDEX
 from proto.text import printable
-from worker.images import manifests
-from worker.images.config import digest_of, parse_config
+from worker.images.formats import manifests
+from worker.images.formats.config import digest_of, parse_config
 
 REFERENCES_MAX = 1_000
 """How many layers a manifest may have, and how many manifests an index."""

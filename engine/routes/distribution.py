@@ -31,11 +31,11 @@ from proto.images.imagecache import CacheRequest
 from proto.images.references import Reference, has_host, parse_tagged
 from proto.json_text import JsonError, decode_json
 from proto.text import printable
-from worker.images.config import digest_of
-from worker.images.manifests import checked_digest, parse_manifest
+from worker.images.formats.config import digest_of
+from worker.images.formats.manifests import checked_digest, parse_manifest
 
 if TYPE_CHECKING:
-    from worker.images.sources import Source
+    from worker.images.transfer.sources import Source
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -59,7 +59,7 @@ async def described_image(request: web.Request, name: str) -> Json:
     access = reading_access(request, USE)
     if (stored := await _in_store(request, name, access)) is not None:
         return stored
-    from worker.images import sources  # noqa: PLC0415 -- loaded on first use
+    from worker.images.transfer import sources  # noqa: PLC0415 -- loaded on first use
 
     _refuse_local(request, reference, access)
     auth, limits = registry_auth(request), sources.quick_limits(CONNECT_SECONDS_MAX)
@@ -98,7 +98,7 @@ async def _in_cache(request: web.Request, reference: Reference, access: ImageAcc
     cache = backend.images.pull_cache
     if cache is None or not cache.takes(reference.domain):
         return None
-    from worker.images.sources import cached_repository  # noqa: PLC0415 -- loaded on first use
+    from worker.images.transfer.sources import cached_repository  # noqa: PLC0415 -- loaded on first use
 
     wanted = CacheRequest(reference=reference.full(), auth=registry_auth(request), access=access)
     try:

@@ -33,7 +33,7 @@ class _Login(msgspec.Struct, frozen=True):
 
 async def log_in(request: web.Request) -> web.StreamResponse:
     """Check the credentials with the registry; they are not stored here."""
-    from worker.images import sources  # noqa: PLC0415 -- loaded on first use
+    from worker.images.transfer import sources  # noqa: PLC0415 -- loaded on first use
 
     body = await json_body(request)
     try:

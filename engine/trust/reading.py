@@ -19,8 +19,8 @@ from proto.images.trust import Format, Signature
 from proto.objects import ClusterImage, ImageBlob
 from proto.signatures import layout
 from proto.signatures.layout import MANIFEST_BYTES_MAX, SIGNATURE_BYTES_MAX, SIGNATURES_MAX
-from worker.images import sources
 from worker.images.distribution.attachments import Attachments, open_attachments
+from worker.images.transfer import sources
 
 CONNECT_SECONDS_MAX = 5.0
 REGISTRY_SECONDS_MAX = 45.0

@@ -37,7 +37,7 @@ from proto.signatures.keys import load_public_keys
 from proto.signatures.layout import MANIFEST_BYTES_MAX
 from proto.signatures.payloads import signed_formats
 from worker.images.distribution.attachments import Attachments
-from worker.images.manifests import parse_manifest
+from worker.images.formats.manifests import parse_manifest
 
 _PULL, _INSPECT = "repo.pull", "registry.inspect"
 

@@ -25,7 +25,7 @@ from tests.integration.replication.images import (
     with_own_mounts,
 )
 from worker.files import tree
-from worker.replication import btrfs
+from worker.replication.btrfs import syscalls
 
 INTERVAL_SECONDS = 5
 UPDATE = "update pgbench_accounts set abalance = abalance + 1 where aid % 4 = 0; checkpoint"
@@ -53,7 +53,7 @@ def replicate(owner, standby):
         }
         for image in (owner, standby) if parent else ():
             image.delete(parent)
-            btrfs.free_deleted(image.root)
+            syscalls.free_deleted(image.root)
             image.space.balance()
         parent = name
         yield sizes

@@ -18,8 +18,8 @@ import pytest
 from proto.errors import NotFoundError
 from proto.objects import NodeAvailability, RegistryAuth, ReplicatedMode
 from tests.support.registries import PASSWORD, USER
-from worker.images import sources
 from worker.images.removal import ImageUse
+from worker.images.transfer import sources
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -16,8 +16,8 @@ import msgspec
 from proto.errors import InvalidError
 from proto.text import quoted
 from worker.build.plan import HISTORY_COMMENT, Stage
-from worker.images.config import TIME_SECONDS_MAX, RawHistory, RawImage
-from worker.images.gojson import decode_like_go
+from worker.images.formats.config import TIME_SECONDS_MAX, RawHistory, RawImage
+from worker.images.formats.gojson import decode_like_go
 
 RECIPES = "swarm.build.cache.v1"
 

@@ -13,7 +13,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from worker.images.config import ImagePlatform
+from worker.images.formats.config import ImagePlatform
 
 
 class _Value(msgspec.Struct, frozen=True, kw_only=True, tag=True, omit_defaults=True):

@@ -20,11 +20,11 @@ from proto.images import references
 from proto.images.oci import Descriptor, Manifest
 from proto.json_text import JsonError, decode_json
 from proto.text import quoted
-from worker.images import manifests
-from worker.images.compression import Hashing, decompressed
-from worker.images.config import ImagePlatform, Parsed, parse_config
+from worker.images.formats import manifests
+from worker.images.formats.config import ImagePlatform, Parsed, parse_config
+from worker.images.layers.compression import Hashing, decompressed
+from worker.images.layers.tarstream import lexical_parts, members_of
 from worker.images.state import Blob
-from worker.images.tarstream import lexical_parts, members_of
 from worker.images.work import CHUNK_BYTES, Reader
 
 _DOCUMENT_BYTES_MAX = 8 * 1024 * 1024

@@ -41,12 +41,12 @@ from proto.images.references import Reference, hex_of, parse_reference
 from worker.images import holdings
 from worker.images import state as states
 from worker.images.api import Image, ProgressMessage
-from worker.images.compression import is_gzip
-from worker.images.config import Parsed, parse_config
 from worker.images.disk import StoreDirectory
+from worker.images.formats.config import Parsed, parse_config
+from worker.images.layers.compression import is_gzip
+from worker.images.layers.tarsplit import ChunkReader, join_split, write_split
+from worker.images.layers.unpack import Unpacked, check_blob, unpack_blob
 from worker.images.state import Garbage, ImageRecord, LayerRecord, StoreState
-from worker.images.tarsplit import ChunkReader, join_split, write_split
-from worker.images.unpack import Unpacked, check_blob, unpack_blob
 from worker.images.work import CHUNK_BYTES, Reader, Watched, in_thread, sentence_of, to_the_end
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

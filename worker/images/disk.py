@@ -31,9 +31,9 @@ from proto.images.references import hex_of
 from worker.diskspace import FULL_ERRNOS
 from worker.files import kernel, tree
 from worker.images import state as states
+from worker.images.layers.tarsplit import ChunkReader, join_split
+from worker.images.layers.unpack import LAYER_ROOT_MODE
 from worker.images.state import LayerRecord, StoreState
-from worker.images.tarsplit import ChunkReader, join_split
-from worker.images.unpack import LAYER_ROOT_MODE
 from worker.images.work import Reader
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

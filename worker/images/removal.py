@@ -20,7 +20,7 @@ from proto.images import references
 from proto.units.durations import parse_positive_duration
 from worker.images import state as states
 from worker.images.api import Deletion, ImageConfig
-from worker.images.config import seconds_of
+from worker.images.formats.config import seconds_of
 from worker.images.state import StoreState
 
 _NANOSECONDS = 1_000_000_000

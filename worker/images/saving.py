@@ -17,10 +17,10 @@ from proto.errors import CorruptError
 from proto.ids import ImageID
 from proto.images.oci import OCI_CONFIG, OCI_LAYER, OCI_MANIFEST, Descriptor
 from proto.images.references import Reference
-from worker.images import manifests
-from worker.images.compression import Hashing, decompressed
-from worker.images.config import digest_of
 from worker.images.disk import StoreDirectory
+from worker.images.formats import manifests
+from worker.images.formats.config import digest_of
+from worker.images.layers.compression import Hashing, decompressed
 from worker.images.state import LayerRecord
 from worker.images.work import CHUNK_BYTES, Watched
 

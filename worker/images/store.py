@@ -27,12 +27,12 @@ from proto.ids import ImageID
 from proto.images import references
 from proto.images.references import Reference
 from proto.objects import RegistryAuth
-from worker.images import archive, holdings, registry, removal, saving
+from worker.images import archive, holdings, removal, saving
 from worker.images import state as states
 from worker.images.api import HINT_MARK, Deletion, Image, ProgressMessage, PushedManifest, TagCheck
-from worker.images.cached import PullCache
-from worker.images.compression import Hashing, decompressed
-from worker.images.config import (
+from worker.images.content import Content, ProgressReporter, ProgressSink, recovered
+from worker.images.disk import StoreDirectory
+from worker.images.formats.config import (
     ImagePlatform,
     RawConfig,
     chain_ids,
@@ -42,11 +42,12 @@ from worker.images.config import (
     parse_config,
     parse_platform,
 )
-from worker.images.content import Content, ProgressReporter, ProgressSink, recovered
-from worker.images.disk import StoreDirectory
+from worker.images.layers.compression import Hashing, decompressed
+from worker.images.layers.unpack import LayerUnpacker, Unpacked
 from worker.images.removal import Uses, no_such_image, short_id
 from worker.images.state import ImageRecord, StoreState
-from worker.images.unpack import LayerUnpacker, Unpacked
+from worker.images.transfer import registry
+from worker.images.transfer.pull_through import PullCache
 from worker.images.work import Reader, StreamReader, Watched, in_thread
 
 T = TypeVar("T")
@@ -300,7 +301,7 @@ class ImageStore:
                 not valid.
             ResourceExhaustedError: the disk is full.
         """
-        from worker.images.changes import apply_changes  # noqa: PLC0415 -- late
+        from worker.images.formats.changes import apply_changes  # noqa: PLC0415 -- late
 
         name = references.parse_new_name(ref) if ref else None
         if name is not None and name.digest:

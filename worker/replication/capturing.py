@@ -18,7 +18,7 @@ from proto.system.paths import path_exists
 from proto.system.waiting import run_together
 from proto.world import draw_name
 from worker.copying.freezer import freeze_containers, thaw_leftovers
-from worker.replication import btrfs
+from worker.replication.btrfs import syscalls
 from worker.replication.copy import Copy, run_blocking
 from worker.volume.holds import FROZEN_FILE
 
@@ -84,7 +84,7 @@ class _Capture:
 
     async def take_paused(self) -> None:
         # What is written now need not be written during the pause.
-        await run_together(*(run_blocking(btrfs.sync, copy.image.root) for copy in self._copies))
+        await run_together(*(run_blocking(syscalls.sync, copy.image.root) for copy in self._copies))
         names = ", ".join(copy.row.name for copy in self._copies)
         failure = f"cannot snapshot {names} at one moment"
         try:

@@ -15,7 +15,7 @@ from overlay.kernel.netns import uncancelled
 from proto.objects import ReplicatedVolume
 from proto.replication.snapshots import SYNC, format_snapshot_id, get_kind
 from proto.world import draw_name
-from worker.replication import btrfs
+from worker.replication.btrfs import syscalls
 from worker.replication.cutparts import CutPart, write_parts
 from worker.replication.host import ReplicationHost
 from worker.replication.image import CopyRecord, Image
@@ -130,7 +130,7 @@ class Copy:
         def duplicate() -> None:
             # A direct snapshot of a received one would count as received, too.
             try:
-                btrfs.create_snapshot(
+                syscalls.create_snapshot(
                     self.image.begin_state(_DUPLICATE, source), self.image.root / name
                 )
             finally:

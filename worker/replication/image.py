@@ -27,9 +27,10 @@ from proto.system.paths import path_exists
 from proto.world import external
 from worker.copying.support import find_replica_obstacle
 from worker.files import kernel, tree
-from worker.replication import btrfs, nested
+from worker.replication.btrfs import nested
+from worker.replication.btrfs import syscalls as btrfs
+from worker.replication.btrfs.space import Space, extend_file
 from worker.replication.records import replace_record
-from worker.replication.space import Space, extend_file
 from worker.runtime.linux import syscalls
 from worker.volume.store import DATA
 

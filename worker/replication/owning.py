@@ -26,7 +26,7 @@ from proto.replication.leases import (
 from proto.replication.reports import LinkReport
 from proto.replication.snapshots import SYNC, UPDATE, get_kind, get_time
 from proto.system.waiting import cancel_tasks
-from worker.replication import btrfs, extents
+from worker.replication.btrfs import extents, syscalls
 from worker.replication.copy import Copy, run_blocking
 from worker.replication.groups import Groups
 from worker.replication.image import BUILDING
@@ -245,7 +245,7 @@ class Owner:
             log.info("snapshot_gave_way", volume=copy.row.name, snapshot=name)
             async with copy.lock:
                 await copy.delete_snapshots([name])
-            await run_blocking(btrfs.free_deleted, copy.image.root)
+            await run_blocking(syscalls.free_deleted, copy.image.root)
             self._relieved_at = self._host.clock.monotonic()
 
     async def _measure(self, name: str, least_bytes: int) -> None:

@@ -22,8 +22,8 @@ from proto.replication.snapshots import (
 )
 from proto.system.waiting import cancel_tasks
 from proto.world import draw_name
-from worker.replication import btrfs
 from worker.replication import messages as m
+from worker.replication.btrfs import syscalls
 from worker.replication.copy import Copy, run_blocking
 from worker.replication.cutparts import CutPart
 from worker.replication.image import ALIAS, LIVE, Moment
@@ -232,7 +232,7 @@ class Standby:
             await copy.save(head="")
             async with copy.lock:
                 await copy.delete_snapshots(copy.bases)
-        await run_blocking(btrfs.free_deleted, copy.image.root)
+        await run_blocking(syscalls.free_deleted, copy.image.root)
 
     async def _confirm(self, message: m.Confirm, since: int, asked: Moment) -> None:
         copy, former = self._copy, self._copy.record

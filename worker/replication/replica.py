@@ -20,7 +20,7 @@ from proto.replication.reports import DATA_LOST, NAME_TAKEN, NO_SPACE, CopyRepor
 from proto.replication.snapshots import UNSENT, UPDATE, get_kind, name_snapshot
 from proto.system.waiting import cancel_tasks
 from worker.copying.volumes import UNSCHEDULED, find_volume
-from worker.replication import btrfs
+from worker.replication.btrfs import syscalls
 from worker.replication.copy import Copy, run_blocking
 from worker.replication.cutparts import read_parts
 from worker.replication.groups import Groups
@@ -204,7 +204,7 @@ class Replica:
         self._size_bytes = self.copy.image.measure_size()
         self._sizes = await run_blocking(self.copy.image.measure)
         if self._sizes[1] < SCARCE_SHARE * sum(self._sizes):
-            await run_blocking(btrfs.free_deleted, self.copy.image.root)
+            await run_blocking(syscalls.free_deleted, self.copy.image.root)
         if self.owner is not None and self._is_active:
             await self.owner.relieve(*self._sizes)
         # This comes last, so that a disk without room for it keeps nothing else from working.

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import AsyncGenerator, AsyncIterator
 from pathlib import Path
 
-from worker.replication.holes import HoleFilter, can_punch
+from worker.replication.btrfs.holes import HoleFilter, can_punch
 from worker.replication.trees import feed_input, read_output
 
 

@@ -17,7 +17,7 @@ from disk import jobthread
 from proto.errors import RuntimeFailedError
 from worker.children import end_tool, start_tool
 from worker.files.cloning import FOREIGN_ATTRIBUTES
-from worker.replication import btrfs
+from worker.replication.btrfs import syscalls
 from worker.volume.store import DATA
 
 PIECE_BYTES = 1 << 18
@@ -106,7 +106,7 @@ async def unpack_tree(parent: Path, pieces: AsyncIterator[bytes]) -> str:
     content.mkdir()
     options = ("--extract", "--same-permissions", "--same-owner", "--warning=no-timestamp")
     await feed_input((*_TAR, *options, "--ignore-zeros", f"--directory={content}"), pieces)
-    await jobthread.begin(partial(btrfs.sync, content))
+    await jobthread.begin(partial(syscalls.sync, content))
     return await digest_tree(content)
 
 

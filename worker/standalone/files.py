@@ -21,8 +21,8 @@ from proto.ids import ContainerID
 from proto.text import quoted
 from worker.files import beneath, packing
 from worker.files.packing import ArchivePiece, PathStatus
-from worker.images.compression import decompressed
-from worker.images.unpack import FileUnpacker
+from worker.images.layers.compression import decompressed
+from worker.images.layers.unpack import FileUnpacker
 from worker.images.work import Reader, StoppedError, await_shielded
 from worker.runtime.api import ConsoleRuntime, OpenedRoot
 

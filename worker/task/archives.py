@@ -22,7 +22,7 @@ from proto.containers.archives import (
 )
 from proto.errors import InvalidError
 from proto.text import quoted
-from worker.images.tarstream import data_of, members_of
+from worker.images.layers.tarstream import data_of, members_of
 from worker.runtime.api import ArchiveEntry, ContainerArchive
 
 # Bounds the work on headers and padding, before and after decompression.

@@ -16,7 +16,7 @@ from proto.errors import SwarmError, reason_of
 from proto.images.references import parse_reference
 from proto.objects import BackupKeys, Cluster, PolledTag, Service, ownership_of
 from proto.system.waiting import until_first
-from worker.images import sources
+from worker.images.transfer import sources
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -23,7 +23,7 @@ from worker.diskspace import spare_bytes
 from worker.images.blobs.encoding import is_compressible
 from worker.images.blobs.verify import in_blob_thread
 from worker.images.content import Content
-from worker.images.tarsplit import LARGE_LAYER_BYTES_MIN
+from worker.images.layers.tarsplit import LARGE_LAYER_BYTES_MIN
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -21,7 +21,7 @@ from proto.system.paths import path_exists
 from worker.diskspace import check_reserve
 from worker.images.blobs.directory import BlobDirectory
 from worker.images.blobs.verify import MANIFEST_BYTES_MAX, in_blob_thread
-from worker.images.config import digest_of
+from worker.images.formats.config import digest_of
 
 if TYPE_CHECKING:
     from manager.controllers.host import Manager

@@ -15,7 +15,7 @@ from proto.images.imagestore import PLATFORMS_MAX, Export
 from proto.objects import ClusterImage, ImageBlob
 from proto.objects.images import INDEX
 from proto.text import printable
-from worker.images.config import digest_of
+from worker.images.formats.config import digest_of
 
 
 def combine_images(view: View, references: Sequence[str], access: ImageAccess) -> Export:

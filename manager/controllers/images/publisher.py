@@ -38,10 +38,10 @@ from proto.images.imagestore import Export, Publication, SetName, Upload
 from proto.images.references import is_digest
 from proto.objects import ClusterImage
 from proto.system.waiting import until_first
-from worker.images import manifests
 from worker.images.blobs.exchange import export
 from worker.images.blobs.transfer import Peer, read_all, request
-from worker.images.config import digest_of
+from worker.images.formats import manifests
+from worker.images.formats.config import digest_of
 from worker.images.store import ImageStore
 
 if TYPE_CHECKING:

@@ -49,9 +49,9 @@ from worker.images.api import Image
 from worker.images.blobs.exchange import export, install
 from worker.images.blobs.fetched import FetchedImages
 from worker.images.blobs.verify import Consume, ignore
-from worker.images.cached import CachedFiles
-from worker.images.config import digest_of
+from worker.images.formats.config import digest_of
 from worker.images.store import ImageStore
+from worker.images.transfer.pull_through import CachedFiles
 
 if TYPE_CHECKING:
     from manager.controllers.host import Manager, NodeParts

@@ -23,13 +23,14 @@ from proto.images.scanning import Gap
 from proto.objects import ClusterImage, ImageBlob
 from proto.text import printable
 from worker.diskspace import check_reserve
-from worker.images import manifests, sources
 from worker.images.blobs.directory import link_or_copy
 from worker.images.blobs.transfer import Downloader, Peer
 from worker.images.blobs.verify import MANIFEST_BYTES_MAX, ignore, in_blob_thread
-from worker.images.config import parse_config
 from worker.images.content import Content
-from worker.images.manifests import ImageManifest
+from worker.images.formats import manifests
+from worker.images.formats.config import parse_config
+from worker.images.formats.manifests import ImageManifest
+from worker.images.transfer import sources
 
 PLATFORMS_MAX = 32
 LAYERS_MAX = 1024

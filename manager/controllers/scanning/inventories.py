@@ -35,7 +35,7 @@ from proto.json_text import JsonError, decode_json
 from proto.objects import ScanReport
 from worker.images.blobs.exchange import export
 from worker.images.blobs.transfer import read_all, request
-from worker.images.config import digest_of
+from worker.images.formats.config import digest_of
 from worker.images.store import ImageStore
 from worker.task.summary import ContainerSummary
 

@@ -16,8 +16,8 @@ from manager.scanning.inventory import FileRecord, LayerInventory, merge, path_h
 from proto.errors import InvalidError
 from proto.text import well_formed
 from worker.diskspace import check_reserve
-from worker.images.compression import decompressed
-from worker.images.tarstream import data_of, lexical_parts, members_of
+from worker.images.layers.compression import decompressed
+from worker.images.layers.tarstream import data_of, lexical_parts, members_of
 from worker.images.work import CHUNK_BYTES
 
 EXPANSION_MAX = 100

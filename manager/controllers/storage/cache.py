@@ -32,10 +32,10 @@ from proto.errors import (
 from proto.images.imagecache import CacheAnswer, CacheRequest
 from proto.images.references import Reference, parse_tagged
 from proto.objects import CachedImage, ClusterImage, RegistryAuth
-from worker.images import sources
-from worker.images.config import ImagePlatform
 from worker.images.distribution.client import RepositoryClient
-from worker.images.tagchecks import CONNECT_SECONDS
+from worker.images.formats.config import ImagePlatform
+from worker.images.transfer import sources
+from worker.images.transfer.tagchecks import CONNECT_SECONDS
 
 if TYPE_CHECKING:
     from manager.controllers.host import Manager

@@ -23,11 +23,11 @@ from proto.images.references import Reference
 from proto.objects import ClusterImage, ImageBlob
 from proto.objects.images import DATA
 from worker.diskspace import check_reserve
-from worker.images import manifests
 from worker.images.blobs.exchange import all_of
-from worker.images.config import ImagePlatform, digest_of, parse_config
 from worker.images.distribution.client import RepositoryClient
-from worker.images.pulling import DOWNLOADS_MAX, INDEX_DEPTH_MAX
+from worker.images.formats import manifests
+from worker.images.formats.config import ImagePlatform, digest_of, parse_config
+from worker.images.transfer.pulling import DOWNLOADS_MAX, INDEX_DEPTH_MAX
 
 if TYPE_CHECKING:
     from manager.controllers.host import Manager

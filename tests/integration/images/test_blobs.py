@@ -20,7 +20,7 @@ from worker.images.blobs.directory import BlobDirectory
 from worker.images.blobs.exchange import export, install
 from worker.images.blobs.fetched import UNUSED_SECONDS_MAX, FetchedImages
 from worker.images.blobs.verify import is_damage, read_file
-from worker.images.config import digest_of
+from worker.images.formats.config import digest_of
 from worker.images.store import ImageStore
 
 

@@ -21,9 +21,9 @@ import pytest
 from proto.errors import InvalidError, UnavailableError
 from proto.images.references import parse_reference
 from tests.support.mockregistry import MockRegistry
-from worker.images import skopeo as skopeo_module
 from worker.images.api import ProgressMessage
 from worker.images.store import ImageStore
+from worker.images.transfer import skopeo as skopeo_module
 
 pytestmark = pytest.mark.integration
 

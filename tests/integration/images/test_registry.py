@@ -23,11 +23,11 @@ from proto.errors import (
 )
 from proto.images.platform import architecture_of
 from proto.objects import RegistryAuth
-from worker.images import skopeo as skopeo_module
-from worker.images import sources
 from worker.images.api import ProgressMessage
-from worker.images.skopeo import check_login
 from worker.images.store import ImageStore
+from worker.images.transfer import skopeo as skopeo_module
+from worker.images.transfer import sources
+from worker.images.transfer.skopeo import check_login
 
 pytestmark = pytest.mark.integration
 

@@ -180,7 +180,7 @@ async def test_killed_load_is_recovered(root: Path, tmp_path: Path, tools: Any, 
         PRELUDE
         + f"""
 import os, signal
-from worker.images import disk, unpack
+from worker.images import disk; from worker.images.layers import unpack
 step = {step!r}
 owner, name = (unpack.LayerUnpacker, "_regular") if step == "unpack" else (
     disk.StoreDirectory, step.removeprefix("after "))

@@ -10,7 +10,7 @@ import pytest
 
 from tests.integration.replication.images import open_owner, with_own_mounts
 from tests.support import needs
-from worker.replication import btrfs
+from worker.replication.btrfs import syscalls as btrfs
 from worker.replication.image import BUILDING, LIVE, Image
 from worker.runtime.linux import syscalls
 

@@ -17,7 +17,7 @@ from tests.integration.replication.images import (
     with_own_mounts,
 )
 from worker.files import kernel
-from worker.replication import btrfs
+from worker.replication.btrfs import syscalls
 from worker.replication.image import BUILDING, LIVE, Image
 
 pytestmark = pytest.mark.integration
@@ -28,8 +28,8 @@ FIRST, SECOND, THIRD, REPLACED = "sync.1.a", "sync.2.b", "sync.3.c", "replaced.4
 def create_nested(image):
     """Create a read-only subvolume with a writable one inside; return that."""
     (outer := image.data / "layers" / os.fsdecode(b"-odd \xff")).parent.mkdir()
-    btrfs.create_subvolume(outer)
-    btrfs.create_subvolume(inner := outer / "inner")
+    syscalls.create_subvolume(outer)
+    syscalls.create_subvolume(inner := outer / "inner")
     (outer / "large").write_bytes(os.urandom(20 * MIB))
     (inner / "note").write_text("kept")
     (inner / "hard").hardlink_to(inner / "note")
@@ -47,7 +47,7 @@ def test_standby_gets_nested_data_and_then_only_its_changes(tmp_path):
     """The first snapshot is a plain one, as an earlier version has taken it."""
     with open_owner(tmp_path) as owner, open_standby(tmp_path) as standby:
         inner = create_nested(owner)
-        btrfs.create_snapshot(owner.root / LIVE, owner.root / FIRST)
+        syscalls.create_snapshot(owner.root / LIVE, owner.root / FIRST)
         transfer(owner, standby, FIRST)
         assert digest(standby, FIRST) != digest(owner)
         assert owner.find_unchanged([FIRST]) == ""
@@ -62,7 +62,7 @@ def test_standby_gets_nested_data_and_then_only_its_changes(tmp_path):
         assert transfer(owner, standby, THIRD, SECOND) < MIB
         assert digest(standby, THIRD) == digest(owner)
         assert owner.measure()[0] < 30 * MIB
-        assert len(btrfs.list_nested(owner.root / LIVE)) == 2
+        assert len(syscalls.list_nested(owner.root / LIVE)) == 2
         assert {path.name for path in owner.root.iterdir()} == {LIVE, FIRST, SECOND, THIRD}
 
 
@@ -104,7 +104,7 @@ def test_state_that_an_earlier_restore_could_not_delete_becomes_a_snapshot(tmp_p
         for i in range(2000):
             (inner / str(i)).touch()
         before = digest(owner)
-        btrfs.sync(owner.root)
+        syscalls.sync(owner.root)
         filler = owner.begin_state(BUILDING) / "filler"
         run("fallocate", "--length", str(owner.measure()[1] - 4 * MIB), filler)
         with pytest.raises(ResourceExhaustedError, match="raise its size"):
@@ -124,8 +124,8 @@ def test_more_subvolumes_than_the_kernel_lists_at_once(tmp_path):
     """It lists 255."""
     with open_owner(tmp_path) as owner:
         for i in range(300):
-            btrfs.create_subvolume(owner.data / str(i))
-        assert len(btrfs.list_nested(owner.root / LIVE)) == 300
+            syscalls.create_subvolume(owner.data / str(i))
+        assert len(syscalls.list_nested(owner.root / LIVE)) == 300
         owner.delete(LIVE)
         assert not owner.has(LIVE)
 
@@ -136,4 +136,4 @@ def test_link_in_place_of_a_subvolume_is_not_followed(tmp_path):
     with open_owner(tmp_path) as owner:
         (owner.data / "link").symlink_to(owner.root)
         with pytest.raises(OSError, match="symbolic links"):
-            btrfs.snapshot_nested(owner.data, Path("link", LIVE), owner.root / FIRST)
+            syscalls.snapshot_nested(owner.data, Path("link", LIVE), owner.root / FIRST)

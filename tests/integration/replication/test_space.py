@@ -16,11 +16,11 @@ from tests.integration.replication.images import (
     transfer,
     with_own_mounts,
 )
-from worker.replication import btrfs
-from worker.replication.chunks import Step
-from worker.replication.extents import holds_exclusively
+from worker.replication.btrfs import syscalls as btrfs
+from worker.replication.btrfs.chunks import Step
+from worker.replication.btrfs.extents import holds_exclusively
+from worker.replication.btrfs.space import Space
 from worker.replication.image import LIVE, Image
-from worker.replication.space import Space
 from worker.runtime.linux import syscalls
 from worker.volume.store import DATA
 

@@ -9,7 +9,7 @@ from tests.support.mockregistry import layer
 
 INSIDE = """
 import pathlib, shutil, sys, threading
-from worker.images.unpack import unpack_blob
+from worker.images.layers.unpack import unpack_blob
 from worker.runtime.mounts import rootfs
 top = pathlib.Path(sys.argv[1])
 for name in ("low", "high"):

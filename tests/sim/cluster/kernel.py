@@ -134,7 +134,7 @@ def replace_kernel():
         "worker.images.distribution.dns._lookup": _look_up,
         "worker.images.distribution.hostconfig.read_rules": lambda: RegistryRules([]),
         "worker.images.distribution.hostconfig.tls_context": lambda *_, **_options: tls,
-        "worker.images.sources._has_policy": lambda _reference: False,
+        "worker.images.transfer.sources._has_policy": lambda _reference: False,
         **{f"{name}.plugin_names": tuple for name in _PLUGIN_USERS},
         "worker.inventory.probing._find_last_change": _find_virtual_change,
         "nodeport.relay.line.is_closed": lambda own: own.peer.fileno() < 0,

@@ -15,8 +15,9 @@ from proto.objects import ReplicatedVolume, VolumeStandby
 from proto.replication.cuts import find_whole_cut
 from proto.system.waiting import until_first
 from tests.support.repetitions import choose_seeds
-from worker.replication import btrfs, capturing, groups
+from worker.replication import capturing, groups
 from worker.replication import copy as copies
+from worker.replication.btrfs import syscalls
 from worker.replication.image import CopyRecord, Moment
 from worker.replication.messages import Confirm
 from worker.replication.receiving import Standby
@@ -63,7 +64,7 @@ class World:
         monkeypatch.setattr(
             jobthread, "begin", lambda work: asyncio.create_task(self._run_late(work))
         )
-        monkeypatch.setattr(btrfs, "sync", lambda _: None)
+        monkeypatch.setattr(syscalls, "sync", lambda _: None)
         monkeypatch.setattr(copies, "write_parts", lambda *_: None)
         monkeypatch.setattr(capturing, "_pause_tasks", lambda _: self.pausing)
         monkeypatch.setattr(groups, "_RECHECK_SECONDS", 0)

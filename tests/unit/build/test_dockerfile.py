@@ -12,7 +12,7 @@ from worker.build.dockerfile.expansion import Expander
 from worker.build.dockerfile.parser import DOCKERFILE_BYTES_MAX, parse
 from worker.build.dockerfile.planner import plan_build
 from worker.build.dockerfile.sources import git_source, without_credentials
-from worker.images.config import ImagePlatform
+from worker.images.formats.config import ImagePlatform
 
 AMD64 = ImagePlatform("linux", "amd64")
 BASES = {

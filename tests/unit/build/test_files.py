@@ -17,7 +17,7 @@ from worker.build.files.pack import pack
 from worker.build.files.scan import Selection, scan
 from worker.build.files.stubs import remove_stubs
 from worker.files import kernel
-from worker.images.unpack import unpack_blob
+from worker.images.layers.unpack import unpack_blob
 from worker.images.work import StoppedError
 
 GO_ON = threading.Event()

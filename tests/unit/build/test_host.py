@@ -14,7 +14,7 @@ from worker.build.messages import Publish
 from worker.build.settings import BuildLimits
 from worker.build.steps.running import check_platform
 from worker.diskspace import reserve_bytes
-from worker.images.config import ImagePlatform
+from worker.images.formats.config import ImagePlatform
 
 CALL = Publish(build=1, tags=("a",))
 

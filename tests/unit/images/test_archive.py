@@ -11,7 +11,7 @@ import pytest
 
 from proto.errors import InvalidError
 from worker.images import archive
-from worker.images.config import ImagePlatform
+from worker.images.formats.config import ImagePlatform
 
 TarMaker = Callable[..., bytes]
 LINUX = ImagePlatform("linux", "amd64")

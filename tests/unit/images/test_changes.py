@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from proto.errors import InvalidError
-from worker.images.changes import apply_changes
-from worker.images.config import RawConfig, RawHealth
+from worker.images.formats.changes import apply_changes
+from worker.images.formats.config import RawConfig, RawHealth
 
 
 @pytest.mark.parametrize(

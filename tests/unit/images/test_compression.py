@@ -14,7 +14,7 @@ import pytest
 
 from proto.errors import InvalidError
 from tests.support import needs
-from worker.images.compression import Hashing, decompressed, gzip_to
+from worker.images.layers.compression import Hashing, decompressed, gzip_to
 
 PLAIN = random.Random(7).randbytes(300_000) + bytes(3_000_000)
 

@@ -9,10 +9,10 @@ import pytest
 from proto.errors import InvalidError, NotFoundError
 from proto.images.oci import Descriptor, PlatformField
 from proto.objects import HealthConfig
-from worker.images import manifests
 from worker.images.api import ImageConfig
-from worker.images.changes import apply_changes
-from worker.images.config import (
+from worker.images.formats import manifests
+from worker.images.formats.changes import apply_changes
+from worker.images.formats.config import (
     ImagePlatform,
     chain_ids,
     digest_of,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from worker.images.directorytimes import DirectoryTimes
+from worker.images.layers.directorytimes import DirectoryTimes
 
 
 def test_times_come_back_in_order(tmp_path: Path) -> None:

@@ -16,12 +16,17 @@ from proto.errors import InvalidError, NotFoundError
 from proto.images.oci import Descriptor, PlatformField
 from proto.images.references import parse_reference
 from tests.support.packages import ROOT
-from worker.images.config import ImagePlatform, host_platform, parse_config, with_cpu_variant
 from worker.images.distribution.auth import Challenge, challenge_of
 from worker.images.distribution.endpoints import RegistryRules
 from worker.images.distribution.proxies import proxy_for
-from worker.images.manifests import choose_platform
-from worker.images.registriesconf import parse_registries, registries_text
+from worker.images.distribution.registriesconf import parse_registries, registries_text
+from worker.images.formats.config import (
+    ImagePlatform,
+    host_platform,
+    parse_config,
+    with_cpu_variant,
+)
+from worker.images.formats.manifests import choose_platform
 
 DIGEST = "sha256:" + "0" * 64
 CONF = """

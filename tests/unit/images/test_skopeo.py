@@ -17,7 +17,7 @@ from proto.errors import (
 )
 from proto.images.references import parse_tagged
 from proto.objects import RegistryAuth
-from worker.images.skopeo import authfile_of, translated
+from worker.images.transfer.skopeo import authfile_of, translated
 
 WEB = parse_tagged("host:5000/web:1")
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import pytest
 
 from proto.errors import InvalidError
-from worker.images.tarstream import HEADERS_MAX, members_of
+from worker.images.layers.tarstream import HEADERS_MAX, members_of
 
 MEBIBYTE = 1 << 20
 

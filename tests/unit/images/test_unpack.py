@@ -14,7 +14,7 @@ import pytest
 
 from proto.errors import InvalidError
 from worker.files import tree
-from worker.images.unpack import LayerUnpacker
+from worker.images.layers.unpack import LayerUnpacker
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="owners and devices need root")
 

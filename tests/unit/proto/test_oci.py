@@ -8,7 +8,7 @@ from engine.registry import manifests as registry
 from proto.errors import InvalidError
 from proto.images import oci
 from proto.signatures import layout
-from worker.images import manifests
+from worker.images.formats import manifests
 
 DIGEST = "sha256:" + "a" * 64
 ENTRY = oci.Descriptor("type", DIGEST, 1)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from worker.replication.chunks import LOAN_BYTES, Allocation, Step, choose_step
+from worker.replication.btrfs.chunks import LOAN_BYTES, Allocation, Step, choose_step
 
 SIZE_BYTES = 1000 << 20
 

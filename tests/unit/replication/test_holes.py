@@ -5,7 +5,7 @@ import struct
 import pytest
 
 from proto.errors import RuntimeFailedError
-from worker.replication.holes import HoleFilter, can_punch
+from worker.replication.btrfs.holes import HoleFilter, can_punch
 
 START, END = b"btrfs-stream\0\1\0\0\0", struct.pack("<IHI", 0, 21, 0)
 

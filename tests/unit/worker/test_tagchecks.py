@@ -4,7 +4,7 @@ import pytest
 
 from proto.objects import Attempts, Task
 from worker.images.api import Image
-from worker.images.tagchecks import (
+from worker.images.transfer.tagchecks import (
     CONNECT_SECONDS,
     RECONNECT_SECONDS,
     SHARED_SECONDS_MAX,

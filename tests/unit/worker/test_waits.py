@@ -34,7 +34,7 @@ from worker.api import Assignment
 from worker.execution.runner import PREPARATIONS_MAX
 from worker.execution.waits import SHOWN_SECONDS
 from worker.images.api import Image, ProgressMessage
-from worker.images.pulls import PULLS_MAX, SharedPulls
+from worker.images.transfer.shared_pulls import PULLS_MAX, SharedPulls
 from worker.network.networking import Networking
 from worker.runtime import threads
 

@@ -35,7 +35,7 @@ from worker.build.plan import (
     Stage,
     StageSource,
 )
-from worker.images.config import ImagePlatform, parse_platform
+from worker.images.formats.config import ImagePlatform, parse_platform
 
 _PROXY_VARIABLES = ("http_proxy", "https_proxy", "ftp_proxy", "no_proxy", "all_proxy")
 _IMAGE_SCHEME = "docker-image://"

@@ -16,8 +16,8 @@ from proto.objects import HEALTH_NS_MIN
 from proto.text import quoted
 from proto.units.durations import parse_duration
 from worker.build.dockerfile.instructions import Instruction
-from worker.images.config import RawConfig, RawHealth
-from worker.images.gojson import decode_like_go
+from worker.images.formats.config import RawConfig, RawHealth
+from worker.images.formats.gojson import decode_like_go
 
 # A host address and port before the container's are accepted and ignored, as by Docker.
 _PORTS = re.compile(r"(?:.*:)?([0-9]{1,5})(?:-([0-9]{1,5}))?(?:/(tcp|udp|sctp)?)?", re.IGNORECASE)

@@ -27,8 +27,8 @@ from worker.build.files import paths
 from worker.build.files.modes import ModeChange
 from worker.build.files.paths import ROOT
 from worker.build.files.scan import File, Match
-from worker.images.compression import decompressed
-from worker.images.unpack import FileUnpacker
+from worker.images.layers.compression import decompressed
+from worker.images.layers.unpack import FileUnpacker
 from worker.images.work import StoppedError, Watched
 
 DIRECTORY_MODE = 0o755

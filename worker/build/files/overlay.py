@@ -7,7 +7,7 @@ import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from worker.images.unpack import LAYER_ROOT_MODE
+from worker.images.layers.unpack import LAYER_ROOT_MODE
 from worker.runtime.mounts import rootfs
 
 UPPER = "upper"

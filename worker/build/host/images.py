@@ -20,15 +20,16 @@ from proto.errors import NotFoundError
 from proto.images import references
 from proto.images.oci import OCI_CONFIG, OCI_LAYER, Descriptor
 from worker.build.messages import AddedImage, BaseImage, NewLayer
-from worker.images import holdings, manifests
+from worker.images import holdings
 from worker.images import state as states
 from worker.images.api import Image
 from worker.images.blobs import exchange
-from worker.images.compression import decompressed, is_gzip
-from worker.images.config import digest_of, parse_config
 from worker.images.content import Content
+from worker.images.formats import manifests
+from worker.images.formats.config import digest_of, parse_config
+from worker.images.layers.compression import decompressed, is_gzip
+from worker.images.layers.unpack import Unpacked
 from worker.images.store import ImageStore
-from worker.images.unpack import Unpacked
 from worker.images.work import CHUNK_BYTES, Watched
 
 

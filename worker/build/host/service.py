@@ -17,8 +17,8 @@ from worker.build.host.images import BuildImages
 from worker.build.host.steps import StepContainers
 from worker.build.messages import BaseImage, Published
 from worker.images.api import Image, ProgressMessage
-from worker.images.config import ImagePlatform, parse_platform
 from worker.images.content import ProgressSink
+from worker.images.formats.config import ImagePlatform, parse_platform
 from worker.images.store import ImageStore
 from worker.images.work import to_the_end
 from worker.standalone.containers import StandaloneContainers

@@ -23,7 +23,7 @@ from worker.build.steps.mounts import StepMounts
 from worker.build.steps.session import Report, Session
 from worker.build.steps.snapshots import Snapshot, directories_of
 from worker.build.steps.sources import Sources
-from worker.images.config import ImagePlatform
+from worker.images.formats.config import ImagePlatform
 from worker.runtime.api import ContainerConfig, ExitStatus, LogConfig
 from worker.runtime.directory import ContainerDirectory
 from worker.runtime.exec import attach

@@ -31,7 +31,7 @@ from worker.build.files.scan import Hashes
 from worker.build.plan import Location
 from worker.diskspace import FULL_ERRNOS, reserve_error
 from worker.files import tree
-from worker.images.config import ImagePlatform
+from worker.images.formats.config import ImagePlatform
 from worker.images.work import in_thread, to_the_end
 
 T = TypeVar("T")

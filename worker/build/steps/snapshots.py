@@ -11,7 +11,7 @@ from worker.build import imageconfig, messages
 from worker.build.cache import keys
 from worker.build.cache.entries import Entry
 from worker.build.steps.session import Session
-from worker.images.unpack import unpack_blob
+from worker.images.layers.unpack import unpack_blob
 
 LAYERS_MAX = 200
 """The layers with files in a stage. Their paths have to fit into the options of one mount."""

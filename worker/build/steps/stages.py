@@ -22,8 +22,8 @@ from worker.build.steps.running import Command, RunSettings
 from worker.build.steps.session import Report, Session
 from worker.build.steps.snapshots import Snapshot
 from worker.build.steps.sources import Layered, Sources, find_image, selections_of
+from worker.images.layers.unpack import LAYER_ROOT_MODE
 from worker.images.removal import short_id
-from worker.images.unpack import LAYER_ROOT_MODE
 
 _DESCRIPTION_CHARACTERS = 500
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import cast
 
 from proto.errors import CorruptError, InvalidError
-from worker.images.compression import decompressed
+from worker.images.layers.compression import decompressed
 from worker.images.work import Reader
 
 _ISAL_ERRORS: tuple[type[Exception], ...] = ()

@@ -14,17 +14,17 @@ from proto.images.imagestore import Export
 from proto.images.oci import OCI_CONFIG, OCI_LAYER, OCI_MANIFEST, Descriptor
 from proto.images.references import Reference, hex_of
 from proto.objects import ClusterImage, ImageBlob
-from worker.images import manifests
 from worker.images.api import Image
 from worker.images.blobs.verify import UNKNOWN_SIZE, Consume, ignore
-from worker.images.compression import Hashing, decompressed
-from worker.images.config import ImagePlatform, digest_of, parse_config
 from worker.images.content import Content, check_digests
 from worker.images.disk import StoreDirectory
-from worker.images.pulling import INDEX_DEPTH_MAX
+from worker.images.formats import manifests
+from worker.images.formats.config import ImagePlatform, digest_of, parse_config
+from worker.images.layers.compression import Hashing, decompressed
+from worker.images.layers.tarsplit import LARGE_LAYER_BYTES_MIN, splitting
+from worker.images.layers.unpack import LayerUnpacker, Unpacked
 from worker.images.state import STORE, LayerRecord
-from worker.images.tarsplit import LARGE_LAYER_BYTES_MIN, splitting
-from worker.images.unpack import LayerUnpacker, Unpacked
+from worker.images.transfer.pulling import INDEX_DEPTH_MAX
 from worker.images.work import Reader
 
 Obtain = Callable[[ImageBlob, Path, Consume], Awaitable[None]]

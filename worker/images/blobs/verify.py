@@ -15,7 +15,7 @@ from typing import TypeVar
 
 from proto.errors import CorruptError, InvalidError, SwarmError
 from proto.objects import ImageBlob
-from worker.images.compression import Hashing
+from worker.images.layers.compression import Hashing
 from worker.images.work import Reader, Watched, in_thread
 
 T = TypeVar("T")

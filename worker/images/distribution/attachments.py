@@ -18,10 +18,10 @@ from proto.errors import DeniedError, InvalidError
 from proto.images.oci import DOCKER_LIST, DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST
 from proto.images.references import Reference, is_digest
 from proto.objects import RegistryAuth
-from worker.images.config import digest_of
 from worker.images.distribution import hostconfig
 from worker.images.distribution.failures import Limits, RequestError
 from worker.images.distribution.server import Server
+from worker.images.formats.config import digest_of
 
 REFERRER_PAGES_MAX = 10
 _TYPES = (

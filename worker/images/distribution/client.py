@@ -23,12 +23,12 @@ from proto.images.oci import DOCKER_LIST, DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFE
 from proto.images.references import Reference, is_digest
 from proto.json_text import JsonError, decode_json
 from proto.objects import RegistryAuth
-from worker.images import manifests
-from worker.images.config import digest_of
 from worker.images.distribution.download import Download
 from worker.images.distribution.endpoints import RegistryRules
 from worker.images.distribution.failures import Limits, RequestError, combined, retry_pause
 from worker.images.distribution.server import Server
+from worker.images.formats import manifests
+from worker.images.formats.config import digest_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

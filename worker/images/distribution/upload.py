@@ -19,11 +19,11 @@ from proto.errors import DeniedError, InvalidError
 from proto.images import oci
 from proto.images.references import Reference
 from proto.objects import RegistryAuth
-from worker.images import manifests
 from worker.images.distribution.endpoints import RegistryRules
 from worker.images.distribution.failures import Limits, RequestError, retry_pause
 from worker.images.distribution.server import Server
 from worker.images.distribution.transport import Body
+from worker.images.formats import manifests
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -15,8 +15,8 @@ from unittest import mock
 
 import msgspec
 
-from worker.replication import btrfs, extents, space
-from worker.replication.chunks import Allocation
+from worker.replication.btrfs import extents, space, syscalls
+from worker.replication.btrfs.chunks import Allocation
 from worker.replication.image import Image
 
 from .files import read_tree, write_tree
@@ -77,7 +77,7 @@ class Btrfs:
         own = ("create_subvolume", "create_snapshot", "delete_subvolume", "inspect_subvolume")
         with (
             mock.patch.multiple(
-                btrfs,
+                syscalls,
                 **{name: getattr(self, f"_{name}") for name in (*own, "mark_received")},
                 **dict.fromkeys(("mount_image", "grow_to_image", "free_deleted", "sync"), _ignore),
                 list_nested=lambda _top: {},
@@ -119,7 +119,7 @@ class Btrfs:
     def _inspect_subvolume(self, path):
         facts, change = self._find(path), zlib.crc32(msgspec.msgpack.encode(read_tree(path)))
         uuids = facts.uuid, facts.parent_uuid, bool(facts.received_uuid)
-        return btrfs.Subvolume(facts.is_read_only, *uuids, change, 0, 0)
+        return syscalls.Subvolume(facts.is_read_only, *uuids, change, 0, 0)
 
     def _mark_received(self, path, original):
         facts = self._find(path)

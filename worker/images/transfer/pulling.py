@@ -26,11 +26,12 @@ from proto.images.imagecache import CacheRequest
 from proto.images.oci import Descriptor
 from proto.images.references import Reference, hex_of
 from proto.objects import RegistryAuth
-from worker.images import manifests, sources
 from worker.images import state as states
 from worker.images.api import Image, ProgressMessage, TagCheck
-from worker.images.cached import PullCache
-from worker.images.config import (
+from worker.images.content import Content, ProgressReporter, ProgressSink, retry_progress
+from worker.images.distribution.client import DOCUMENT_BYTES_MAX
+from worker.images.formats import manifests
+from worker.images.formats.config import (
     ImagePlatform,
     Parsed,
     digest_of,
@@ -38,11 +39,11 @@ from worker.images.config import (
     parse_platform,
     with_cpu_variant,
 )
-from worker.images.content import Content, ProgressReporter, ProgressSink, retry_progress
-from worker.images.distribution.client import DOCUMENT_BYTES_MAX
-from worker.images.manifests import ImageManifest
+from worker.images.formats.manifests import ImageManifest
 from worker.images.removal import short_id
 from worker.images.state import Blob
+from worker.images.transfer import sources
+from worker.images.transfer.pull_through import PullCache
 from worker.images.work import sentence_of, to_the_end
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

@@ -38,8 +38,12 @@ from proto.images import references
 from proto.images.references import Reference
 from proto.objects import RegistryAuth
 from proto.system import linux
-from worker.images.clusterroots import cluster_roots
-from worker.images.registriesconf import LOOKUP_ENVIRONMENT, REGISTRIES_VARIABLE, mirrors_of
+from worker.images.distribution.clusterroots import cluster_roots
+from worker.images.distribution.registriesconf import (
+    LOOKUP_ENVIRONMENT,
+    REGISTRIES_VARIABLE,
+    mirrors_of,
+)
 from worker.images.work import sentence_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

@@ -10,8 +10,8 @@ from typing import assert_never
 
 from proto.errors import ResourceExhaustedError
 from worker.diskspace import spare_bytes
-from worker.replication import btrfs, chunks
-from worker.replication.chunks import Step
+from worker.replication.btrfs import chunks, syscalls
+from worker.replication.btrfs.chunks import Step
 
 _BLOCK_BYTES = 512
 _FILL_BYTES = 256 << 20
@@ -53,7 +53,7 @@ class Space:
 
     def _extend(self, size_bytes: int) -> None:
         extend_file(self._file, size_bytes)
-        btrfs.grow_to_image(self._root, size_bytes)
+        syscalls.grow_to_image(self._root, size_bytes)
 
     def reserve(self) -> int:
         """Take back the space that `fstrim` has given to the node's disk; return how much.
@@ -72,7 +72,7 @@ class Space:
             size_bytes = self._file.stat().st_size
             try:
                 for offset in range(0, size_bytes, _FILL_BYTES):
-                    btrfs.fill_holes(self._file, offset, min(_FILL_BYTES, size_bytes - offset))
+                    syscalls.fill_holes(self._file, offset, min(_FILL_BYTES, size_bytes - offset))
             except OSError as error:
                 if error.errno != errno.EOPNOTSUPP:
                     raise
@@ -86,17 +86,17 @@ class Space:
     def balance(self) -> Step | None:
         """Take one step that makes room for metadata, and return it; None if none is due."""
         with self._resizing:
-            found = btrfs.measure_allocation(self._root)
+            found = syscalls.measure_allocation(self._root)
             step = chunks.choose_step(found, self._file.stat().st_size)
             match step:
                 case Step.ENLARGE_METADATA:
-                    btrfs.relocate_metadata(self._root)
+                    syscalls.relocate_metadata(self._root)
                 case Step.COMPACT_DATA:
-                    btrfs.relocate_data(self._root, found.usage_percent)
+                    syscalls.relocate_data(self._root, found.usage_percent)
                 case Step.BORROW:
                     self._extend(found.size_bytes + chunks.LOAN_BYTES)
                 case Step.REPAY:
-                    btrfs.shrink_image(self._file, self._root, self.measure_size())
+                    syscalls.shrink_image(self._file, self._root, self.measure_size())
                 case None:
                     pass
                 case _:

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from worker.copying import support
 from worker.files import beneath, kernel
-from worker.replication.chunks import Allocation
+from worker.replication.btrfs.chunks import Allocation
 from worker.runtime.linux import syscalls
 
 _RESIZE, _SUBVOLUME_CREATE, _SNAPSHOT_DESTROY = 0x50009403, 0x5000940E, 0x5000940F

@@ -29,7 +29,7 @@ from proto.json_text import JsonError, decode_json
 from proto.objects import HEALTH_NS_MIN, HealthConfig
 from proto.text import quoted
 from worker.images.api import HistoryEntry, ImageConfig
-from worker.images.gojson import decode_like_go
+from worker.images.formats.gojson import decode_like_go
 
 # The last second of the year 9999, the latest time that RFC 3339 and Python can express.
 TIME_SECONDS_MAX = 253_402_300_799.0

@@ -18,16 +18,16 @@ from proto.ids import ImageID
 from proto.images.oci import DOCKER_CONFIG, DOCKER_LAYER_GZIP, Descriptor
 from proto.images.references import Reference, hex_of, parse_reference
 from proto.objects import RegistryAuth
-from worker.images import manifests
 from worker.images import state as states
 from worker.images.api import Image, ProgressMessage, PushedManifest, TagCheck
-from worker.images.cached import PullCache
-from worker.images.compression import Hashing, decompressed, gzip_to
-from worker.images.config import ImagePlatform, digest_of
 from worker.images.content import Content, ProgressSink, retry_progress
 from worker.images.disk import StoreDirectory
+from worker.images.formats import manifests
+from worker.images.formats.config import ImagePlatform, digest_of
+from worker.images.layers.compression import Hashing, decompressed, gzip_to
 from worker.images.removal import short_id
 from worker.images.state import Blob, ImageRecord, LayerRecord, StoreState
+from worker.images.transfer.pull_through import PullCache
 from worker.images.work import Watched
 
 
@@ -50,7 +50,7 @@ async def pull(
         UnavailableError: the registry cannot be reached.
         InvalidError: the received data is damaged.
     """
-    from worker.images import pulling  # noqa: PLC0415 -- loaded on first use
+    from worker.images.transfer import pulling  # noqa: PLC0415 -- loaded on first use
 
     return await pulling.pull(
         content,
@@ -75,7 +75,7 @@ async def tags(
         UnavailableError: the registry cannot be reached.
         InvalidError: what it sent is damaged.
     """
-    from worker.images import sources  # noqa: PLC0415 -- loaded on first use
+    from worker.images.transfer import sources  # noqa: PLC0415 -- loaded on first use
 
     limits, on_retry = sources.transfer_limits(), retry_progress(progress)
     async with sources.open_repository(
@@ -146,8 +146,8 @@ async def _send(
     auth: RegistryAuth | None,
     progress: ProgressSink,
 ) -> None:
-    from worker.images import sources  # noqa: PLC0415 -- loaded on first use
     from worker.images.distribution import hostconfig, upload  # noqa: PLC0415 -- the same
+    from worker.images.transfer import sources  # noqa: PLC0415 -- loaded on first use
 
     sizes = {blob.digest: blob.size for blob in record.blobs}
 

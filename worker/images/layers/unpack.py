@@ -34,9 +34,9 @@ from proto.system.nesting import IS_UNPRIVILEGED, OVERLAY_PREFIX
 from proto.text import quoted
 from worker.files import beneath, tree
 from worker.files.owners import RANGE_IDS, owner_on_node
-from worker.images.compression import Hashing, decompressed
-from worker.images.directorytimes import DirectoryTimes
-from worker.images.tarstream import data_of, lexical_parts, members_of, runs_of
+from worker.images.layers.compression import Hashing, decompressed
+from worker.images.layers.directorytimes import DirectoryTimes
+from worker.images.layers.tarstream import data_of, lexical_parts, members_of, runs_of
 from worker.images.work import CHUNK_BYTES, Reader, Watched
 
 LAYER_ROOT_MODE = 0o755

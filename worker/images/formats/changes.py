@@ -18,7 +18,7 @@ from proto.json_text import JsonError, decode_json
 from proto.objects import HEALTH_NS_MIN
 from proto.text import WHITE_SPACE, lines_of, whole_number
 from proto.units.durations import parse_positive_duration
-from worker.images.config import RawConfig, RawHealth
+from worker.images.formats.config import RawConfig, RawHealth
 
 _SHELL = ["/bin/sh", "-c"]
 _PORT = re.compile(r"(\d{1,5})(?:-(\d{1,5}))?(?:/(tcp|udp|sctp))?", re.IGNORECASE | re.ASCII)

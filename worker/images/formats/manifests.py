@@ -25,8 +25,8 @@ from proto.images.oci import (
 from proto.images.references import is_digest
 from proto.json_text import JsonError
 from proto.text import quoted
-from worker.images.config import ImagePlatform
-from worker.images.gojson import decode_like_go
+from worker.images.formats.config import ImagePlatform
+from worker.images.formats.gojson import decode_like_go
 
 # Docker accepts the last three, which some old registries and tools wrote.
 _CONFIG_TYPES = frozenset(

@@ -19,7 +19,7 @@ from typing import BinaryIO
 
 from proto.errors import CorruptError
 from worker.files import beneath
-from worker.images.tarstream import lexical_parts, members_of
+from worker.images.layers.tarstream import lexical_parts, members_of
 from worker.images.work import CHUNK_BYTES, Reader
 
 LARGE_LAYER_BYTES_MIN = 4 << 20

@@ -23,18 +23,19 @@ from proto.images.imagecache import CacheRequest
 from proto.images.oci import Descriptor
 from proto.images.references import Reference, hex_of, parse_tagged
 from proto.objects import RegistryAuth
-from worker.images import manifests, skopeo
-from worker.images.addresses import needs_host_access
-from worker.images.cached import CachedRepository, PullCache
-from worker.images.config import digest_of
 from worker.images.distribution import client, hostconfig, server
+from worker.images.distribution.addresses import needs_host_access
 from worker.images.distribution.client import RepositoryClient
 from worker.images.distribution.dns import Resolver
 from worker.images.distribution.endpoints import Endpoint, RegistryRules
 from worker.images.distribution.failures import Limits, RequestError
 from worker.images.distribution.proxies import is_socks, proxy_for
 from worker.images.distribution.transport import Confinement
-from worker.images.signaturepolicy import accepts_unsigned
+from worker.images.formats import manifests
+from worker.images.formats.config import digest_of
+from worker.images.transfer import skopeo
+from worker.images.transfer.pull_through import CachedRepository, PullCache
+from worker.images.transfer.signaturepolicy import accepts_unsigned
 
 CONNECT_SECONDS_MAX = 15.0
 """How long a pull waits for a connection."""

@@ -20,7 +20,7 @@ from proto.replication.reports import NO_SPACE
 from proto.world import external, get_world
 from worker.files import beneath, tree
 from worker.files.cloning import clone_tree
-from worker.replication import btrfs
+from worker.replication.btrfs import syscalls
 
 Version = Mapping[bytes, int]
 """The transaction of the last change of a subvolume and of each inside it, by their UUIDs."""
@@ -32,9 +32,11 @@ _COPY_SECONDS_MAX = 600
 
 def read_version(top: Path) -> Version:
     """Return the version of a subvolume; it is empty if there are none inside it."""
-    if not (inside := btrfs.list_nested(top)):
+    if not (inside := syscalls.list_nested(top)):
         return {}
-    return {state.uuid: state.change for state in (btrfs.inspect_subvolume(top), *inside.values())}
+    return {
+        state.uuid: state.change for state in (syscalls.inspect_subvolume(top), *inside.values())
+    }
 
 
 def take_flat_snapshot(top: Path, path: Path) -> Version:
@@ -42,23 +44,23 @@ def take_flat_snapshot(top: Path, path: Path) -> Version:
     draft = path.with_name(f"draft.{path.name}")
     parts = {
         place: path.with_name(f"part{i}.{path.name}")
-        for i, place in enumerate(btrfs.list_nested(top))
+        for i, place in enumerate(syscalls.list_nested(top))
     }
     temporary = (draft, *parts.values())
     try:
         for left in temporary:
-            btrfs.delete_subvolume(left)
-        btrfs.create_snapshot(top, draft, is_read_only=False)
+            syscalls.delete_subvolume(left)
+        syscalls.create_snapshot(top, draft, is_read_only=False)
         for place, part in parts.items():
-            btrfs.snapshot_nested(top, place, part)
-        version = {s.parent_uuid: s.change for s in map(btrfs.inspect_subvolume, temporary)}
+            syscalls.snapshot_nested(top, place, part)
+        version = {s.parent_uuid: s.change for s in map(syscalls.inspect_subvolume, temporary)}
         _check_room(draft, parts)
         for place, part in parts.items():
             _copy_part(part, draft, place)
-        btrfs.create_snapshot(draft, path)
+        syscalls.create_snapshot(draft, path)
     finally:
         for left in temporary:
-            btrfs.delete_subvolume(left)
+            syscalls.delete_subvolume(left)
     return version
 
 

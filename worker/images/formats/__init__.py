@@ -1,0 +1,1 @@
+"""The JSON of images: configurations, manifests and indexes."""

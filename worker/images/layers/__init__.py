@@ -1,0 +1,1 @@
+"""Reads, unpacks and reassembles the tar archives of layers."""

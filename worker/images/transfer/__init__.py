@@ -1,0 +1,1 @@
+"""Pulls and pushes images, with the built-in client or with skopeo."""
