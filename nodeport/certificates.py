@@ -11,9 +11,9 @@ from typing import Any, Protocol
 
 from typing_extensions import override
 
-from nodeport.allowance import Allowance, Rate
+from nodeport.access.peer import Calls, identity_of
+from nodeport.access.rate_limit import Allowance, Rate
 from nodeport.errors import Aborts, abort
-from nodeport.peer import Calls, identity_of
 from nodeport.served import Authority
 from proto.clock import Clock
 from proto.errors import ResourceExhaustedError, SwarmError

@@ -2,7 +2,8 @@
 
 gRPC takes 13 MiB of memory, which a single node without others can save. So this module imports it
 at the first call of `connect`, when there are other nodes. The modules that do not import grpc may
-be used at any time: `remotes`, `standing`, `claims`, `allowance`, `admission`.
+be used at any time: `remotes`, `admission`, and `revocation`, `validation` and `rate_limit` of
+`access`.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ from raft.limits import MANAGER_PAUSE_SECONDS, Limits
 if TYPE_CHECKING:
     from contextlib import AbstractAsyncContextManager
 
-    from nodeport.authorize import Authorizer
+    from nodeport.access.authorize import Authorizer
     from nodeport.logs.publisher import LogPublisher, Read
     from nodeport.logs.subscriber import LogSubscriber
     from nodeport.raft.transport import Transport

@@ -5,9 +5,9 @@ from __future__ import annotations
 from grpc import aio
 from typing_extensions import override
 
-from nodeport.claims import checked_port_address
+from nodeport.access.peer import identity_of
+from nodeport.access.validation import checked_port_address
 from nodeport.errors import abort
-from nodeport.peer import identity_of
 from nodeport.served import Group
 from proto.errors import SwarmError
 from proto.ids import NodeID

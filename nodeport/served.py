@@ -8,10 +8,10 @@ from typing import Protocol
 
 import msgspec
 
+from nodeport.access.peer import Calls
+from nodeport.access.revocation import Store
 from nodeport.admission import Admission
-from nodeport.peer import Calls
 from nodeport.relay.api import Offers
-from nodeport.standing import Store
 from proto.errors import SwarmError
 from proto.ids import NodeID, TaskID
 from proto.monitoring.usage import TaskUsage

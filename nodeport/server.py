@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from nodeport.authorize import Authorizer, authorizing_interceptor
+from nodeport.access.authorize import Authorizer, authorizing_interceptor
 from nodeport.certificates import CAService
 from nodeport.group import ManagersService
 from nodeport.logs.service import LogsService

@@ -34,7 +34,7 @@ from engine.interfaces.backend import CoreBackend
 from engine.interfaces.peers import Peers
 from engine.interfaces.principal import PRINCIPAL_HEADER, Principal
 from engine.requests import BACKEND, CALLER, CLIENT, CLOCK, FRESHNESS, PEERS, STALE, backend_of
-from nodeport.standing import OpenCall, OpenCalls
+from nodeport.access.revocation import OpenCall, OpenCalls
 from pki.contexts import peer_identity
 from pki.identity import (
     CLIENTS,

@@ -25,7 +25,7 @@ from engine.gate.targets import (
 )
 from engine.interfaces.peers import Joined
 from engine.requests import PEERS, backend_of, json_body, json_response, once_per_request
-from nodeport.claims import node_address
+from nodeport.access.validation import node_address
 from proto.errors import UnavailableError
 from proto.ids import NodeID, TaskID
 from proto.objects import NodeAvailability, NodeRole

@@ -31,7 +31,7 @@ from manager.authority.issue import (
     tls_info_of,
 )
 from manager.store import Store, Transaction, View
-from nodeport.claims import checked_hostname, node_address
+from nodeport.access.validation import checked_hostname, node_address
 from pki.chain import check_chain
 from pki.clocks import refuse_slow_clock
 from pki.identity import Credentials, CredentialsSource, read_identity, role_name

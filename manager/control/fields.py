@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from gotext.logtag import check_log_option
-from nodeport.claims import PORTS_MAX
+from nodeport.access.validation import PORTS_MAX
 from proto.errors import InvalidError
 from proto.networking.linknames import OPTION_INTERFACE, link_name_fault
 from proto.objects import (

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import msgspec
 
 from manager.store.transaction import Transaction
-from nodeport.claims import checked_description
+from nodeport.access.validation import checked_description
 from proto.errors import InvalidError, RemovedError
 from proto.ids import NodeID
 from proto.levels import (

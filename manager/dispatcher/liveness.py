@@ -14,7 +14,7 @@ import zlib
 
 import msgspec
 
-from nodeport.allowance import Rate
+from nodeport.access.rate_limit import Rate
 from proto.ids import NodeID
 from proto.objects import NANOSECONDS, ClusterSpec
 from proto.sessions.spread import return_seconds, spread_seconds

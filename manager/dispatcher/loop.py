@@ -72,7 +72,7 @@ from manager.dispatcher.writes import operations_of
 from manager.proxy.reports import note_report
 from manager.store.store import Store
 from manager.store.watch import Watch
-from nodeport.claims import checked_text
+from nodeport.access.validation import checked_text
 from proto.clock import Clock
 from proto.errors import RedirectedError, RuntimeFailedError, SwarmError, UnavailableError
 from proto.ids import NodeID, TaskID

@@ -107,8 +107,8 @@ from manager.store.imagecopies import cached_registries
 from manager.store.retiring import find_reachable
 from manager.store.tables import View
 from manager.store.watch import Change, Resync
-from nodeport.allowance import Allowance, Rate
-from nodeport.claims import checked_attachments, checked_instance
+from nodeport.access.rate_limit import Allowance, Rate
+from nodeport.access.validation import checked_attachments, checked_instance
 from proto.errors import (
     DeniedError,
     DuplicateNodeError,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from nodeport.allowance import Allowance, Rate
+from nodeport.access.rate_limit import Allowance, Rate
 from proto.ids import NodeID
 from proto.objects import Node
 from proto.sessions.delays import MEMORY_SECONDS, RecentDelays, extra_seconds, faded

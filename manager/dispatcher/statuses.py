@@ -1,7 +1,7 @@
 """Stores the statuses that nodes report of their tasks. Pure.
 
 A status is ignored if it would take a task back to an earlier state, or if the task is not assigned
-to the node. `nodeport/claims` checks the values of the others.
+to the node. `nodeport/access/validation` checks the values of the others.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ import msgspec
 
 from manager.store.transaction import Transaction
 from manager.store.volume_places import note_volume_use
-from nodeport.claims import checked_status
-from nodeport.throttle import KEYS_MAX, Throttle
+from nodeport.access.log_throttle import KEYS_MAX, Throttle
+from nodeport.access.validation import checked_status
 from proto.errors import InvalidError
 from proto.ids import NodeID, TaskID
 from proto.objects import TaskStatus

@@ -18,7 +18,7 @@ from manager.doctor.networks import Examine, NetworkDoctor, seconds_ahead
 from manager.doctor.proxies import proxy_checks
 from manager.doctor.workers import check_workers
 from manager.store import View
-from nodeport.claims import checked_text
+from nodeport.access.validation import checked_text
 from proto.clock import Clock
 from proto.errors import NotLeaderError, SwarmError, reason_of
 from proto.ids import NodeID

@@ -49,13 +49,13 @@ from node.managers.roles import RoleManager
 from node.managers.upgradecopy import expire_copies
 from node.stored.copies import certificate_at
 from node.stored.identity import Identity
+from nodeport.access.peer import Calls
+from nodeport.access.promotions import was_promoted
+from nodeport.access.revocation import check_candidate, check_row
 from nodeport.admission import Admission
 from nodeport.connect import connect
-from nodeport.peer import Calls
-from nodeport.promotions import was_promoted
 from nodeport.remotes import Remotes
 from nodeport.served import Served
-from nodeport.standing import check_candidate, check_row
 from pki.contexts import unverified_context
 from pki.credentials import NodeCredentials
 from pki.identity import Credentials, read_identity

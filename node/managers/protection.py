@@ -19,7 +19,7 @@ import structlog
 from manager.controllers.supervisor import Supervisor
 from manager.store.tables import View
 from node.stored.identity import Identity
-from nodeport.claims import node_address
+from nodeport.access.validation import node_address
 from overlay.hostfirewall.manager_port_rules import Protected
 from overlay.hostfirewall.manager_ports import Firewall
 from proto.address import split_port

@@ -18,7 +18,7 @@ from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import IDLE, Result
 from manager.store import Store, Transaction, View
 from manager.store.imagecopies import awaited_images, staying_managers
-from nodeport.standing import check_candidate
+from nodeport.access.revocation import check_candidate
 from proto.clock import Clock
 from proto.errors import ConflictError, NotLeaderError, SwarmError
 from proto.ids import NodeID

@@ -13,10 +13,10 @@ from typing import Any
 from grpc import aio
 from typing_extensions import override
 
-from nodeport.claims import checked_text
+from nodeport.access.peer import identity_of
+from nodeport.access.validation import checked_text
 from nodeport.errors import abort
 from nodeport.logs.wire import REQUEST_KEY, asked_of, lines_of
-from nodeport.peer import identity_of
 from nodeport.served import Reading, Readings, Subscribers
 from nodeport.streams import admit, write
 from proto.errors import (

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 import msgspec
 
-from nodeport.claims import checked_record, decoded
+from nodeport.access.validation import checked_record, decoded
 from proto.ids import NodeID, TaskID
 from proto.sessions.connections import ConnectionRequest, TaskRequest
 from proto.sessions.logs import LogOptions, LogRecord, LogRequest

@@ -20,7 +20,7 @@ import structlog
 from grpc import aio
 from typing_extensions import override
 
-from nodeport.peer import Calls
+from nodeport.access.peer import Calls
 from nodeport.raft.exclusive import CutError, ExclusiveStreams
 from nodeport.raft.link import ACCEPTED_BY_KEY, FROM_KEY, LANE_KEY, TO_KEY, SharedParts
 from nodeport.streams import send_metadata

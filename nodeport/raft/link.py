@@ -20,11 +20,11 @@ import msgspec
 import structlog
 from grpc import aio
 
+from nodeport.access.log_throttle import Throttle
 from nodeport.endpoints import secure_channel
 from nodeport.port import report_bug
 from nodeport.raft.outbox import Outbox
 from nodeport.reachability import is_refused
-from nodeport.throttle import Throttle
 from pki.identity import MANAGER_ROLE, CredentialsSource, full_name
 from proto.clock import Clock
 from proto.errors import SwarmError

@@ -16,13 +16,13 @@ import msgspec
 import structlog
 from grpc import aio
 
+from nodeport.access.log_throttle import Throttle
+from nodeport.access.peer import Calls
 from nodeport.endpoints import Interceptor
-from nodeport.peer import Calls
 from nodeport.port import ListeningPort, report_bug
 from nodeport.raft.inbound import Inbound, OnMessages, OnSnapshot, Rules
 from nodeport.raft.link import LinkStats, PeerLink, SharedParts, Target
 from nodeport.raft.outgoing_snapshot import send_snapshot
-from nodeport.throttle import Throttle
 from pki.identity import CredentialsSource, check_manager, read_identity
 from proto.clock import Clock
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError

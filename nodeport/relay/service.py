@@ -13,8 +13,8 @@ import structlog
 from grpc import aio
 from typing_extensions import override
 
+from nodeport.access.peer import identity_of
 from nodeport.errors import abort
-from nodeport.peer import identity_of
 from nodeport.relay.api import Offers
 from nodeport.relay.detour import DETOURS_MAX, pass_on
 from nodeport.relay.line import AHEAD_BYTES_MAX, carry

@@ -16,10 +16,10 @@ from google.protobuf.message import DecodeError
 from grpc import aio
 from typing_extensions import override
 
-from nodeport.allowance import Allowance, Rate
-from nodeport.claims import session_address
+from nodeport.access.peer import address_of, identity_of
+from nodeport.access.rate_limit import Allowance, Rate
+from nodeport.access.validation import session_address
 from nodeport.errors import abort
-from nodeport.peer import address_of, identity_of
 from nodeport.served import Dispatcher, OpenSession
 from nodeport.sessions import wire
 from nodeport.sessions.pings import choose_pause_seconds

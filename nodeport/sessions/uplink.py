@@ -10,8 +10,8 @@ from typing import Any
 import msgspec
 from grpc import aio
 
+from nodeport.access.validation import decoded
 from nodeport.channel import ChannelLimits, open_channel
-from nodeport.claims import decoded
 from nodeport.errors import error_of, error_of_call
 from nodeport.served import HostLink
 from nodeport.streams import is_admitted, write

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 import msgspec
 
-from nodeport.claims import decoded
+from nodeport.access.validation import decoded
 from nodeport.logs.wire import (
     connection_request_of,
     connection_request_to_wire,

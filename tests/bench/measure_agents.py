@@ -57,7 +57,7 @@ def quiet():
 async def manage(directory, port, agents):
     from manager.dispatcher.loop import Dispatcher
     from manager.store import Store
-    from nodeport.authorize import authorizing_interceptor
+    from nodeport.access.authorize import authorizing_interceptor
     from nodeport.raft.transport import Transport
     from nodeport.sessions.service import DispatcherService
     from proto.clock import SystemClock

@@ -21,7 +21,7 @@ from manager.dispatcher.networks import KnownNetworks, NetworkDirectory
 from manager.dispatcher.statuses import write_status
 from manager.store.tables import View
 from manager.store.transaction import Transaction
-from nodeport.claims import checked_attachments, node_address
+from nodeport.access.validation import checked_attachments, node_address
 from nodeport.logs.wire import lines_of
 from nodeport.sessions import wire
 from proto.errors import InvalidError

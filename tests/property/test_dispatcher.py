@@ -27,7 +27,7 @@ from manager.dispatcher.networks import NetworkDirectory
 from manager.dispatcher.session import Session
 from manager.store.tables import View
 from manager.store.transaction import Transaction
-from nodeport.allowance import Allowance
+from nodeport.access.rate_limit import Allowance
 from nodeport.remotes import WEIGHT_BAD, WEIGHT_GOOD, Remotes
 from nodeport.sessions import wire
 from proto.errors import InvalidError

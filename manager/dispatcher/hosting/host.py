@@ -31,7 +31,7 @@ from manager.dispatcher.networks import NetworkDirectory
 from manager.dispatcher.overload.timer import TimerDelays
 from manager.store import Store, View
 from manager.store.watch import Change, Event, Watch
-from nodeport.claims import checked_instance
+from nodeport.access.validation import checked_instance
 from proto.backoff import grow_pause
 from proto.clock import Clock
 from proto.errors import (

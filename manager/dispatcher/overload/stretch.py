@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import deque
 
-from nodeport.allowance import Allowance, Rate
+from nodeport.access.rate_limit import Allowance, Rate
 from proto.backoff import grow_pause
 from proto.ids import NodeID
 from proto.sessions.spread import spread_seconds

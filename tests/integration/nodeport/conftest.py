@@ -17,7 +17,7 @@ from manager.dispatcher.loop import Dispatcher
 from manager.logbroker.collector import Collector
 from manager.logbroker.connector import Connector
 from manager.store import Store
-from nodeport.authorize import authorizing_interceptor
+from nodeport.access.authorize import authorizing_interceptor
 from nodeport.errors import abort
 from nodeport.logs.service import LogsService
 from nodeport.logs.subscriber import LogSubscriber

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 from grpc import aio
 
-from nodeport.authorize import AUTHORIZED
+from nodeport.access.authorize import AUTHORIZED
 from nodeport.errors import error_of_call
 from nodeport.leader import LeaderClient
 from nodeport.remotes import Remotes

@@ -16,14 +16,14 @@ from manager.authority.root import create_root
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.watch import Watch
-from nodeport.authorize import (
+from nodeport.access.authorize import (
     AUTHORIZED,
     _guarded,
     authorizing_interceptor,
     check_role,
 )
-from nodeport.peer import host_of
-from nodeport.standing import check_candidate, check_row
+from nodeport.access.peer import host_of
+from nodeport.access.revocation import check_candidate, check_row
 from pki.identity import MANAGER_ROLE, WORKER_ROLE, CertificateIdentity
 from proto.access.csr import new_key_and_csr
 from proto.errors import (

@@ -2,8 +2,8 @@
 
 import pytest
 
-from nodeport.allowance import Allowance, Rate
-from nodeport.claims import (
+from nodeport.access.rate_limit import Allowance, Rate
+from nodeport.access.validation import (
     checked_description,
     checked_port_address,
     checked_status,

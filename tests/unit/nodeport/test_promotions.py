@@ -6,7 +6,7 @@ import pytest
 
 from manager.authority.issue import issue_certificate
 from manager.authority.root import create_root
-from nodeport.promotions import was_promoted
+from nodeport.access.promotions import was_promoted
 from pki.identity import MANAGER_ROLE, WORKER_ROLE
 from proto.access.csr import new_key_and_csr
 from proto.objects import ClusterSpec, NodeRole

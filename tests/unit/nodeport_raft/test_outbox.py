@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from nodeport.access.log_throttle import KEYS_MAX, Throttle
 from nodeport.raft.outbox import Outbox
-from nodeport.throttle import KEYS_MAX, Throttle
 from raft.limits import Lane, Limits, retry_seconds
 
 SMALL = Limits(

@@ -3,7 +3,7 @@
 import pytest
 
 from manager.store.stops import stop_task
-from nodeport.claims import checked_status
+from nodeport.access.validation import checked_status
 from proto.errors import InvariantViolationError
 from proto.objects import (
     FailureCause,

@@ -22,8 +22,8 @@ from manager.store.volumes.bindings import note_status
 from manager.store.volumes.resolve import ServiceVolumes
 from manager.store.volumes.slots import list_implied
 from node.managers.managing import Managing
+from nodeport.access.validation import session_address
 from nodeport.certificates import CAService
-from nodeport.claims import session_address
 from nodeport.errors import abort
 from nodeport.sessions.client import _ClientSession
 from pki.renewal import retry_seconds

@@ -22,8 +22,8 @@ from manager.orchestrator.replacing.reaper import reap
 from manager.orchestrator.replacing.serving import needs_tentative_successor
 from manager.store.completion import has_completed
 from node.managers.managing import Managing
-from nodeport import authorize
-from nodeport.standing import check_candidate, check_row
+from nodeport.access import authorize
+from nodeport.access.revocation import check_candidate, check_row
 from raft.shell import Shell
 
 _AS_CONFLICT = ("PreconditionError(", "__import__('proto.errors').errors.ConflictError(")

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from cryptography import x509
 
-from nodeport.peer import Calls, identity_of
-from nodeport.standing import View
+from nodeport.access.peer import Calls, identity_of
+from nodeport.access.revocation import View
 from pki.clocks import BACKDATE_SECONDS
 from proto.objects import NodeRole
 

@@ -3,8 +3,8 @@
 The TLS handshake proves that a caller's certificate comes from this cluster's authority. A gRPC
 interceptor checks the rest before a service sees the call: the role (`AUTHORIZED` has the allowed
 roles of each RPC), the cluster, the dates of the certificate, and whether the node is still in the
-cluster and still has this role (`standing.py`). An RPC that is missing in the table is not served,
-and a server with such an RPC refuses to start.
+cluster and still has this role (`revocation.py`). An RPC that is missing in the table is not
+served, and a server with such an RPC refuses to start.
 
 A stream is checked again when the cluster's state changes for its caller, and ended if the caller
 may not make the call any more. A call that changes the state is checked once more by its service,
@@ -23,11 +23,11 @@ import structlog
 from grpc import aio
 from typing_extensions import override
 
+from nodeport.access.log_throttle import Throttle
+from nodeport.access.peer import Calls, identity_of
+from nodeport.access.revocation import OpenCalls, Store, check_row
 from nodeport.endpoints import Guard
 from nodeport.errors import abort
-from nodeport.peer import Calls, identity_of
-from nodeport.standing import OpenCalls, Store, check_row
-from nodeport.throttle import Throttle
 from pki.identity import MANAGERS, NODES, CertificateIdentity, check_identity
 from proto.clock import Clock
 from proto.errors import (

@@ -1,0 +1,1 @@
+"""Who calls the node port, what it may ask, and what it may report."""
