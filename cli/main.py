@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     import cli.commands.completion
     import cli.commands.containers.container
     import cli.commands.containers.copy
-    import cli.commands.containers.execute
     import cli.commands.containers.forward
     import cli.commands.file
     import cli.commands.images.build
@@ -45,11 +44,11 @@ if TYPE_CHECKING:
     import cli.commands.monitoring.doctor
     import cli.commands.monitoring.events
     import cli.commands.monitoring.system
-    import cli.commands.monitoring.top
     import cli.commands.network
     import cli.commands.nodes.node
     import cli.commands.nodes.stats
     import cli.commands.project.down
+    import cli.commands.project.execute
     import cli.commands.project.lifecycle
     import cli.commands.project.logs
     import cli.commands.project.ps
@@ -75,6 +74,7 @@ if TYPE_CHECKING:
     import cli.commands.stacks.stack
     import cli.commands.volume
     import cli.commands.volumetrash
+    import cli.top.command
 else:
     cli = LateName("cli")
 
@@ -168,7 +168,7 @@ _BASIC_TABLES: dict[str, dict[str, Entry]] = {
             cli.commands.containers.copy.CP, "Copy files between this machine and a running task"
         ),
         "exec": declare_command(
-            cli.commands.containers.execute.EXEC, "Execute a command in a running task on any node"
+            cli.commands.project.execute.EXEC, "Execute a command in a running task on any node"
         ),
         "port-forward": declare_command(
             cli.commands.containers.forward.PORT_FORWARD, "Forward local ports to a running task"
@@ -179,7 +179,7 @@ _BASIC_TABLES: dict[str, dict[str, Entry]] = {
             "Simulate the effect of a change or a node failure",
         ),
         "top": declare_command(
-            cli.commands.monitoring.top.TOP, "Monitor and manage the swarm in a terminal UI"
+            cli.top.command.TOP, "Monitor and manage the swarm in a terminal UI"
         ),
         "trace": declare_command(
             cli.commands.monitoring.doctor.TRACE,

@@ -308,7 +308,7 @@ class LazyGroup(click.Group):
 
     def _near(self, word: str) -> str:
         """Return which command may be meant: one of this group, or of the same name elsewhere."""
-        from cli.groups.sections import DESTRUCTIVE  # noqa: PLC0415 -- only for this message
+        from cli.help_sections import DESTRUCTIVE  # noqa: PLC0415 -- only for this message
 
         names = self.list_commands(click.Context(self))
         near = did_you_mean(word, [name for name in names if name not in DESTRUCTIVE])
@@ -332,7 +332,7 @@ class LazyGroup(click.Group):
         width = max(map(len, names)) + 2
         sections, options = {"Commands": names}, ""
         if ctx.parent is None:
-            from cli.groups.sections import SECTIONS  # noqa: PLC0415 -- only for help
+            from cli.help_sections import SECTIONS  # noqa: PLC0415 -- only for help
 
             sections = {title: words.split() for title, words in SECTIONS.items()}
             options = (

@@ -7,9 +7,9 @@ from typing import Any
 
 from cli.collectionflag import with_collection
 from cli.commands import common
+from cli.commands.nodeflag import with_node
 from cli.connection.transport import filters, quoted
 from cli.errors import CommandError
-from cli.nodeflag import with_node
 from cli.parsing.flags import Flag, Flags, grouped, signed
 from cli.parsing.keyvalues import as_mapping, label
 from cli.program import Console, Spec

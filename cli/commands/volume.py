@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from cli.collectionflag import COLLECTION, with_collection
 from cli.commands import common
+from cli.commands.nodeflag import ALL_NODES, listed, with_node
 from cli.connection.transport import filters, quoted
-from cli.nodeflag import ALL_NODES, listed, with_node
 from cli.parsing.flags import Flag, Flags, grouped
 from cli.parsing.keyvalues import as_mapping, label
 from cli.program import Console, Spec

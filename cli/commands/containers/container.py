@@ -11,9 +11,9 @@ from typing import Any
 
 from cli.collectionflag import with_collection
 from cli.commands import common
+from cli.commands.nodeflag import ALL_NODES, listed, with_node
 from cli.connection.transport import quoted
 from cli.errors import DaemonError
-from cli.nodeflag import ALL_NODES, listed, with_node
 from cli.output.logstream import FrameReader
 from cli.parsing import values
 from cli.parsing.flags import Flag, Flags, signed

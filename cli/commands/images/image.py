@@ -10,9 +10,9 @@ from typing import IO, Any
 
 from cli.collectionflag import COLLECTION
 from cli.commands import common
+from cli.commands.nodeflag import with_node
 from cli.connection.transport import filters, quoted
 from cli.errors import CommandError, DaemonError
-from cli.nodeflag import with_node
 from cli.parsing.flags import Flag, Flags, grouped
 from cli.program import Console, Spec
 from gotext.units import human_size

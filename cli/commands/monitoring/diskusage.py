@@ -6,8 +6,8 @@ import json
 from http import HTTPStatus
 from typing import Any
 
+from cli.commands.nodeflag import NODE
 from cli.errors import CommandError, DaemonError
-from cli.nodeflag import NODE
 from cli.output.tables import layout
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec

@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from cli.commands.monitoring.top import TOP
 from cli.errors import CommandError
 from cli.parsing.flags import Flags
 from cli.program import Console
@@ -19,6 +18,7 @@ from cli.top.board import (
     Board,
     Selection,
 )
+from cli.top.command import TOP
 
 
 def service(number: int, name: str = "", running: int = 1) -> dict[str, Any]:

@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from cli import main
-from cli.groups.sections import DESTRUCTIVE, SECTIONS
+from cli.help_sections import DESTRUCTIVE, SECTIONS
 from cli.plans.projects import IN_USE, StackVolume, choose_volumes, order_services
 from proto.names import NAMESPACE_LABEL
 from proto.services.states import ServiceFacts, decide_state

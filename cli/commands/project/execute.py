@@ -9,11 +9,11 @@ import threading
 from functools import partial
 from typing import Any
 
+from cli.commands.nodeflag import NODE, with_node
 from cli.commands.project.locating import FILE, NAME
 from cli.commands.project.targets import find_container
 from cli.connection.transport import CHUNK_BYTES, DuplexStream, Engine, quoted
 from cli.errors import CommandError
-from cli.nodeflag import NODE, with_node
 from cli.output import terminal
 from cli.output.logstream import FrameReader
 from cli.parsing import values
