@@ -20,16 +20,16 @@ import structlog
 from aiohttp import web
 
 from disk.files import Lock, RealFiles
-from engine.app import make_app
 from engine.audit.trail import Trail
 from engine.fairness.admission import Admission
 from engine.gate.clusterpolicy import ClusterPolicy
+from engine.http.monitoring.figures import ApiFigures
+from engine.http.web_state import WebState
 from engine.internode.relaylistener import RelayListener
 from engine.listing.journal import Journal, keep_journal
-from engine.metrics import serve_metrics
-from engine.monitoring.figures import ApiFigures
-from engine.server import ApiSocket, serve_unix
-from engine.webstate import WebState
+from engine.server.app import make_app
+from engine.server.listeners import ApiSocket, serve_unix
+from engine.server.metrics import serve_metrics
 from node.doctor.trial import HostTrial
 from node.host.limits import can_reserve_resources, raise_limits
 from node.host.machine import RuntimeFacts, read_machine

@@ -105,7 +105,7 @@ if TYPE_CHECKING:
 
     from aiohttp import web
 
-    from engine.taskapi.server import TaskApi
+    from engine.server.taskapi.server import TaskApi
     from manager.control import Control
     from manager.doctor.networks import NetworkDoctor
     from proto.routing.proxywire import WireRequest

@@ -285,7 +285,7 @@ class Parts:
     def backup_links(self) -> host.BackupLinks:
         """Return this node's part in backups to a target; its code is loaded at the first call."""
         if self._backup_links is None:
-            from engine.backups.links import BackupNodeLinks  # noqa: PLC0415 -- see above
+            from engine.volumes.backups.links import BackupNodeLinks  # noqa: PLC0415 -- see above
             from worker.backups.service import VolumeBackups  # noqa: PLC0415 -- see above
 
             resources, config = self.resources, self.config
@@ -320,7 +320,7 @@ class Parts:
     def replication_links(self) -> host.ReplicationLinks:
         """Return the connections between the leader and the copies of nodes."""
         if self._replication_links is None:
-            from engine.replication.links import ReplicationNodeLinks  # noqa: PLC0415 -- only then
+            from engine.volumes.replication.links import ReplicationNodeLinks  # noqa: PLC0415 -- only then
 
             self._replication_links = ReplicationNodeLinks(
                 lambda own: self.replication().serve(own), lambda: self.managing.manager
@@ -329,7 +329,7 @@ class Parts:
 
     def volume_links(self) -> host.VolumeLinks:
         """Return the connections on which nodes report their volumes to the leader."""
-        from engine.remote.nodelinks import NodeLinks  # noqa: PLC0415 -- only with volumes
+        from engine.nodes.relay.nodelinks import NodeLinks  # noqa: PLC0415 -- only with volumes
         from proto.volumes.volumereports import NODE_PATH  # noqa: PLC0415 -- as above
 
         serve = self.volume_watch.inventory.serve
@@ -444,7 +444,7 @@ class Parts:
         self, manager: host.Manager, change: Callable[[Review], Awaitable[object]]
     ) -> None:
         """Make a change of a service under the image policies."""
-        from engine.trust.inspector import Inspector, reviewed  # noqa: PLC0415 -- only then
+        from engine.images.trust.inspector import Inspector, reviewed  # noqa: PLC0415 -- only then
 
         inspector = Inspector(manager.store.view, lambda: self.cluster_images().files, self.scanner)
         await reviewed(inspector.answer, change)

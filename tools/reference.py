@@ -14,10 +14,10 @@ from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 
 from cli.main import TABLES
-from engine.app import ROUTES
 from engine.consistency.attempts import Kind
 from engine.gate.route import Audience, Route
-from engine.openapi import openapi_document
+from engine.routes.openapi_document import openapi_document
+from engine.server.app import ROUTES
 from gotext.units import binary_size
 from node.settings.configtext import default_text
 from node.settings.options import make_parser

@@ -32,7 +32,6 @@ from typing import (
 
 import msgspec
 
-from engine.app import ROUTES
 from engine.audit.record import AuditRecord, Notice
 from engine.convert.stack import WireChange, WireService
 from engine.routes.access.decisions import WireSettings as AccessSettings
@@ -40,6 +39,7 @@ from engine.schema import responses
 from engine.schema.exceptions import FILLED, FORMS
 from engine.schema.members import is_enumeration, is_struct, members_of
 from engine.schema.words import word_of
+from engine.server.app import ROUTES
 from engine.ui.rows import ServiceRow, TaskRow
 from proto.deployments.gitwire import WireSource
 from proto.deployments.projects import WireMount

@@ -24,8 +24,8 @@ from engine.gate.call import Call
 from engine.gate.policy import Resource
 from engine.gate.route import Place, Route
 from engine.gate.targets import Scope
+from engine.http.requests import flag_in
 from engine.interfaces.backend import CoreBackend
-from engine.requests import flag_in
 from proto.clock import Clock
 from proto.errors import SwarmError
 from proto.text import printable

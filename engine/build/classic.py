@@ -24,7 +24,7 @@ from engine.build.options import (
     registry_key,
     unsupported,
 )
-from engine.transport.frames import json_line, stream_line
+from engine.http.transport.frames import json_line, stream_line
 from proto.deployments.buildwire import PIECE_BYTES
 from proto.deployments.dockerignore import DockerIgnore
 from proto.images.references import parse_tagged

@@ -33,9 +33,9 @@ from engine.build.link import (
 from engine.build.rights import PUBLISH, authorized, build_access
 from engine.gate.call import CALL
 from engine.gate.rights import rights_of
+from engine.http.requests import image_backend_of, relay_backend_of
 from engine.interfaces.backend import ImageBackend
-from engine.remote.relayupload import ANSWER_BYTES_MAX
-from engine.requests import image_backend_of, relay_backend_of
+from engine.nodes.relay.relayupload import ANSWER_BYTES_MAX
 from proto.deployments.buildwire import Frame, Kind
 from proto.errors import SwarmError, UnavailableError
 from proto.ids import ImageID
@@ -228,7 +228,7 @@ async def open_local_builder(
 
 @contextlib.asynccontextmanager
 async def _relayed(request: web.Request, node: Node) -> AsyncIterator[Link]:
-    from engine.remote import client, messages  # noqa: PLC0415 -- loads h11
+    from engine.nodes.relay import client, messages  # noqa: PLC0415 -- loads h11
 
     backend = relay_backend_of(request)
     first = messages.encode_request("POST", RELAY_PATH, request[CALL].voucher(backend.node_id))
@@ -239,7 +239,7 @@ async def _relayed(request: web.Request, node: Node) -> AsyncIterator[Link]:
 
 
 async def _check_response(reader: asyncio.StreamReader, name: str) -> None:
-    from engine.remote import client, messages  # noqa: PLC0415 -- loads h11
+    from engine.nodes.relay import client, messages  # noqa: PLC0415 -- loads h11
 
     try:
         response = await client.read_response(reader)

@@ -12,7 +12,7 @@ from typing import Literal
 import msgspec
 
 from engine.convert.common import Json
-from engine.versions import Version
+from engine.http.versions import Version
 from worker.task.summary import UP
 
 Kind = Literal["container", "image", "volume", "build-cache"]

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from engine.convert.common import Json, compact
 from engine.convert.swarm import cluster_to_json
+from engine.http.versions import API_VERSION, API_VERSION_MIN, text_of
 from engine.interfaces.backend import NodeInfo, SwarmFacts
 from engine.schema.exceptions import generic_to_json
-from engine.versions import API_VERSION, API_VERSION_MIN, text_of
 from gotext.timestamps import rfc3339_nano
 from worker.images.distribution.registriesconf import is_network
 

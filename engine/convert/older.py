@@ -15,7 +15,7 @@ from functools import cache
 from typing import Any, Literal
 
 from engine.convert.common import Json
-from engine.versions import Version
+from engine.http.versions import Version
 from proto.errors import InvalidError
 
 _CONTAINER = "TaskTemplate.ContainerSpec"

@@ -18,8 +18,8 @@ from engine.fairness.slots import Slots
 from engine.gate.call import CALL, Call
 from engine.gate.route import Route
 from engine.gate.targets import Scope
-from engine.monitoring.figures import ApiFigures
-from engine.requests import json_response
+from engine.http.monitoring.figures import ApiFigures
+from engine.http.requests import json_response
 
 T = TypeVar("T")
 
@@ -137,7 +137,7 @@ def identify_caller(call: Call) -> str:
         return f"local:{principal.id}@{call.via}"  # Each machine has its own users.
     if principal.id or ":" not in principal.source:
         return f"{principal.kind}:{principal.id or principal.source}"
-    from engine.credentials.throttle import network_of  # noqa: PLC0415 -- only with IPv6
+    from engine.gate.credentials.throttle import network_of  # noqa: PLC0415 -- only with IPv6
 
     return f"{principal.kind}:{network_of(principal.source)}"
 

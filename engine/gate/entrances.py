@@ -1,4 +1,4 @@
-"""Authenticates callers on listeners without TLS; `engine.forwarding.access` has the API port.
+"""Authenticates callers without TLS; `engine.nodes.forwarding.access` has the API port.
 
 An entrance is a middleware that sets the principal of the request's `Call`, or raises an error.
 """

@@ -6,7 +6,7 @@ from aiohttp import web
 
 from engine.gate.policy import Resource
 from engine.gate.targets import in_path
-from engine.requests import backend_of
+from engine.http.requests import backend_of
 from proto.access.collections import collection_of_node
 from proto.objects import Node
 

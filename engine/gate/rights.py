@@ -10,8 +10,8 @@ from aiohttp import web
 
 from engine.gate.call import CALL, POLICY, policy_of
 from engine.gate.clusterpolicy import ClusterPolicy
+from engine.http.requests import ACTING, BACKEND
 from engine.interfaces.backend import Backend
-from engine.requests import ACTING, BACKEND
 from manager.access.actions import SCHEDULE
 from manager.access.caller import Caller
 from manager.access.places import asked_collection, checked_collection, is_access_used

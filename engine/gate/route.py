@@ -14,7 +14,7 @@ from aiohttp.typedefs import Handler
 
 from engine.consistency.attempts import Kind
 from engine.gate.targets import Scope, Target
-from engine.requests import BODY_BYTES_MAX, json_body
+from engine.http.requests import BODY_BYTES_MAX, json_body
 from proto.errors import InvariantViolationError
 
 _ACTION = re.compile(r"[a-z]+\.[a-z]+(-[a-z]+)*")
@@ -76,7 +76,7 @@ class Body(msgspec.Struct, frozen=True):
         decode: returns the body as the handler uses it; decorate it with `once_per_request`.
         bytes_max: the limit; None for an upload of any size.
         is_streamed: whether the handler reads the body piece by piece, and applies the limit.
-        is_direct: whether a thread may read it from the socket; see `engine.uploads`.
+        is_direct: whether a thread may read it from the socket; see `engine.gate.uploads`.
     """
 
     decode: Callable[[web.Request], Awaitable[object]] | None = None
@@ -215,5 +215,5 @@ def _strip_expressions(path: str) -> str:
 
 
 def on_any_node(*routes: Route) -> tuple[Route, ...]:
-    """Declare that routes reach other nodes; see `engine/reach/README.md` for what that takes."""
+    """Declare that routes reach other nodes; see `engine/nodes/resources/README.md`."""
     return tuple(msgspec.structs.replace(route, reaches_nodes=True) for route in routes)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, TypeVar
 from aiohttp import web
 
 from engine.gate.visibility import visibility_of
-from engine.requests import backend_of
+from engine.http.requests import backend_of
 
 if TYPE_CHECKING:
     from manager.store import Transaction, View

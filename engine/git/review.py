@@ -18,10 +18,10 @@ from engine.gate.rights import act_for_caller
 from engine.gate.state import transact
 from engine.git.keys import PendingKeys, name_owner
 from engine.git.variables import get_stack_name
-from engine.requests import backend_of, body_decoder, daemon_of, json_response
-from engine.shared import SHARED
-from engine.stackplan import deployment_of
-from engine.trust.hooks import with_review
+from engine.http.feature_state import SHARED
+from engine.http.requests import backend_of, body_decoder, daemon_of, json_response
+from engine.images.trust.hooks import with_review
+from engine.routes.services.stack_plans import deployment_of
 from manager.control.stacks.control import StackControl
 from manager.control.stacks.revisions import Origin
 from manager.controllers.git import repository

@@ -11,7 +11,8 @@ from engine.gate.state import transact
 from engine.git.convert import convert_source, describe_deployments
 from engine.git.keys import PendingKeys, name_owner
 from engine.git.variables import get_stack_name
-from engine.requests import (
+from engine.http.feature_state import SHARED
+from engine.http.requests import (
     attempt_of,
     backend_of,
     body_bytes,
@@ -19,8 +20,7 @@ from engine.requests import (
     flag,
     json_response,
 )
-from engine.shared import SHARED
-from engine.stackplan import described
+from engine.routes.services.stack_plans import described
 from manager.control.admission import knows_stack, require_on_stack
 from manager.control.stacks.rollouts import record_failed_build
 from manager.control.stacks.state import decode_state, state_of

@@ -12,8 +12,8 @@ from engine.consistency.attempts import Kind
 from engine.gate.route import Audience, Body, Consistency, Doc, Place, Route
 from engine.gate.state import view_of
 from engine.gate.targets import listed
-from engine.requests import body_decoder, flag, json_response
-from engine.routes.stacks import ANY_STACK
+from engine.http.requests import body_decoder, flag, json_response
+from engine.routes.services.stacks import ANY_STACK
 from manager.store.sources import create_unfollowed_error
 from proto.deployments.gitwire import (
     REVIEW_PATH,

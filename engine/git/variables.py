@@ -7,7 +7,7 @@ from aiohttp import web
 from engine.convert.consequences import read_consent
 from engine.gate.rights import act_for_caller
 from engine.gate.state import transact
-from engine.requests import attempt_of, backend_of, body_decoder, flag, json_response
+from engine.http.requests import attempt_of, backend_of, body_decoder, flag, json_response
 from manager.control.stacks.variables import change_variables, read_variables
 from proto.deployments.gitwire import VariablesChange, WireVariable, WireVariables
 from proto.deployments.stacks import check_stack_name

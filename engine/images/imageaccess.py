@@ -12,7 +12,7 @@ from aiohttp import web
 from engine.gate.call import CALL
 from engine.gate.policy import Resource
 from engine.gate.rights import collection_for, rights_of, state_of
-from engine.requests import backend_of, image_backend_of
+from engine.http.requests import backend_of, image_backend_of
 from manager.access.actions import HOST_ACCESS
 from manager.control.images.access import USE, check_name, image_access
 from proto.access.collections import (

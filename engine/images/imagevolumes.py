@@ -9,8 +9,8 @@ from pathlib import Path
 import structlog
 from aiohttp import web
 
+from engine.http.requests import backend_of, image_backend_of, registry_auth
 from engine.images.imageaccess import images_with, reading_access
-from engine.requests import backend_of, image_backend_of, registry_auth
 from manager.control.images.access import USE
 from manager.control.images.pinning import find_image, images_in
 from proto.access.imageaccess import ImageAccess

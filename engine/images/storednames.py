@@ -10,7 +10,7 @@ import msgspec
 from aiohttp import web
 
 from engine.gate.rights import state_of
-from engine.requests import image_backend_of
+from engine.http.requests import image_backend_of
 from proto.access.collections import ROOT
 from proto.access.imageaccess import ImageAccess
 from proto.ids import ImageID

@@ -369,7 +369,7 @@ class ImageStoreAccess(Protocol):
 
 
 class TaskListener(Protocol):
-    """A manager's listener for tasks with a service account; see `engine.taskapi.server`."""
+    """A manager's listener for tasks with a service account; see `engine.server.taskapi.server`."""
 
     def admitted(self, node_id: NodeID, task_id: TaskID) -> AbstractAsyncContextManager[Principal]:
         """Check a node's task, and count one connection of it during a block."""

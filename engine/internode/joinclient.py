@@ -1,4 +1,4 @@
-"""The client by which a machine joins a cluster; the manager's end is `routes/join.py`.
+"""The client by which a machine joins a cluster; the manager's end is `routes/cluster/join.py`.
 
     1. Get the root certificate from the manager, and compare it with the digest in the join token.
     2. Connect again. The manager now has to prove by a certificate of that root that it is one.
@@ -22,7 +22,7 @@ import aiohttp
 import msgspec
 
 from engine.interfaces.peers import Joined
-from engine.routes.join import WireJoined
+from engine.routes.cluster.join import WireJoined
 from pki.clocks import check_clock
 from pki.contexts import client_context, unverified_context
 from pki.identity import MANAGER_ROLE, Credentials

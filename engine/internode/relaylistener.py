@@ -3,8 +3,8 @@
 A manager relays their connections. They get the same answers as on the node's own socket, but only
 on the routes that run on a task's node, and only for containers of tasks. The manager writes the
 first request of a connection and vouches for its caller. Whatever follows comes from the client, so
-a connection serves no second request. With a mandate (`engine.reach`), that request may also be for
-the node's volumes and standalone containers.
+a connection serves no second request. With a mandate (`engine.nodes.resources`), that request may
+also be for the node's volumes and standalone containers.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from aiohttp.web_protocol import RequestHandler
 from engine.gate.call import CALL, MANDATE_HEADER, is_relayed
 from engine.gate.entrances import ENTRANCE
 from engine.gate.route import Audience
+from engine.http.requests import container_backend_of
+from engine.http.transport.serverlog import SERVER_LOGGER
 from engine.interfaces.principal import PRINCIPAL_HEADER, Principal
-from engine.requests import container_backend_of
-from engine.transport.serverlog import SERVER_LOGGER
 from proto.errors import DeniedError, NotFoundError, UnavailableError
 
 SHUTDOWN_SECONDS_MAX = 1.0
@@ -95,7 +95,7 @@ class RelayListener:
             if PRINCIPAL_HEADER in request.headers:
                 call.accept_voucher(request.headers[PRINCIPAL_HEADER])
             if MANDATE_HEADER in request.headers:
-                from engine.reach.receiving import accept_mandate  # noqa: PLC0415 -- only then
+                from engine.nodes.resources.receiving import accept_mandate  # noqa: PLC0415 -- only then
 
                 accept_mandate(request, request.headers[MANDATE_HEADER])
             else:
@@ -118,7 +118,7 @@ class RelayListener:
 
 def _check_for_task(request: web.Request) -> None:
     from engine.build.handover import RELAY_PATH  # noqa: PLC0415 -- late
-    from engine.routes.containers import found_container  # noqa: PLC0415 -- late
+    from engine.routes.containers.containers import found_container  # noqa: PLC0415 -- late
     from proto.replication.wire import NODE_PATH as REPLICATION_PATH  # noqa: PLC0415 -- late
     from proto.volumes.backupwire import NODE_PATH  # noqa: PLC0415 -- late
     from proto.volumes.volumereports import NODE_PATH as VOLUMES_PATH  # noqa: PLC0415 -- late

@@ -26,14 +26,14 @@ from aiohttp.typedefs import Middleware
 from aiohttp.web_protocol import RequestHandler
 from typing_extensions import override
 
-from engine.forwarding.access import CALLERS, Callers, only_certified
 from engine.gate.entrances import ENTRANCE
-from engine.requests import BACKEND, CALLER, CLIENT, CLOCK, PEERS
-from engine.transport.handedon import HandedOn
-from engine.transport.idle import IdleGuard
-from engine.transport.listening import listen_on
-from engine.transport.serverlog import SERVER_LOGGER
-from engine.transport.servernames import ServerNames
+from engine.http.requests import BACKEND, CALLER, CLIENT, CLOCK, PEERS
+from engine.http.transport.handedon import HandedOn
+from engine.http.transport.idle import IdleGuard
+from engine.http.transport.listening import listen_on
+from engine.http.transport.serverlog import SERVER_LOGGER
+from engine.http.transport.servernames import ServerNames
+from engine.nodes.forwarding.access import CALLERS, Callers, only_certified
 from manager.authority.root import create_root
 from pki.identity import Credentials
 from proto.address import join_port

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
-from engine.trash.choice import find_heir
+from engine.volumes.trash.choice import find_heir
 from manager.access.places import collection_of_service, is_access_used
 from manager.store import View
 from proto.access.collections import ROOT

@@ -9,9 +9,9 @@ import msgspec
 from aiohttp import web
 
 from engine.gate.visibility import visibility_of
+from engine.http.requests import STREAMS, body_bytes, container_backend_of, json_response
 from engine.keptlogs.nodes import describe_problem, get_whole_view
 from engine.keptlogs.scope import describe_service, find_scope
-from engine.requests import STREAMS, body_bytes, container_backend_of, json_response
 from gotext.timestamps import rfc3339_nano
 from proto.errors import InvalidError, UnavailableError
 from proto.ids import TaskID

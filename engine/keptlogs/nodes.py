@@ -13,8 +13,8 @@ from aiohttp import web
 
 from engine.gate.nodes import node_resource
 from engine.gate.visibility import visibility_of
-from engine.reach.sending import fetched, gathered, stream_response
-from engine.requests import BACKEND, container_backend_of
+from engine.http.requests import BACKEND, container_backend_of
+from engine.nodes.resources.sending import fetched, gathered, stream_response
 from manager.access.rights import ADMINISTRATOR
 from manager.store import View
 from proto.errors import SwarmError, UnavailableError

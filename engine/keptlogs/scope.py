@@ -11,9 +11,9 @@ from aiohttp import web
 from engine.gate.call import CALL
 from engine.gate.policy import Resource
 from engine.gate.rights import rights_of
+from engine.http.requests import backend_of, once_per_request
 from engine.keptlogs import choice
 from engine.keptlogs.nodes import Inventory, describe_problem, get_whole_view, take_inventory
-from engine.requests import backend_of, once_per_request
 from manager.access.places import collection_of_service
 from manager.store import View
 from proto.errors import NotFoundError, UnavailableError

@@ -10,10 +10,10 @@ from typing import NamedTuple
 from aiohttp import web
 from msgspec.structs import replace
 
+from engine.http.requests import CLOCK, container_backend_of
 from engine.keptlogs.choice import divide_work, is_in_time
 from engine.keptlogs.nodes import describe_problem, get_whole_view, search_node
 from engine.keptlogs.scope import Scope
-from engine.requests import CLOCK, container_backend_of
 from proto.containers.logpatterns import create_matcher
 from proto.errors import NotFoundError, SwarmError, UnavailableError
 from proto.ids import NodeID, ServiceID, TaskID

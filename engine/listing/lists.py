@@ -14,8 +14,8 @@ import msgspec
 from aiohttp import hdrs, web
 
 from engine.fairness.admission import BULK_SLICE_SECONDS, take_turn
-from engine.requests import json_response
-from engine.transport.streams import WRITE_BYTES_MIN
+from engine.http.requests import json_response
+from engine.http.transport.streams import WRITE_BYTES_MIN
 from proto.ids import ServiceID
 from proto.objects import Service
 

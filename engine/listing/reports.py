@@ -8,9 +8,9 @@ from aiohttp import web
 
 from engine.convert.common import Json
 from engine.gate.call import note_failure
-from engine.requests import STREAMS, api_version_of, flag, json_response
-from engine.transport.frames import JSON_LINES_TYPE, json_line
-from engine.transport.streams import with_progress
+from engine.http.requests import STREAMS, api_version_of, flag, json_response
+from engine.http.transport.frames import JSON_LINES_TYPE, json_line
+from engine.http.transport.streams import with_progress
 from worker.images.api import ProgressMessage
 
 Removed = Callable[[str], None]

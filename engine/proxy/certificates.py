@@ -9,7 +9,7 @@ from engine.gate.rights import rights_of
 from engine.gate.state import transact
 from engine.gate.targets import resource_of
 from engine.gate.visibility import visibility_of
-from engine.requests import CLOCK, backend_of, json_response
+from engine.http.requests import CLOCK, backend_of, json_response
 from gotext.timestamps import rfc3339
 from manager.certificates.hosts import CertificateStatus, certificate_statuses, sources_of
 from manager.certificates.settings import private_ca

@@ -13,8 +13,8 @@ from engine.gate.policy import Resource
 from engine.gate.rights import rights_of
 from engine.gate.targets import resource_of
 from engine.gate.visibility import visibility_of
+from engine.http.requests import CLOCK, backend_of, json_response
 from engine.proxy.certificates import certificate_to_json
-from engine.requests import CLOCK, backend_of, json_response
 from manager.certificates.hosts import certificate_statuses
 from manager.control.service_changes import status_of
 from manager.dispatcher.mesh import is_known_serving

@@ -6,7 +6,7 @@ from aiohttp import web
 
 from engine.gate.rights import rights_of
 from engine.gate.state import transact, view_of
-from engine.requests import (
+from engine.http.requests import (
     attempt_of,
     backend_of,
     body_decoder,

@@ -10,7 +10,7 @@ from aiohttp import web
 from engine.consistency.attempts import Kind
 from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.targets import DAEMON, SWARM, listed
-from engine.requests import body_decoder
+from engine.http.requests import body_decoder
 from proto.late import LateName, call_late
 from proto.routing.issuer import CA_PATH, CERTIFICATES_PATH, WireCertificate, WirePrivateCA
 from proto.routing.proxywire import (

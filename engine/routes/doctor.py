@@ -21,9 +21,9 @@ from engine.gate.targets import (
     resource_of,
 )
 from engine.gate.visibility import visibility_of
-from engine.requests import CLOCK, backend_of, health_backend_of, json_response
+from engine.http.requests import CLOCK, backend_of, health_backend_of, json_response
 from engine.routes.networks import lookup_cluster_network
-from engine.routes.services import SERVICE_IN_QUERY
+from engine.routes.services.services import SERVICE_IN_QUERY
 from proto.address import PORT_MAX
 from proto.errors import InvalidError
 from proto.monitoring.checks import Check

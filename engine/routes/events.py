@@ -15,17 +15,17 @@ from engine.gate.targets import (
     listed,
 )
 from engine.gate.visibility import Visibility, visibility_of
-from engine.listing.events import matches_event
-from engine.listing.filters import EVENT_FILTERS, Filters, parse_filters
-from engine.listing.journal import JOURNAL
-from engine.requests import CLOCK, STREAMS, api_version_of
-from engine.transport.frames import (
+from engine.http.requests import CLOCK, STREAMS, api_version_of
+from engine.http.transport.frames import (
     JSON_LINES_TYPE,
     JSON_SEQUENCE_TYPE,
     JSON_STREAM_TYPES,
     accepted_type,
     json_line,
 )
+from engine.listing.events import matches_event
+from engine.listing.filters import EVENT_FILTERS, Filters, parse_filters
+from engine.listing.journal import JOURNAL
 from gotext.timestamps import parse_moment
 from proto.access.collections import ROOT
 from proto.errors import InvalidError

@@ -23,9 +23,7 @@ from engine.gate.targets import (
     resource_of,
 )
 from engine.gate.visibility import visibility_of
-from engine.listing.filters import FILE_FILTERS, parse_filters, select_files
-from engine.listing.lists import list_response
-from engine.requests import (
+from engine.http.requests import (
     attempt_of,
     backend_of,
     flag,
@@ -34,6 +32,8 @@ from engine.requests import (
     once_per_request,
     version_of,
 )
+from engine.listing.filters import FILE_FILTERS, parse_filters, select_files
+from engine.listing.lists import list_response
 from engine.schema.write import to_json
 from gotext.timestamps import rfc3339
 from proto.errors import NotFoundError, SequenceConflictError

@@ -24,14 +24,13 @@ from engine.convert.network import (
     service_place_to_json,
     status_to_json,
 )
-from engine.forwarding.ownnetworks import (
-    creates_own,
-    is_alone,
-    is_own,
-    network_spec_in,
-    prunes_own,
-    removes_own,
-    standalone_of,
+from engine.gate.local.lookup import (
+    PUBLIC_NETWORK_IDS,
+    known_container,
+    known_own_network,
+    knows,
+    network_resource,
+    new_collection,
 )
 from engine.gate.policy import PUBLIC, Resource
 from engine.gate.rights import rights_of
@@ -45,26 +44,7 @@ from engine.gate.targets import (
     whole,
 )
 from engine.gate.visibility import visibility_of
-from engine.listing.filters import (
-    NETWORK_FILTERS,
-    NETWORK_PRUNE_FILTERS,
-    Filters,
-    parse_filters,
-    select_networks,
-    until_of,
-)
-from engine.listing.journal import JOURNAL
-from engine.listing.lists import list_response
-from engine.listing.reports import Removed, with_report
-from engine.local.lookup import (
-    PUBLIC_NETWORK_IDS,
-    known_container,
-    known_own_network,
-    knows,
-    network_resource,
-    new_collection,
-)
-from engine.requests import (
+from engine.http.requests import (
     CALLER,
     CLOCK,
     RNG,
@@ -79,7 +59,27 @@ from engine.requests import (
     struct_of,
     to_the_end,
 )
-from engine.routes.containers import (
+from engine.listing.filters import (
+    NETWORK_FILTERS,
+    NETWORK_PRUNE_FILTERS,
+    Filters,
+    parse_filters,
+    select_networks,
+    until_of,
+)
+from engine.listing.journal import JOURNAL
+from engine.listing.lists import list_response
+from engine.listing.reports import Removed, with_report
+from engine.nodes.forwarding.ownnetworks import (
+    creates_own,
+    is_alone,
+    is_own,
+    network_spec_in,
+    prunes_own,
+    removes_own,
+    standalone_of,
+)
+from engine.routes.containers.containers import (
     check_entry,
     found_container,
     lookup_container,
@@ -338,7 +338,7 @@ async def create(request: web.Request) -> web.StreamResponse:
         own_id = NetworkID(f"{request.app[RNG].getrandbits(256):064x}")
         collection, avoided = new_collection(request, "network.create", spec.labels), []
         if not rights_of(request).is_admin:
-            from engine.local.admission import admit_network  # noqa: PLC0415 -- only with users
+            from engine.gate.local.admission import admit_network  # noqa: PLC0415 -- only with users
 
             avoided = admit_network(request, spec, collection)
         creation = standalone.networks.create(spec, own_id, collection=collection, avoided=avoided)
@@ -405,7 +405,7 @@ async def connect(request: web.Request) -> web.StreamResponse:
     if request.match_info["verb"] == "connect":
         settings, pinned = asked.endpoint_config, None
         if not rights_of(request).is_admin:
-            from engine.local.admission import admit_endpoint  # noqa: PLC0415 -- only with users
+            from engine.gate.local.admission import admit_endpoint  # noqa: PLC0415 -- only with users
 
             name, pinned = admit_endpoint(request, container, name, settings)
         place = place_request(name, settings)

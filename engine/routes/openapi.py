@@ -7,8 +7,8 @@ from aiohttp import web
 from engine.gate.route import Consistency, Doc, Route
 from engine.gate.table import list_declared
 from engine.gate.targets import DAEMON
-from engine.openapi import openapi_document
-from engine.requests import backend_of, json_response
+from engine.http.requests import backend_of, json_response
+from engine.routes.openapi_document import openapi_document
 
 
 async def document(request: web.Request) -> web.StreamResponse:

@@ -13,7 +13,7 @@ from engine.gate.route import Route
 from engine.gate.targets import (
     whole,
 )
-from engine.requests import json_response
+from engine.http.requests import json_response
 from proto.errors import NotFoundError
 
 

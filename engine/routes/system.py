@@ -33,9 +33,7 @@ from engine.gate.targets import (
     listed,
 )
 from engine.gate.visibility import visibility_of
-from engine.images.imageaccess import visible_images
-from engine.interfaces.backend import Backend, NodeInfo
-from engine.requests import (
+from engine.http.requests import (
     CLOCK,
     STREAMS,
     api_version_of,
@@ -45,7 +43,9 @@ from engine.requests import (
     image_backend_of,
     json_response,
 )
-from engine.versions import Version
+from engine.http.versions import Version
+from engine.images.imageaccess import visible_images
+from engine.interfaces.backend import Backend, NodeInfo
 from gotext.timestamps import nanoseconds
 from proto.errors import InvalidError
 from proto.ids import ContainerID
@@ -88,8 +88,8 @@ async def info(request: web.Request) -> web.StreamResponse:
 
 def _visible_facts(request: web.Request, facts: NodeInfo) -> NodeInfo:
     """Count only what the caller may see, and leave out the warnings, which may name anything."""
-    from engine.routes.containers import visible_containers  # noqa: PLC0415 -- late
-    from engine.routes.images import image_resource  # noqa: PLC0415 -- late
+    from engine.routes.containers.containers import visible_containers  # noqa: PLC0415 -- late
+    from engine.routes.images.images import image_resource  # noqa: PLC0415 -- late
 
     view, visibility = state_of(request), visibility_of(request)
     states = Counter(container.state for container in visible_containers(request))
@@ -110,9 +110,9 @@ def _visible_facts(request: web.Request, facts: NodeInfo) -> NodeInfo:
 
 async def disk_usage(request: web.Request) -> web.StreamResponse:
     """Return how much disk space each kind of object takes, or only those of `type`."""
-    from engine.routes.build import own_cache_records  # noqa: PLC0415 -- late
-    from engine.routes.containers import described, visible_containers  # noqa: PLC0415 -- late
-    from engine.routes.images import image_resource  # noqa: PLC0415 -- late
+    from engine.routes.containers.containers import described, visible_containers  # noqa: PLC0415 -- late
+    from engine.routes.images.build import own_cache_records  # noqa: PLC0415 -- late
+    from engine.routes.images.images import image_resource  # noqa: PLC0415 -- late
     from engine.routes.volumes import volume_resource  # noqa: PLC0415 -- late
 
     backend, version = daemon_of(request), api_version_of(request)
@@ -161,7 +161,7 @@ def _kinds_of(request: web.Request, version: Version) -> tuple[Kind, ...]:
 
 
 def _images_of(backend: Backend, images: Sequence[Image], layers: Mapping[str, int]) -> list[Json]:
-    from engine.routes.containers import users_of_images  # noqa: PLC0415 -- late
+    from engine.routes.containers.containers import users_of_images  # noqa: PLC0415 -- late
 
     users = users_of_images(backend)
     owners = Counter(diff_id for image in images for diff_id in set(image.diff_ids))

@@ -11,9 +11,9 @@ from aiohttp import web
 from engine.gate.call import CALL
 from engine.gate.route import Audience, Doc, Route
 from engine.gate.targets import SWARM
-from engine.requests import STREAMS, relay_backend_of
-from engine.transport.frames import RAW_TYPE
-from engine.transport.takeover import Answered, detached
+from engine.http.requests import STREAMS, relay_backend_of
+from engine.http.transport.frames import RAW_TYPE
+from engine.http.transport.takeover import Answered, detached
 from proto.errors import DeniedError
 from proto.ids import NodeID, TaskID
 

@@ -15,6 +15,7 @@ from engine.convert.common import Json
 from engine.convert.volume import volume_to_json
 from engine.fairness.admission import run_in_thread
 from engine.gate.call import CALL
+from engine.gate.local.lookup import container_resource, knows, new_collection
 from engine.gate.policy import Resource
 from engine.gate.rights import require_this_node, rights_of, state_of
 from engine.gate.route import NODE_PARAMETER, Body, Consistency, Doc, Route, on_any_node
@@ -26,17 +27,7 @@ from engine.gate.targets import (
     whole,
 )
 from engine.gate.visibility import visibility_of
-from engine.listing.filters import (
-    VOLUME_FILTERS,
-    VOLUME_PRUNE_FILTERS,
-    parse_filters,
-    prunes_named,
-    select_volumes,
-)
-from engine.listing.journal import JOURNAL
-from engine.listing.reports import with_report
-from engine.local.lookup import container_resource, knows, new_collection
-from engine.requests import (
+from engine.http.requests import (
     CLOCK,
     api_version_of,
     asked_of,
@@ -46,6 +37,15 @@ from engine.requests import (
     once_per_request,
     volume_backend_of,
 )
+from engine.listing.filters import (
+    VOLUME_FILTERS,
+    VOLUME_PRUNE_FILTERS,
+    parse_filters,
+    prunes_named,
+    select_volumes,
+)
+from engine.listing.journal import JOURNAL
+from engine.listing.reports import with_report
 from manager.access.backupcommands import require_backup_commands
 from manager.access.places import asked_collection
 from manager.store import View
@@ -133,7 +133,7 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     found, warnings = await run_in_thread(request, backend.volumes.listed, jobthread.begin)
     view, shared = _find_cluster_state(request), set[str]()
     if view is not None and len(view.table(ReplicatedVolume)):
-        from engine.replication import volumes as replicated
+        from engine.volumes.replication import volumes as replicated
 
         found, in_use, shared = replicated.add_replicated(view, found, in_use)
     visible = visibility_of(request).rows(found, volume_resource)
@@ -149,7 +149,7 @@ async def list_all(request: web.Request) -> web.StreamResponse:
 async def inspect(request: web.Request) -> web.StreamResponse:
     """Describe a volume."""
     if _find_replicated(request, request.match_info["name"]) is not None:
-        from engine.replication import volumes as replicated
+        from engine.volumes.replication import volumes as replicated
 
         return await replicated.inspect(request)
     return json_response(volume_to_json(await _found(request)))
@@ -180,7 +180,7 @@ async def create(request: web.Request) -> web.StreamResponse:
     require_backup_commands(rights_of(request), collection, labels)
     check = _existing_check(request, collection, labels)
     if await _is_replicated(request, wanted):
-        from engine.replication import volumes as replicated
+        from engine.volumes.replication import volumes as replicated
 
         return await replicated.create(
             request,
@@ -194,7 +194,7 @@ async def create(request: web.Request) -> web.StreamResponse:
             check,
         )
     if not rights_of(request).is_admin:
-        from engine.local.hostaccess import check_volume
+        from engine.gate.local.hostaccess import check_volume
 
         require_this_node(request)
         check_volume(request, collection, wanted)
@@ -261,7 +261,7 @@ async def move(request: web.Request) -> web.StreamResponse:
     if not request.query.get(COLLECTION_PARAMETER):
         raise InvalidError(f"moving a volume requires the parameter {COLLECTION_PARAMETER}")
     if _find_replicated(request, request.match_info["name"]) is not None:
-        from engine.replication import volumes as replicated
+        from engine.volumes.replication import volumes as replicated
 
         return await replicated.move(request, new_collection(request, "volume.create"))
     collection, volume = new_collection(request, "volume.create"), await _found(request)
@@ -295,7 +295,7 @@ async def remove(request: web.Request) -> web.StreamResponse:
     """Remove a volume that no container uses."""
     name = request.match_info["name"]
     if _find_replicated(request, name) is not None:
-        from engine.replication import volumes as replicated
+        from engine.volumes.replication import volumes as replicated
 
         return await replicated.remove(request)
     try:
@@ -307,7 +307,7 @@ async def remove(request: web.Request) -> web.StreamResponse:
     except RuntimeFailedError:
         # The volume's record is damaged. The error tells the user to remove it, so that works.
         volume = Volume(name=name)
-    from engine.trash.removal import remove_volume
+    from engine.volumes.trash.removal import remove_volume
 
     return await remove_volume(request, volume)
 
@@ -319,7 +319,7 @@ async def prune(request: web.Request) -> web.StreamResponse:
     """
     filters = parse_filters(request.query.get("filters", ""), VOLUME_PRUNE_FILTERS)
     takes_all = prunes_named(filters, api_version_of(request))
-    from engine.trash.removal import prune_volumes
+    from engine.volumes.trash.removal import prune_volumes
 
     return await with_report(
         request, lambda tell: prune_volumes(request, filters, tell, takes_all=takes_all)
@@ -327,7 +327,7 @@ async def prune(request: web.Request) -> web.StreamResponse:
 
 
 async def _serve_leader(request: web.Request) -> web.StreamResponse:
-    from engine.remote.nodelinks import accept_leader
+    from engine.nodes.relay.nodelinks import accept_leader
 
     return await accept_leader(request, volume_backend_of(request).volume_links.serve)
 

@@ -11,7 +11,7 @@ from proto.late import LateName, call_late
 from proto.volumes.uploads import UPLOAD_PATH, UploadFinish, UploadRequest, WireUpload
 
 if TYPE_CHECKING:
-    import engine.reach.uploads
+    import engine.nodes.resources.uploads
 else:
     engine = LateName("engine")
 
@@ -20,7 +20,13 @@ _QUERY = {COLLECTION_PARAMETER: "The collection of the volume."}
 
 ROUTES = on_any_node(
     Route(
-        *("POST", UPLOAD_PATH, call_late(engine.reach.uploads.begin), "volume.create", _NEW),
+        *(
+            "POST",
+            UPLOAD_PATH,
+            call_late(engine.nodes.resources.uploads.begin),
+            "volume.create",
+            _NEW,
+        ),
         doc=Doc(
             "Begin or resume the upload of a folder for a volume that has no data.",
             query=_QUERY,
@@ -29,7 +35,13 @@ ROUTES = on_any_node(
         ),
     ),
     Route(
-        *("PUT", UPLOAD_PATH, call_late(engine.reach.uploads.receive), "volume.create", _NEW),
+        *(
+            "PUT",
+            UPLOAD_PATH,
+            call_late(engine.nodes.resources.uploads.receive),
+            "volume.create",
+            _NEW,
+        ),
         body=UPLOAD,
         doc=Doc(
             "Send the entries of an upload.",
@@ -39,7 +51,7 @@ ROUTES = on_any_node(
         ),
     ),
     Route(
-        *("POST", f"{UPLOAD_PATH}/finish", call_late(engine.reach.uploads.finish)),
+        *("POST", f"{UPLOAD_PATH}/finish", call_late(engine.nodes.resources.uploads.finish)),
         *("volume.create", _NEW),
         doc=Doc("Make a complete upload a volume.", _QUERY, request=UploadFinish, status=204),
     ),

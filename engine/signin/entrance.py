@@ -15,13 +15,18 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from engine.convert.signin import WireSession
-from engine.forwarding.access import checked_caller, read_small_body, serve_caller, shown_identity
-from engine.forwarding.forward import FORWARDED_BY, OBJECT_ID, REPEAT
 from engine.gate.call import CALL
 from engine.gate.entrances import source_of
 from engine.gate.route import Audience, Place
+from engine.http.requests import BACKEND, CLOCK, RNG, flag, json_response
 from engine.interfaces.principal import PRINCIPAL_HEADER, Principal
-from engine.requests import BACKEND, CLOCK, RNG, flag, json_response
+from engine.nodes.forwarding.access import (
+    checked_caller,
+    read_small_body,
+    serve_caller,
+    shown_identity,
+)
+from engine.nodes.forwarding.forward import FORWARDED_BY, OBJECT_ID, REPEAT
 from engine.signin import browser
 from engine.ui.files import PAGES
 from manager.control.signin.tokens import SESSION_SECONDS, is_token, token_for
@@ -97,7 +102,7 @@ async def _admitted(request: web.Request, handler: Handler) -> web.StreamRespons
         return await _serve_browser(request, handler, csrf_token)
     identity = None if has_header else shown_identity(request)
     if identity is None and route is not None and route.is_registry:
-        from engine.registry import entrance  # noqa: PLC0415 -- only with the registry
+        from engine.imagestore.registry import entrance  # noqa: PLC0415 -- only with the registry
 
         return await entrance.admit(request, handler, _serve_holder)
     if has_header:

@@ -8,15 +8,15 @@ import structlog
 from aiohttp import web
 from msgspec.structs import replace
 
-from engine.credentials.throttle import network_of
+from engine.gate.credentials.throttle import network_of
 from engine.gate.table import add_routes
+from engine.http.transport.listening import listen_on
+from engine.http.transport.servernames import ServerNames
+from engine.http.web_state import WebState
 from engine.interfaces.peers import Peers
 from engine.internode.tls import PortOptions, TlsListener, serve_tls
 from engine.signin.entrance import add_web_headers, admit
-from engine.transport.listening import listen_on
-from engine.transport.servernames import ServerNames
 from engine.ui.files import PAGES
-from engine.webstate import WebState
 from pki.identity import Credentials
 from proto.address import ip_of, join_port
 from proto.errors import InUseError, SwarmError, reason_of

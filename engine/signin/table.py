@@ -16,7 +16,7 @@ from engine.consistency.attempts import Kind
 from engine.convert import signin as wire
 from engine.gate.route import Audience, Body, Consistency, Doc, Place, Route
 from engine.gate.targets import Lookup, Scope, Target, created, listed, whole
-from engine.requests import BACKEND, body_decoder
+from engine.http.requests import BACKEND, body_decoder
 from proto.late import LateName, call_late
 
 if TYPE_CHECKING:

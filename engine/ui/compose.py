@@ -14,9 +14,9 @@ from engine.convert.compose import StackMemory, WireCompose, WireConverted, Wire
 from engine.convert.stack import WireService
 from engine.gate.call import principal_of
 from engine.gate.rights import act_for_caller, rights_of
-from engine.requests import asked_of, backend_of, json_response
-from engine.routes.distribution import described_image
-from engine.shared import SHARED
+from engine.http.feature_state import SHARED
+from engine.http.requests import asked_of, backend_of, json_response
+from engine.routes.images.distribution import described_image
 from engine.ui.conversions import Conversions, in_child
 from manager.control.admission import knows_stack
 from manager.control.stacks.projects import describe_project

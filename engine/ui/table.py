@@ -8,8 +8,8 @@ from engine.convert.compose import COMPOSE_BYTES_MAX, WireCompose, WireConverted
 from engine.convert.usage import WireSample, WireUsage
 from engine.gate.route import Body, Consistency, Doc, Route
 from engine.gate.targets import listed
-from engine.routes.stacks import ANY_STACK
-from engine.transport.frames import JSON_LINES_TYPE
+from engine.http.transport.frames import JSON_LINES_TYPE
+from engine.routes.services.stacks import ANY_STACK
 from proto.late import LateName, call_late
 
 if TYPE_CHECKING:

@@ -11,10 +11,10 @@ from engine.gate.authorize import check_filter
 from engine.gate.nodes import NODE, node_ref
 from engine.gate.rights import rights_of
 from engine.gate.visibility import visibility_of
-from engine.reach.sending import fetched, gathered
-from engine.requests import CLOCK, backend_of, container_backend_of, json_response
-from engine.routes.containers import visible_containers
-from engine.routes.services import SERVICE
+from engine.http.requests import CLOCK, backend_of, container_backend_of, json_response
+from engine.nodes.resources.sending import fetched, gathered
+from engine.routes.containers.containers import visible_containers
+from engine.routes.services.services import SERVICE
 from manager.access.places import collection_of_task
 from proto.objects import Node, Task
 from proto.states import TaskState

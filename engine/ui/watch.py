@@ -24,10 +24,10 @@ from engine.gate.policy import Resource
 from engine.gate.rights import rights_of
 from engine.gate.targets import resource_of, task_resource
 from engine.gate.visibility import visibility_of
-from engine.requests import BACKEND, CLOCK, PEERS, STREAMS, backend_of
-from engine.routes.nodes import hidden_nodes
-from engine.routes.tasks import task_explainer
-from engine.transport.frames import JSON_LINES_TYPE, json_line
+from engine.http.requests import BACKEND, CLOCK, PEERS, STREAMS, backend_of
+from engine.http.transport.frames import JSON_LINES_TYPE, json_line
+from engine.routes.cluster.nodes import hidden_nodes
+from engine.routes.services.tasks import task_explainer
 from engine.ui.rows import reservations_of, service_row, task_row
 from gotext.timestamps import parse_moment
 from manager.access.places import collection_of_service, collection_of_task, place_of

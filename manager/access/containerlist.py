@@ -1,6 +1,6 @@
 """What Restricted Control allows for a node's own containers, volumes and networks. Pure.
 
-These rules look at one request. `engine.local` checks the objects that it refers to.
+These rules look at one request. `engine.gate.local` checks the objects that it refers to.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 The decision is made within the transaction that stores the image's name, by the policies of that
 very state. A transaction cannot wait for a registry or a scan. So a review that lacks an answer
-notes its query and fails the transaction; the shell (`engine/trust`) gets the answers, and runs the
-transaction again. A path that has no shell for this is refused, and never skips the check.
+notes its query and fails the transaction; the shell (`engine/images/trust`) gets the answers, and
+runs the transaction again. A path that has no shell for this is refused, and never skips the check.
 
 Only an image that is new to a service, or new to a policy, is checked. So nothing here can stop a
 service, or block its scaling or the replacement of its tasks.

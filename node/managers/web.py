@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 
 from aiohttp import web
 
+from engine.http.web_state import WebState
 from engine.interfaces.peers import Peers
-from engine.webstate import WebState
 from proto.address import split_port
 from proto.clock import Clock
 from proto.objects import Account, IssuerSettings, ManagedCertificate, WebSettings

@@ -10,7 +10,7 @@ import json
 import socket
 from collections.abc import Iterator
 
-from engine.transport.inherited import copy_inherited
+from engine.http.transport.inherited import copy_inherited
 from node.install.report import explain
 from proto.world import get_world
 

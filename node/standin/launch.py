@@ -10,7 +10,7 @@ from typing import Self
 
 import structlog
 
-from engine.forwarding.access import STAND_IN_PATH
+from engine.nodes.forwarding.access import STAND_IN_PATH
 from node.standin import program
 from node.stored.identity import Identity
 from pki.identity import MANAGER_ROLE, Credentials, full_name

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 
 import structlog
 
-from engine.local.limits import foreign_ports
+from engine.gate.local.limits import foreign_ports
 from manager.store import View
 from proto.access.collections import ROOT
 from proto.errors import SwarmError

@@ -12,8 +12,8 @@ import structlog
 from aiohttp import web
 
 from engine.interfaces.principal import Principal
-from engine.taskapi.server import TaskApi
-from engine.taskapi.tunnel import Tunnel, refuse
+from engine.server.taskapi.server import TaskApi
+from engine.server.taskapi.tunnel import Tunnel, refuse
 from manager.controllers.host import NodeParts
 from manager.controllers.images.peers import Peers
 from manager.store import View

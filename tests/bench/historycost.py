@@ -110,7 +110,7 @@ def _read_rss_kib():
 
 
 async def _sample(folder, parent, services, samples):
-    import engine.routes.services
+    import engine.routes.services.services
     import worker.agent  # noqa: F401
     from node.process.memory import give_back, use_one_arena
     from proto.objects import ServiceSpec, Task
@@ -129,7 +129,7 @@ async def _sample(folder, parent, services, samples):
         for i, key in enumerate(map(_service_id, range(services)))
     ]
     before_kib = await measure_kib()
-    import engine.history.table  # noqa: F401
+    import engine.observability.history.table  # noqa: F401
     from worker.history.counters import Kernel
     from worker.history.file import HistoryFile
     from worker.history.recorder import Recorder

@@ -322,7 +322,7 @@ class ManagerHost:
     async def _serve(self, membership, cluster_id, node_id, pems, peers=()):
         from aiohttp import web
 
-        from engine.app import make_app
+        from engine.server.app import make_app
         from manager.dispatcher.switch import DispatcherSwitch
         from node.managers.manager import Manager
         from node.stored.identity import Identity

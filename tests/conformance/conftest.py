@@ -18,7 +18,7 @@ import msgspec
 import pytest
 
 from engine.interfaces.backend import ContainerPlace, InitRequest, NodeInfo, SwarmFacts
-from engine.server import make_app, serve_unix
+from engine.server.listeners import make_app, serve_unix
 from manager.authority.root import create_root
 from manager.control.control import Control
 from manager.store import LogEntry, Store, Transaction, Watch

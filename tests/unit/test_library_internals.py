@@ -12,7 +12,7 @@ import warnings
 from aiohttp import web
 from aiohttp.http import HttpProcessingError
 
-from engine.transport.takeover import Answered, detached
+from engine.http.transport.takeover import Answered, detached
 from lab.processes import _Lasting
 from stack.printing import to_yaml
 
@@ -78,7 +78,7 @@ async def test_takeover_gets_the_bytes_after_the_request(tmp_path):
 
 
 async def test_malformed_request_is_logged_with_http_processing_error(tmp_path, caplog):
-    """`engine.transport.serverlog` recognises the record by this exception."""
+    """`engine.http.transport.serverlog` recognises the record by this exception."""
 
     async def not_found(_request):
         raise web.HTTPNotFound

@@ -21,7 +21,7 @@ from engine.build.job import Request
 from engine.build.link import Tasks, linked
 from engine.build.options import flag_of, json_of, options_of_query, unsupported
 from engine.build.rendezvous import WAIT_SECONDS_MAX
-from engine.transport.frames import json_line, stream_line
+from engine.http.transport.frames import json_line, stream_line
 from proto.errors import InvalidError
 from proto.text import quoted
 

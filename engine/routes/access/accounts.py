@@ -14,8 +14,8 @@ from engine.gate.rights import rights_of
 from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.state import transact, view_of
 from engine.gate.targets import whole
+from engine.http.requests import flag, json_response
 from engine.listing.lists import list_response
-from engine.requests import flag, json_response
 from engine.routes.access.common import (
     PREFIX,
     Resources,
@@ -126,7 +126,7 @@ async def _change_of(request: web.Request) -> AccountChange:
 
     asked, password_hash = await _change_in(request), None
     if asked.password is not None:
-        from engine.credentials.passwords import hash_password
+        from engine.gate.credentials.passwords import hash_password
 
         password_hash = await hash_password(asked.password)
     return AccountChange(

@@ -15,7 +15,7 @@ from engine.gate.policy import PUBLIC, Resource
 from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.state import transact, view_of
 from engine.gate.targets import Lookup, created, in_path, listed
-from engine.requests import RNG, asked_of, attempt_of, json_response, once_per_request
+from engine.http.requests import RNG, asked_of, attempt_of, json_response, once_per_request
 from proto.errors import NotFoundError
 from proto.ids import new_id
 

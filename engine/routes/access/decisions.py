@@ -15,7 +15,7 @@ from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.state import transact, view_of
 from engine.gate.table import list_declared
 from engine.gate.targets import whole
-from engine.requests import backend_of, flag, json_response
+from engine.http.requests import backend_of, flag, json_response
 from engine.routes.access.common import PREFIX, Wire, decoder
 from manager.access.actions import ADMIN_ONLY, GRANTABLE, OPEN, SELF_SERVICE
 from manager.access.places import collection_of_task, collections_of_named

@@ -11,8 +11,8 @@ from engine.gate.policy import Resource
 from engine.gate.route import Consistency, Doc, Route
 from engine.gate.state import transact, view_of
 from engine.gate.targets import whole
+from engine.http.requests import json_response
 from engine.listing.lists import list_response
-from engine.requests import json_response
 from engine.routes.access.common import (
     PREFIX,
     Resources,

@@ -10,8 +10,8 @@ from aiohttp import web
 
 from engine.gate.policy import Resource
 from engine.gate.state import transact, view_of
+from engine.http.requests import attempt_of, json_response
 from engine.listing.lists import list_response
-from engine.requests import attempt_of, json_response
 from engine.routes.access.common import (
     Resources,
     Wire,

@@ -8,10 +8,10 @@ from collections.abc import AsyncIterator
 from aiohttp import web
 
 from engine.convert import signin as wire
-from engine.credentials.passwords import check_password, hash_password
 from engine.gate.call import principal_of
+from engine.gate.credentials.passwords import check_password, hash_password
 from engine.gate.policy import Resource
-from engine.requests import backend_of, body_decoder, json_response
+from engine.http.requests import backend_of, body_decoder, json_response
 from engine.signin.routes.proofs import attempt, code_attempt, proved
 from manager.control.signin import logins, totp
 from manager.control.signin.creators import account_named

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 
 from aiohttp import web
 
-from engine.credentials.passwords import verify_password
-from engine.credentials.throttle import Throttle
 from engine.gate.call import principal_of
-from engine.requests import CLOCK
-from engine.shared import SHARED
+from engine.gate.credentials.passwords import verify_password
+from engine.gate.credentials.throttle import Throttle
+from engine.http.feature_state import SHARED
+from engine.http.requests import CLOCK
 from manager.control.signin.logins import WRONG_PASSWORD
 from proto.access.signin import CODE_REQUIRED
 from proto.errors import UnauthorizedError

@@ -9,7 +9,15 @@ from engine.consistency.repeats import is_gone, settle_removal
 from engine.convert import signin as wire
 from engine.convert.consequences import read_consent
 from engine.gate.policy import Resource
-from engine.requests import CLOCK, RNG, attempt_of, backend_of, body_decoder, flag, json_response
+from engine.http.requests import (
+    CLOCK,
+    RNG,
+    attempt_of,
+    backend_of,
+    body_decoder,
+    flag,
+    json_response,
+)
 from engine.signin.outbound import talking_to
 from engine.signin.routes.proofs import oidc_client_of
 from gotext.timestamps import rfc3339

@@ -12,12 +12,20 @@ import structlog
 from aiohttp import web
 
 from engine.convert import signin as wire
-from engine.credentials.passwords import PASSWORD_CHARACTERS_MAX, hash_password
 from engine.gate.call import CALL, principal_of
+from engine.gate.credentials.passwords import PASSWORD_CHARACTERS_MAX, hash_password
 from engine.gate.policy import Resource
+from engine.http.feature_state import SHARED
+from engine.http.requests import (
+    CLOCK,
+    PEERS,
+    RNG,
+    attempt_of,
+    backend_of,
+    body_decoder,
+    json_response,
+)
 from engine.interfaces.principal import Principal
-from engine.requests import CLOCK, PEERS, RNG, attempt_of, backend_of, body_decoder, json_response
-from engine.shared import SHARED
 from engine.signin.outbound import talking_to
 from engine.signin.routes.proofs import (
     USERNAME_CHARACTERS_MAX,

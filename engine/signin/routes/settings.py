@@ -13,11 +13,11 @@ from engine.consistency.leader import LeaderSession
 from engine.convert import signin as wire
 from engine.convert.signin import WEB_NODE_PATH
 from engine.gate.call import CALL
+from engine.http.requests import CLOCK, PEERS, backend_of, body_decoder, flag, json_response
+from engine.http.web_state import WEB
 from engine.proxy.certificates import certificate_to_json
-from engine.requests import CLOCK, PEERS, backend_of, body_decoder, flag, json_response
 from engine.signin.port import check_port_free
 from engine.ui.files import is_installed
-from engine.webstate import WEB
 from gotext.timestamps import rfc3339
 from manager.allocator.ports import check_port_unused
 from manager.certificates.webport import web_anchor_pem, web_status

@@ -8,8 +8,8 @@ from engine.consistency.repeats import is_gone, settle_removal
 from engine.convert import signin as wire
 from engine.gate.policy import Resource
 from engine.gate.visibility import visibility_of
-from engine.requests import RNG, attempt_of, backend_of, body_decoder, json_response
-from engine.routes.clients import creator_of
+from engine.http.requests import RNG, attempt_of, backend_of, body_decoder, json_response
+from engine.routes.cluster.clients import creator_of
 from gotext.timestamps import rfc3339
 from manager.control.signin import tokens
 from manager.store import View

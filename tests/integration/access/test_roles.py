@@ -14,9 +14,9 @@ from urllib.parse import quote
 
 import pytest
 
-from engine.app import ROUTES
 from engine.gate.route import Audience, Place
 from engine.gate.targets import Scope
+from engine.server.app import ROUTES
 from gotext.timestamps import rfc3339
 from lab.engine import EngineRefusedError
 from manager.access.actions import ADMIN_ONLY, GRANTABLE

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from engine.app import ROUTES
 from engine.gate.route import Audience, Place
 from engine.gate.targets import Scope
 from engine.interfaces.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of
+from engine.server.app import ROUTES
 from tests.support.scansamples import load_advisories
 
 pytestmark = pytest.mark.long

@@ -17,11 +17,11 @@ import msgspec
 import pytest
 from aiohttp import web
 
-from engine.app import make_app
 from engine.gate.clusterpolicy import ClusterPolicy
 from engine.interfaces.backend import NodeInfo, SwarmFacts
 from engine.interfaces.peers import Joined, Quorum
-from engine.server import Listener, TlsListener, serve_tls, serve_unix
+from engine.server.app import make_app
+from engine.server.listeners import Listener, TlsListener, serve_tls, serve_unix
 from manager.authority.authority import CertificateAuthority
 from manager.authority.issue import issue_certificate
 from manager.authority.root import RootCA, create_root
@@ -452,7 +452,7 @@ async def managers(
 ) -> AsyncIterator[Managers]:
     """Serve three managers; m1 leads."""
     # They share one event loop with their clients, which a busy machine stalls for seconds.
-    monkeypatch.setattr("engine.forwarding.forward.JOIN_PAUSE_SECONDS_MAX", 60.0)
+    monkeypatch.setattr("engine.nodes.forwarding.forward.JOIN_PAUSE_SECONDS_MAX", 60.0)
     monkeypatch.setattr("engine.consistency.leader.CONNECT_SECONDS_MAX", 60.0)
     made = Managers(tmp_path, getattr(request, "param", 3600.0))
     await made.start()

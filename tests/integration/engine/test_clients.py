@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import pytest
 
-from engine.transport.servernames import HOSTS_MAX
+from engine.http.transport.servernames import HOSTS_MAX
 from manager.authority.root import create_root
 from pki.contexts import client_context
 from pki.identity import CLIENT_ROLE, MANAGER_ROLE, WORKER_ROLE, Credentials, full_name

@@ -11,7 +11,7 @@ import msgspec
 import pytest
 from aiohttp import web
 
-from engine.forwarding import forward
+from engine.nodes.forwarding import forward
 from manager.store import Transaction
 from pki.identity import WORKER_ROLE
 from proto.errors import UnavailableError

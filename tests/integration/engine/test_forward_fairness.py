@@ -6,7 +6,7 @@ import pytest
 
 from engine.consistency.leader import CONNECTIONS_MAX
 from engine.fairness import limits
-from engine.routes import nodes
+from engine.routes.cluster import nodes
 from tests.integration.engine.test_forward import spec
 from tests.unit.engine.test_fairness import until
 

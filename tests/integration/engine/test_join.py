@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Any
 import aiohttp
 import pytest
 
-from engine.app import make_app
 from engine.interfaces.peers import Joined
 from engine.internode import joinclient
 from engine.internode.joinclient import fetch_certificate
 from engine.internode.tls import throwaway_credentials
-from engine.server import serve_tls
+from engine.server.app import make_app
+from engine.server.listeners import serve_tls
 from manager.authority.root import create_root
 from pki.identity import WORKER_ROLE, read_identity
 from pki.tokens import new_join_token

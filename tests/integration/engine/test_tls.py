@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from engine.app import make_app
 from engine.internode.tls import throwaway_credentials
-from engine.server import TlsListener, serve_tls
+from engine.server.app import make_app
+from engine.server.listeners import TlsListener, serve_tls
 from pki.identity import MANAGER_ROLE, WORKER_ROLE, Credentials
 from proto.errors import InUseError, InvalidError, UnavailableError
 

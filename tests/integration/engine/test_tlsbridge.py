@@ -14,8 +14,8 @@ import pytest
 from aiohttp import web
 
 from cli.connection.tlsstream import TlsStream
-from engine.transport import tlsbridge
-from engine.transport.takeover import Answered, taken_over
+from engine.http.transport import tlsbridge
+from engine.http.transport.takeover import Answered, taken_over
 from pki.contexts import client_context, server_context
 from tests.integration.engine.conftest import Pki
 

@@ -11,7 +11,7 @@ from unittest import mock
 from aiohttp import web
 
 from engine.consistency.attempts import Ended, Kind
-from engine.forwarding.forward import Forwarder, _Unsettled
+from engine.nodes.forwarding.forward import Forwarder, _Unsettled
 from proto.errors import SwarmError
 
 _LOSS_SHARE = 0.7

@@ -6,7 +6,7 @@ import socket
 from types import SimpleNamespace
 
 from disk import jobthread
-from engine.transport.listening import listen_on
+from engine.http.transport.listening import listen_on
 from node import main
 from node.host import machine as facts
 from node.host.addresses import InterfaceAddress

@@ -5,7 +5,7 @@ from itertools import combinations
 
 import pytest
 
-from engine.app import ROUTES
+from engine.server.app import ROUTES
 from manager.access import actions
 from manager.access.allowlist import LABELS
 from manager.access.servicelist import CLUSTER_OBJECTS

@@ -19,7 +19,7 @@ from cli import main
 from cli.connection.endpoint import DaemonAddress
 from cli.connection.transport import Engine, decoded, filters, quoted
 from cli.errors import CommandError, DaemonError
-from engine.server import KEEPALIVE_SECONDS_MAX
+from engine.server.listeners import KEEPALIVE_SECONDS_MAX
 from manager.authority.root import create_root
 from proto.clock import SystemClock
 

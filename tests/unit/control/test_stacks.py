@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from engine.stackplan import described, plan_of
+from engine.routes.services.stack_plans import described, plan_of
 from manager.control.stacks.request import Deployment, WantedService
 from manager.control.stacks.revisions import FOUND, FOUND_FIRST, Origin
 from manager.store.history import lasting_contents

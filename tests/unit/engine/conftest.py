@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from engine.interfaces.backend import InitRequest, JoinRequest, NodeInfo, SwarmFacts
-from engine.server import Listener, make_app, serve_unix
+from engine.server.listeners import Listener, make_app, serve_unix
 from manager.control import AuthSource
 from manager.control.submission import Creation, ServiceResult, Update
 from manager.store import Watch

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from engine.forwarding.access import _check_proven, check_caller
-from engine.requests import BACKEND, CLOCK
+from engine.http.requests import BACKEND, CLOCK
+from engine.nodes.forwarding.access import _check_proven, check_caller
 from pki.identity import CLIENT_ROLE, MANAGER_ROLE, WORKER_ROLE, CertificateIdentity
 from proto.errors import DeniedError, NotFoundError, NotLeaderError
 from proto.ids import ClientID, ClusterID, NodeID

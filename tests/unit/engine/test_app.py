@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 import pytest
 
-from engine.app import ROUTES
-from engine.server import make_app
+from engine.server.app import ROUTES
+from engine.server.listeners import make_app
 from manager.control import AuthSource
 from manager.control.submission import Rollback, ServiceResult
 from proto.errors import (

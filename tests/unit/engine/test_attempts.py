@@ -6,7 +6,6 @@ import re
 
 import pytest
 
-from engine.app import ROUTES
 from engine.consistency.attempts import (
     LOST_SECONDS_MAX,
     AttemptHistory,
@@ -20,6 +19,7 @@ from engine.consistency.attempts import (
     place_of,
 )
 from engine.interfaces.peers import Quorum
+from engine.server.app import ROUTES
 from proto.ids import NodeID
 from proto.sessions.managers import ManagerPeer
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from engine.transport.chunks import LINE_BYTES_MAX, ChunkedBody
+from engine.http.transport.chunks import LINE_BYTES_MAX, ChunkedBody
 from proto.errors import InvalidError
 
 BODY = (

@@ -2,7 +2,7 @@
 
 import pytest
 
-from engine.terminals.commands import COMMANDS_MAX, CommandRecord, Commands
+from engine.http.terminals.commands import COMMANDS_MAX, CommandRecord, Commands
 from proto.errors import ConflictError, NotFoundError, ResourceExhaustedError, RuntimeFailedError
 from worker.runtime.api import ExecCommand
 

@@ -8,8 +8,8 @@ import socket
 import threading
 from typing import Any, cast
 
-from engine.terminals.consoles import ConsoleStreams, while_connected
-from engine.transport.takeover import Conversation
+from engine.http.terminals.consoles import ConsoleStreams, while_connected
+from engine.http.transport.takeover import Conversation
 from worker.runtime.exec.attach import MonitorConsole
 
 

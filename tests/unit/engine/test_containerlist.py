@@ -4,9 +4,9 @@ import msgspec
 import pytest
 
 from engine.convert.wire import decoded
-from engine.local.hostaccess import ENDPOINTS, spec_violations
-from engine.routes.commands import _CommandRequest
-from engine.routes.runs import _CHANGEABLE
+from engine.gate.local.hostaccess import ENDPOINTS, spec_violations
+from engine.routes.containers.exec import _CommandRequest
+from engine.routes.containers.lifecycle import _CHANGEABLE
 from engine.routes.volumes import _Wanted
 from manager.access.allowlist import AllowList
 from manager.access.containerlist import CONTAINERS, EXEC_FIELDS, OWN_NETWORKS, VOLUME_FIELDS

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from engine import uploads
+from engine.gate import uploads
 from proto.ids import ContainerID, TaskID
 from proto.objects import ServiceSpec, Task, TaskStatus
 from proto.states import TaskState

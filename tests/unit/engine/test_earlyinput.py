@@ -6,11 +6,11 @@ import socket
 import pytest
 from aiohttp import web
 
-from engine.middleware import add_headers
-from engine.requests import HEADERS
-from engine.transport.earlyinput import UpgradeFilter
-from engine.transport.takeover import Answered, taken_over
-from engine.uploads import DirectUploads
+from engine.gate.middleware import add_headers
+from engine.gate.uploads import DirectUploads
+from engine.http.requests import HEADERS
+from engine.http.transport.earlyinput import UpgradeFilter
+from engine.http.transport.takeover import Answered, taken_over
 
 UPGRADE = (
     b"POST /start HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n"

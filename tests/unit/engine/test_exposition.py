@@ -2,7 +2,7 @@
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from engine.monitoring.exposition import text_of
+from engine.http.monitoring.exposition import text_of
 from proto.monitoring.metrics import SECONDS_BOUNDS, Family, Histogram, Sample, by_label, single
 
 

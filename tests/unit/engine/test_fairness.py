@@ -17,11 +17,11 @@ from engine.fairness.lanes import Lane, Ticket
 from engine.gate.call import CALL, Call
 from engine.gate.route import Route
 from engine.gate.targets import DAEMON, listed
+from engine.http.monitoring.figures import ApiFigures
+from engine.http.requests import json_response
 from engine.interfaces.principal import Principal
 from engine.listing.lists import WrittenServices, list_response
-from engine.monitoring.figures import ApiFigures
-from engine.pipeline import install_gate
-from engine.requests import json_response
+from engine.server.pipeline import install_gate
 from tests.unit.engine.test_lists import service
 
 LIMIT = 20

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from engine.transport.frames import bar, details_of, error_line, frame, log_line, progress_line
+from engine.http.transport.frames import bar, details_of, error_line, frame, log_line, progress_line
 from proto.sessions.logs import LogRecord
 from worker.images.api import ProgressMessage
 

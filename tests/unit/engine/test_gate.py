@@ -10,18 +10,18 @@ import msgspec
 import pytest
 from aiohttp import web
 
-from engine.app import ROUTES, make_app
 from engine.consistency.attempts import Kind
 from engine.gate.call import principal_of
 from engine.gate.entrances import SocketPeers
 from engine.gate.policy import Resource
 from engine.gate.route import JSON, UPLOAD, Body, Consistency, Place, Route
 from engine.gate.targets import DAEMON, in_path, listed
+from engine.http.requests import json_body, json_response
 from engine.interfaces.principal import PRINCIPAL_HEADER, Principal, Voucher, header_of, voucher_in
 from engine.internode.relaylistener import RelayListener
-from engine.openapi import openapi_document
-from engine.pipeline import install_gate
-from engine.requests import json_body, json_response
+from engine.routes.openapi_document import openapi_document
+from engine.server.app import ROUTES, make_app
+from engine.server.pipeline import install_gate
 from proto.errors import DeniedError, InvariantViolationError
 from tests.unit.engine.conftest import FakeBackend
 from worker.task.summary import ContainerSummary

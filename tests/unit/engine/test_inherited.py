@@ -11,7 +11,7 @@ from pathlib import Path
 TAKING = """
 import os, sys
 from pathlib import Path
-from engine.transport.inherited import take_inherited
+from engine.http.transport.inherited import take_inherited
 taken = take_inherited(Path(sys.argv[1]))
 print(taken and taken.getsockname(), "LISTEN_FDS" in os.environ)
 """

@@ -5,7 +5,7 @@ import asyncio
 from aiohttp import web
 from aiohttp.test_utils import make_mocked_request
 
-from engine.requests import LASTING, to_the_end
+from engine.http.requests import LASTING, to_the_end
 
 
 async def test_work_goes_on_when_its_client_goes_away():

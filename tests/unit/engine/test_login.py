@@ -2,7 +2,7 @@
 
 import pytest
 
-from engine.routes.login import registry_domain
+from engine.routes.images.login import registry_domain
 from proto.errors import InvalidError
 
 

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from engine import metrics
-from engine.metrics import MetricsListener, serve_metrics
-from engine.monitoring.figures import ApiFigures
+from engine.http.monitoring.figures import ApiFigures
+from engine.server import metrics
+from engine.server.metrics import MetricsListener, serve_metrics
 from proto.errors import InUseError, InvalidError
 
 if TYPE_CHECKING:

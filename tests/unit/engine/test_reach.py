@@ -8,12 +8,12 @@ import zlib
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from engine.app import ROUTES
 from engine.gate.call import CALL, Call
 from engine.gate.mandate import Mandate, header_of, mandate_for, mandate_in
-from engine.reach.receiving import accept_mandate
-from engine.remote import client as remote
-from engine.remote import relayresponse as exchange
+from engine.nodes.relay import client as remote
+from engine.nodes.relay import relayresponse as exchange
+from engine.nodes.resources.receiving import accept_mandate
+from engine.server.app import ROUTES
 from manager.access.rights import Rights
 from proto.errors import DeniedError, UnavailableError
 

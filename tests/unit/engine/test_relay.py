@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from engine.remote.relay import put
+from engine.nodes.relay.relay import put
 from proto.errors import UnavailableError
 
 HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n"

@@ -5,7 +5,7 @@ import contextlib
 
 import pytest
 
-from engine.remote import client, messages
+from engine.nodes.relay import client, messages
 from proto.errors import InvalidError, UnavailableError
 
 

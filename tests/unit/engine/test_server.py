@@ -15,7 +15,7 @@ import pytest
 from proto.errors import InUseError, UnavailableError
 
 if TYPE_CHECKING:
-    from engine.server import Listener
+    from engine.server.listeners import Listener
     from tests.unit.engine.conftest import Served
 
 Serve = Callable[..., Awaitable["Listener"]]
@@ -117,6 +117,6 @@ async def test_inherited_socket_outlives_the_daemon(
     with socket.socket(socket.AF_UNIX) as of_systemd, socket.socket(socket.AF_UNIX) as client:
         of_systemd.bind(str(tmp_path / "docker.sock"))
         of_systemd.listen()
-        monkeypatch.setattr("engine.server.take_inherited", lambda _: of_systemd.dup())
+        monkeypatch.setattr("engine.server.listeners.take_inherited", lambda _: of_systemd.dup())
         await (await serve()).close()
         assert client.connect_ex(str(tmp_path / "docker.sock")) == 0

@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from engine.routes import simulation
+from engine.routes.services import simulation
 from manager.store import Transaction, View
 from proto.ids import ClusterID
 from proto.objects import Cluster

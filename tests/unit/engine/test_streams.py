@@ -12,7 +12,7 @@ from aiohttp import web
 from aiohttp.test_utils import make_mocked_request
 from typing_extensions import override
 
-from engine.transport.streams import TURN_SECONDS_MAX, Streams, with_progress
+from engine.http.transport.streams import TURN_SECONDS_MAX, Streams, with_progress
 from proto.errors import NotFoundError
 from worker.images.api import ProgressMessage
 

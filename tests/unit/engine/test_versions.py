@@ -8,7 +8,7 @@ import pytest
 
 from engine.convert import older
 from engine.convert.image import image_to_json
-from engine.versions import negotiated
+from engine.http.versions import negotiated
 from proto.errors import InvalidError
 from proto.ids import ImageID
 from tests.unit.engine.conftest import Served

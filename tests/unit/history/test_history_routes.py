@@ -1,15 +1,19 @@
 """What the history's routes add to the daemon and to its API."""
 
-from engine.app import ROUTES
-from engine.history import table
-from engine.openapi import openapi_document
+from engine.observability.history import table
+from engine.routes.openapi_document import openapi_document
+from engine.server.app import ROUTES
 from tests.unit.node.test_memory import WORKER, output_of
 
 
 def test_an_idle_daemon_loads_no_queries():
     """It has only the recorder and the table of routes."""
     loaded = set(output_of(f"import node.managers.manager{WORKER}"))
-    late = {"worker.history.queries", "worker.history.salvage", "engine.history.handlers"}
+    late = {
+        "worker.history.queries",
+        "worker.history.salvage",
+        "engine.observability.history.handlers",
+    }
     assert ("worker.history.recorder" in loaded, late & loaded) == (True, set())
 
 

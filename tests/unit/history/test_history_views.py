@@ -5,7 +5,7 @@ import pytest
 
 from cli.stats.charts import draw_charts, list_events
 from cli.stats.rows import format_node, format_rate
-from engine.history.merging import ServiceRecords
+from engine.observability.history.merging import ServiceRecords
 from gotext.timestamps import rfc3339
 from proto.monitoring.history import Capacity, DeploymentMark, History, MeanUsage, NodeStats, Point
 

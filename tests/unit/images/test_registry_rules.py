@@ -8,7 +8,7 @@ import sys
 import pytest
 from yarl import URL
 
-from engine.requests import registry_auth_in
+from engine.http.requests import registry_auth_in
 from node.settings.dockerdkeys import arguments_of
 from node.settings.options import parse_options
 from node.settings.proxies import shown_proxies

@@ -90,7 +90,7 @@ def test_an_idle_daemon_loads_nothing_that_replicates_volumes():
     unwanted = {"manager.replication", "manager.controllers.replication", "worker.replication"}
     unwanted |= {
         "manager.control.replicated",
-        "engine.replication.volumes",
+        "engine.volumes.replication.volumes",
         "node.workloads.replication",
     }
     assert unwanted & set(output_of(f"import node.managers.manager{WORKER}")) == set()

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from engine.registry import manifests as registry
+from engine.imagestore.registry import manifests as registry
 from proto.errors import InvalidError
 from proto.images import oci
 from proto.signatures import layout

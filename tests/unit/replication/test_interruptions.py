@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from engine.backups.convert import convert_job
+from engine.volumes.backups.convert import convert_job
 from manager.access.rights import ADMINISTRATOR
 from manager.backups import tasks as backup_tasks
 from manager.control.replicated import begin_restore

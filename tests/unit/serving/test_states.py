@@ -1,7 +1,7 @@
 """The states of services and applications, and the remedies of their causes."""
 
-from engine.applications.facts import Signals, collect_facts
-from engine.applications.remedies import find_failed_migration, list_remedies
+from engine.observability.applications.facts import Signals, collect_facts
+from engine.observability.applications.remedies import find_failed_migration, list_remedies
 from proto.objects import Alert, RestartCondition, RestartPolicy
 from proto.routing.outcomes import Counts, RouteTask
 from proto.services.dependencies import DEPENDS_ON

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from engine.terminals.detachkeys import DEFAULT_KEYS, KeyScanner, parse_keys
+from engine.http.terminals.detachkeys import DEFAULT_KEYS, KeyScanner, parse_keys
 from proto.errors import ConflictError, InvalidError, ResourceExhaustedError
 from proto.ids import ContainerID, ImageID, NetworkID
 from proto.objects import HostSettings, NetworkSpec, StandaloneSpec, SubnetConfig

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from engine.trust import inspector
+from engine.images.trust import inspector
 from manager.control.access.collections import remove_collection
 from manager.control.stacks.request import Deployment
 from manager.control.stacks.revisions import Origin

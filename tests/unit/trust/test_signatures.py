@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from engine.trust.inspector import Inspector
+from engine.images.trust.inspector import Inspector
 from manager.scanning.sources import RemoteImage
 from manager.trust.queries import DigestQuery, SignatureQuery
 from proto.errors import DeniedError, InvalidError

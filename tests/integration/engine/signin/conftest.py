@@ -13,13 +13,13 @@ import aiohttp
 import msgspec
 import pytest
 
-from engine.app import make_app
 from engine.audit.settings import AuditSettings
-from engine.credentials import passwords
 from engine.gate.clusterpolicy import ClusterPolicy
+from engine.gate.credentials import passwords
+from engine.http.web_state import WebState
+from engine.server.app import make_app
 from engine.signin import entrance, outbound
 from engine.signin.port import WebPort
-from engine.webstate import WebState
 from node.settings.auditing import audit_trail
 from proto.access.csr import new_key_and_csr
 from proto.clock import SystemClock

@@ -8,7 +8,7 @@ import time
 import structlog
 
 from engine.audit.record import Selection
-from engine.credentials import passwords, throttle
+from engine.gate.credentials import passwords, throttle
 from manager.control.signin.totp import STEP_SECONDS, code_at
 from proto.access.signin import fingerprint_of
 from tests.integration.engine.signin.conftest import PASSWORD

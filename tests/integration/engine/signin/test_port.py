@@ -12,8 +12,8 @@ import zipfile
 import aiohttp
 import pytest
 
-from engine.app import ROUTES
 from engine.gate.route import Audience
+from engine.server.app import ROUTES
 from engine.signin import entrance, port
 from proto.access.signin import fingerprint_of
 from proto.errors import UnavailableError
@@ -261,7 +261,7 @@ def test_daemon_without_the_port_loads_none_of_its_code():
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, check=True)
     lazy = (
         "engine.signin",
-        "engine.credentials",
+        "engine.gate.credentials",
         "joserfc",
         "sansldap",
         "manager.control.signin.tokens",

@@ -7,7 +7,7 @@ import json
 import aiohttp
 import msgspec
 
-from engine.forwarding import quorum
+from engine.nodes.forwarding import quorum
 from proto.errors import UnavailableError
 from proto.ids import TaskID
 from proto.objects import NodeState, NodeStatus, Task, TaskStatus

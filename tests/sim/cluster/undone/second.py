@@ -1,9 +1,9 @@
 """Twenty more fixes, in the form of `first.py` and in the order of their draw."""
 
 from engine.routes import doctor as doctor_routes
-from engine.routes import nodes as node_routes
-from engine.routes import services as service_routes
-from engine.routes import swarm as swarm_routes
+from engine.routes.cluster import nodes as node_routes
+from engine.routes.cluster import swarm as swarm_routes
+from engine.routes.services import services as service_routes
 from manager.allocator import ports
 from manager.control import networks, nodes, service_changes
 from manager.control.images.access import check_owner

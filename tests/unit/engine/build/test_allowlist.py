@@ -15,7 +15,7 @@ from engine.build.buildkit import control, frontend, server, solve
 from engine.build.buildkit.asked import PENDING_BYTES_MAX, AskedNames
 from engine.build.handover import RemoteBuilder
 from engine.build.link import Head, Publish, Tasks, linked, socket_pair
-from engine.requests import BACKEND
+from engine.http.requests import BACKEND
 from proto.deployments.buildwire import Kind
 from proto.ids import NodeID
 from proto.objects import Node

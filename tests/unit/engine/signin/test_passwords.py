@@ -5,8 +5,8 @@ import threading
 
 import pytest
 
-from engine.credentials import passwords
-from engine.credentials.passwords import hash_password, verify_password
+from engine.gate.credentials import passwords
+from engine.gate.credentials.passwords import hash_password, verify_password
 from proto.errors import InvalidError, TooManyRequestsError
 
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from engine.credentials import throttle
-from engine.credentials.throttle import Throttle, network_of
+from engine.gate.credentials import throttle
+from engine.gate.credentials.throttle import Throttle, network_of
 from proto.errors import TooManyRequestsError
 
 

@@ -1,0 +1,1 @@
+"""The APIs of the cluster's image store: the registry, scanning, storage and disk space."""

@@ -1,0 +1,1 @@
+"""Requests that go to the leader or to another node."""

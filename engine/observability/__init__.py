@@ -1,0 +1,1 @@
+"""The APIs of alerts, usage history and the states of applications."""

@@ -1,0 +1,1 @@
+"""The routes of images, builds, registries and the cluster's image store."""

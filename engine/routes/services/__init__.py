@@ -1,0 +1,1 @@
+"""The routes of services, their tasks and logs, and stacks."""

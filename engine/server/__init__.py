@@ -1,0 +1,1 @@
+"""The daemon's listeners, and the application that they serve."""

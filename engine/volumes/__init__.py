@@ -1,0 +1,1 @@
+"""The APIs of the volumes' trash, replication and backups."""
