@@ -347,7 +347,7 @@ def replace_haproxy(find_processes):
             **procfs, reap=lambda *_: None, list_deleted_code=lambda _pid: frozenset()
         ),
         "stalled.abort_stalled": lambda: 0,
-        "supervisor.helpers": SimpleNamespace(has_own_cgroup=lambda: False),
+        "supervisor.daemon_cgroup": SimpleNamespace(has_own_cgroup=lambda: False),
     }
     with contextlib.ExitStack() as stack:
         for name, model in models.items():
