@@ -9,12 +9,12 @@ import re
 from datetime import UTC, datetime
 
 from proto.errors import InvalidError
-from proto.text import quoted
-from proto.units.durations import (
+from proto.parsing.units.durations import (
     SECOND,
     UNIT_NANOSECONDS,
     parse_duration,
 )
+from proto.text import quoted
 
 
 def format_duration(nanoseconds: int) -> str:

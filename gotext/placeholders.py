@@ -9,8 +9,8 @@ Source: swarmkit template/context.go (which fields there are).
 from __future__ import annotations
 
 from gotext import template
-from proto.names import task_name, task_place
 from proto.objects import Platform, ServiceSpec, Task
+from proto.parsing.names import task_name, task_place
 
 
 def task_fields(

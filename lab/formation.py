@@ -11,8 +11,8 @@ import msgspec
 from lab.engine import HostEngine
 from lab.host import Host
 from lab.processes import wait_for
-from proto.address import MANAGER_PORT
 from proto.errors import RuntimeFailedError, SwarmError
+from proto.parsing.address import MANAGER_PORT
 
 FORM_SECONDS_MAX = 60.0
 

@@ -67,9 +67,9 @@ from overlay.node import BridgeNetwork
 from overlay.renaming import add_prefix, remove_prefix, rename_rules
 from overlay.wireguard.tunnel import Tunnel
 from pki.identity import Credentials
-from proto.address import split_port
 from proto.clock import Clock
 from proto.errors import InUseError, InvalidError, RuntimeFailedError, SwarmError
+from proto.parsing.address import split_port
 from proto.system.machine import create_socket
 from proto.system.waiting import until_first
 from proto.world import external, get_world

@@ -14,9 +14,9 @@ from node.parts import Parts
 from node.stored.copies import certificate_at
 from pki.contexts import client_context
 from pki.identity import CertificateIdentity, read_identity
-from proto.address import ip_of, join_port, node_port_address, split_port
 from proto.errors import ConflictError, DeniedError, UnavailableError
 from proto.ids import ClusterID
+from proto.parsing.address import ip_of, join_port, node_port_address, split_port
 from proto.sessions.managers import ManagerPeer
 from worker.agent import Agent
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from proto.address import split_port
+from proto.parsing.address import split_port
 
 PROBE_SECONDS = 0.5
 """How many seconds a manager has to accept a connection; also the time between two attempts."""

@@ -24,10 +24,10 @@ from pki.clocks import BACKDATE_SECONDS, explain_slow_clock
 from pki.credentials import NodeCredentials
 from pki.identity import read_identity
 from proto.access.csr import new_key_and_csr
-from proto.backoff import add_jitter, compute_pause
 from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError
-from proto.storedtimes import find_due_time
+from proto.system.backoff import add_jitter, compute_pause
+from proto.system.storedtimes import find_due_time
 from proto.system.waiting import until_clock_jumps, until_first
 from proto.text import time_of_day
 

@@ -7,7 +7,7 @@ import random
 
 import msgspec
 
-from proto.backoff import add_jitter, compute_pause
+from proto.system.backoff import add_jitter, compute_pause
 
 KIB = 1024
 MIB = 1024 * KIB

@@ -31,7 +31,6 @@ import structlog
 from typing_extensions import override
 
 from disk.files import disk_error
-from proto.backoff import compute_pause
 from proto.errors import (
     CorruptError,
     DeniedError,
@@ -41,6 +40,7 @@ from proto.errors import (
     UnavailableError,
     reason_of,
 )
+from proto.system.backoff import compute_pause
 from raft import snapshot as snapshots
 from raft.applying import Applying
 from raft.core import (

@@ -18,8 +18,8 @@ from typing_extensions import override
 
 from disk import jobthread
 from disk.files import disk_error
-from proto.backoff import add_jitter, compute_pause
 from proto.errors import DeniedError, SwarmError, UnavailableError, reason_of
+from proto.system.backoff import add_jitter, compute_pause
 from raft.core import RaftID, Snapshot, decode, encode
 from raft.core.messages import Install
 from raft.settings import NodeName, Transport

@@ -18,10 +18,10 @@ import structlog
 from typing_extensions import override
 
 from overlay.kernel.netns import in_new_thread, uncancelled
-from proto.backoff import Backoff
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
 from proto.ids import ContainerID
 from proto.networking.networks import NetworkUpdate
+from proto.system.backoff import Backoff
 from resolver import requests, rules
 from resolver.api import Asker, Resolver
 from resolver.changes import parts

@@ -18,7 +18,7 @@ from typing_extensions import override
 from proto.errors import InvalidError
 from proto.images.platform import architecture_of
 from proto.objects import Node, NodeRole
-from proto.patterns import searcher
+from proto.parsing.patterns import searcher
 
 _VALUE = re.compile(r"^[a-z0-9:\-_\s.*()?+\[\]\\^$|/]+$", re.IGNORECASE)
 _KEY = re.compile(r"^[a-z_][a-z0-9\-_.]+$", re.IGNORECASE)

@@ -12,8 +12,8 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from proto.containers.capabilities import kernel_name
-from proto.names import path_of_file
 from proto.objects import ConfigReference, SecretReference, TaskSpec
+from proto.parsing.names import path_of_file
 
 F = TypeVar("F", SecretReference, ConfigReference)
 

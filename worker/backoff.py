@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from proto import backoff
+from proto.system import backoff
 
 # Source: swarmkit agent/agent.go (100 ms to 8 s).
 SECONDS_MIN = 0.1

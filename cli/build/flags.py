@@ -129,7 +129,7 @@ def _ulimit(text: str) -> tuple[str, int, int]:
 
 def size_bytes(text: str) -> int:
     """Read a size such as `64m`."""
-    from proto.units.sizes import parse_bytes  # noqa: PLC0415 -- rare
+    from proto.parsing.units.sizes import parse_bytes  # noqa: PLC0415 -- rare
 
     return parse_bytes(text)
 

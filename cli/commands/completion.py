@@ -21,7 +21,7 @@ from cli.program import HELP_FLAG, Command, Console, LazyGroup, Spec
 from cli.shells import proposals, typed
 from cli.shells.typed import Proposal, Typed
 from proto.errors import SwarmError
-from proto.names import NAMESPACE_LABEL
+from proto.parsing.names import NAMESPACE_LABEL
 
 ANSWER_SECONDS_MAX = 1.0
 SLOTS_OF_SERVICES_MAX = 10

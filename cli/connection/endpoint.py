@@ -124,7 +124,7 @@ def home_file(name: str) -> str:
 
 def _connect_tcp(address: str, port: int = HTTP_PORT) -> tuple[socket.socket, str]:
     """Connect to `host:port`; return the connection and the host."""
-    from proto.address import split_port  # noqa: PLC0415 -- a unix socket needs none
+    from proto.parsing.address import split_port  # noqa: PLC0415 -- a unix socket needs none
 
     host, port = split_port(address, "docker host", default=port)
     connection = socket.create_connection((host, port))

@@ -7,7 +7,7 @@ from typing import Any
 
 from gotext.durations import human_duration
 from gotext.units import binary_size
-from proto.units.durations import SECOND
+from proto.parsing.units.durations import SECOND
 
 _COMPONENT = (
     ("Version", "Version"),

@@ -9,7 +9,7 @@ from cli.formats.service import ID_WIDTH, natural_key, shown_image
 from cli.output.tables import capitalised, ellipsis
 from cli.output.views import Listing, Row
 from gotext.durations import human_duration, parse_instant
-from proto import names
+from proto.parsing import names
 
 ERROR_WIDTH = 30
 EARLIER = r" \_ "

@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 from cli.parsing.flags import boolean
 from cli.parsing.values import csv_fields
 from proto.errors import InvalidError
-from proto.units.sizes import parse_bytes
+from proto.parsing.units.sizes import parse_bytes
 
 Mount: TypeAlias = dict[str, Any]
 

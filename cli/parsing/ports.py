@@ -8,8 +8,8 @@ from __future__ import annotations
 import re
 
 from cli.parsing.values import csv_pairs
-from proto.address import PORT_MAX
 from proto.errors import InvalidError
+from proto.parsing.address import PORT_MAX
 from proto.text import whole_number
 from stack.schema.ports import MODES, PROTOCOLS, Port, parse_short, split_host
 

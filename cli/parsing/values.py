@@ -12,10 +12,10 @@ from ipaddress import ip_address, ip_network
 from typing import NamedTuple
 
 from cli.files.contentfile import given_text
-from proto.address import join_port, split_port
 from proto.containers.ulimits import ULIMITS
 from proto.errors import InvalidError
 from proto.networking.fixed_addresses import IPV4_OPTION, IPV6_OPTION
+from proto.parsing.address import join_port, split_port
 from proto.text import whole_number
 from stack.variables.envfile import env_lines
 

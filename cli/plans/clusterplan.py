@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 
 from cli.errors import CommandError
 from cli.output.tables import layout
-from proto.address import ip_of
 from proto.errors import InvalidError
+from proto.parsing.address import ip_of
 
 PACKAGE = "swarm-orchestrator"
 MANAGER, WORKER = "manager", "worker"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from typing import Any, NamedTuple
 
-from proto.names import NAMESPACE_LABEL
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services import choices
 from proto.services.choices import RUN_LABEL
 from proto.services.dependencies import dependencies_of

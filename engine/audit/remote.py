@@ -19,7 +19,7 @@ from engine.audit.log import Records
 from engine.audit.record import Notice, Selection, record_in
 from engine.consistency.leader import LeaderSession
 from proto.errors import UnavailableError, reason_of
-from proto.json_text import JsonError, decode_json
+from proto.parsing.json_text import JsonError, decode_json
 from proto.sessions.managers import ManagerPeer
 
 NODE_PATH = "/audit/v1/node"

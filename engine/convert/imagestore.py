@@ -16,9 +16,9 @@ from manager.store import View
 from manager.store.imagecopies import managers_of
 from proto.access.collections import ROOT
 from proto.images.imagestore import stored_digest
-from proto.names import NAMESPACE_LABEL
 from proto.objects import ClusterImage
 from proto.objects.images import DATA
+from proto.parsing.names import NAMESPACE_LABEL
 
 
 class WireStoredImage(

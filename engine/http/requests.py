@@ -33,8 +33,8 @@ from engine.interfaces.peers import Peers
 from pki.identity import CertificateIdentity
 from proto.clock import Clock
 from proto.errors import InvalidError, SwarmError, reason_of
-from proto.json_text import JsonError, decode_json
 from proto.objects import RegistryAuth
+from proto.parsing.json_text import JsonError, decode_json
 from proto.system.pacing import Pace
 from proto.text import printable, whole_number
 from worker.images.formats.gojson import decode_like_go

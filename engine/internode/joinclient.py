@@ -27,11 +27,11 @@ from pki.clocks import check_clock
 from pki.contexts import client_context, unverified_context
 from pki.identity import MANAGER_ROLE, Credentials
 from pki.tokens import JoinToken, parse_join_token
-from proto.address import ip_of, split_port
 from proto.errors import DeniedError, InvalidError, SwarmError, UnavailableError
 from proto.ids import ClusterID, NodeID
-from proto.json_text import JsonError, decode_json
 from proto.objects import NodeAvailability, NodeRole
+from proto.parsing.address import ip_of, split_port
+from proto.parsing.json_text import JsonError, decode_json
 from proto.sessions.managers import ManagerPeer
 from proto.system.machine import create_socket
 from proto.text import printable

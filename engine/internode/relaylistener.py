@@ -119,8 +119,8 @@ class RelayListener:
 def _check_for_task(request: web.Request) -> None:
     from engine.build.handover import RELAY_PATH  # noqa: PLC0415 -- late
     from engine.routes.containers.containers import found_container  # noqa: PLC0415 -- late
-    from proto.replication.wire import NODE_PATH as REPLICATION_PATH  # noqa: PLC0415 -- late
     from proto.volumes.backupwire import NODE_PATH  # noqa: PLC0415 -- late
+    from proto.volumes.replication.wire import NODE_PATH as REPLICATION_PATH  # noqa: PLC0415 -- late
     from proto.volumes.volumereports import NODE_PATH as VOLUMES_PATH  # noqa: PLC0415 -- late
 
     route, paths = request[CALL].route, {RELAY_PATH, NODE_PATH, REPLICATION_PATH, VOLUMES_PATH}

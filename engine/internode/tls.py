@@ -36,8 +36,8 @@ from engine.http.transport.servernames import ServerNames
 from engine.nodes.forwarding.access import CALLERS, Callers, only_certified
 from manager.authority.root import create_root
 from pki.identity import Credentials
-from proto.address import join_port
 from proto.errors import reason_of
+from proto.parsing.address import join_port
 
 # A connection with TLS takes 300 KiB, most of which is asyncio's buffer, so this many take 150 MiB.
 CONNECTIONS_MAX = 512

@@ -21,7 +21,6 @@ from engine.schema.words import choices, word_of
 from gotext.timestamps import parse_moment
 from proto.errors import InvalidError
 from proto.ids import ImageID, NodeID, ServiceID
-from proto.json_text import JsonError, decode_json
 from proto.objects import (
     NANOSECONDS,
     File,
@@ -35,9 +34,10 @@ from proto.objects import (
     ServiceMode,
     Task,
 )
-from proto.patterns import searcher
+from proto.parsing.json_text import JsonError, decode_json
+from proto.parsing.patterns import searcher
+from proto.parsing.units.durations import parse_duration
 from proto.states import TaskState
-from proto.units.durations import parse_duration
 from worker.images.api import Image
 from worker.task.summary import ContainerSummary
 from worker.volume.record import Volume

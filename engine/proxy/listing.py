@@ -22,8 +22,8 @@ from manager.proxy.reach import obstacle, proxy_state, service_obstacle
 from manager.proxy.table import Claim, RouteTable, format_url, proxy_settings, route_table
 from manager.store import View
 from proto.ids import ServiceID
-from proto.names import task_name
 from proto.objects import ProxySettings, Service, Task, ownership_of
+from proto.parsing.names import task_name
 from proto.routing.outcomes import RATE_SECONDS, Counts, RouteTask
 from proto.routing.proxywire import WireRoute, WireRouteTask, WireTraffic
 from proto.routing.routes import Route, option_words

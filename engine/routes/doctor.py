@@ -24,10 +24,10 @@ from engine.gate.visibility import visibility_of
 from engine.http.requests import CLOCK, backend_of, health_backend_of, json_response
 from engine.routes.networks import lookup_cluster_network
 from engine.routes.services.services import SERVICE_IN_QUERY
-from proto.address import PORT_MAX
 from proto.errors import InvalidError
 from proto.monitoring.checks import Check
 from proto.objects import OVERLAY
+from proto.parsing.address import PORT_MAX
 from proto.text import quoted, whole_number
 
 if TYPE_CHECKING:

@@ -97,8 +97,8 @@ from proto.errors import (
     UnavailableError,
 )
 from proto.ids import NetworkID
-from proto.names import check_own_network_name
 from proto.objects import GWBRIDGE_NAME, NODE_NETWORKS, OVERLAY, PREDEFINED_NETWORKS, Network
+from proto.parsing.names import check_own_network_name
 from proto.states import TaskState
 from worker.network.addressing import BRIDGE_NAME, endpoints_of, place_request
 from worker.standalone.netchecks import warning_of

@@ -18,9 +18,9 @@ from typing_extensions import override
 from engine.schema.exceptions import BESIDES, CHECKS, FORMS, Given
 from engine.schema.members import JsonMember, is_enumeration, is_struct, members_of
 from engine.schema.words import choices, word_of
-from proto.address import PORT_MAX
 from proto.objects import PortConfig
 from proto.objects.notes import Rule
+from proto.parsing.address import PORT_MAX
 
 S = TypeVar("S", bound=msgspec.Struct)
 Read = Callable[[Any], Any]

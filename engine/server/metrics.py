@@ -34,8 +34,8 @@ from engine.server.pipeline import install_gate
 from manager.access.places import collections_of_named
 from manager.access.rights import Rights
 from proto.access.collections import ROOT
-from proto.address import join_port
 from proto.monitoring.metrics import Family, Sample
+from proto.parsing.address import join_port
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -17,8 +17,8 @@ from joserfc.errors import JoseError
 from manager.control.signin.external import ExternalUser, Omission
 from proto.access.signin import GOOGLE_ISSUER
 from proto.errors import UnauthorizedError
-from proto.json_text import JsonError, decode_json
 from proto.objects import IdentityProvider
+from proto.parsing.json_text import JsonError, decode_json
 
 CLOCK_SKEW_SECONDS = 60.0
 KEYS_MAX = 32

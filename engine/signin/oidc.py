@@ -20,8 +20,8 @@ from engine.signin.outbound import RESPONSE_BYTES_MAX, talking_to, tls_context
 from manager.control.signin.external import ExternalUser
 from manager.control.signin.providers import PROVIDERS_MAX, is_https_url, is_loopback_url
 from proto.errors import ProviderError, UnauthorizedError
-from proto.json_text import JsonError, decode_json
 from proto.objects import IdentityProvider
+from proto.parsing.json_text import JsonError, decode_json
 from proto.text import quoted
 
 T = TypeVar("T")

@@ -18,9 +18,9 @@ from engine.internode.tls import PortOptions, TlsListener, serve_tls
 from engine.signin.entrance import add_web_headers, admit
 from engine.ui.files import PAGES
 from pki.identity import Credentials
-from proto.address import ip_of, join_port
 from proto.errors import InUseError, SwarmError, reason_of
 from proto.objects import WebSettings
+from proto.parsing.address import ip_of, join_port
 from proto.routing.proxy import HostCertificate
 from proto.system.machine import read_hostname
 

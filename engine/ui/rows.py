@@ -16,7 +16,6 @@ from manager.access.places import collection_of_service
 from manager.control.service_changes import status_of
 from manager.proxy.table import format_url, proxy_settings
 from manager.store import View
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     GlobalJobMode,
     GlobalMode,
@@ -29,6 +28,7 @@ from proto.objects import (
     WaitKind,
     is_job,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.routing.routes import read_routes
 from proto.services.choices import is_stopped
 from proto.states import TaskState

@@ -14,7 +14,7 @@ from manager.alerts.rules.lapses import CHANNEL_RULE
 from manager.alerts.silences import find_silence_end
 from proto.access.collections import ROOT, is_within
 from proto.objects import Alert, AlertChannel, AlertSilence
-from proto.storedtimes import discard_future
+from proto.system.storedtimes import discard_future
 
 
 class Notice(NamedTuple):

@@ -13,7 +13,7 @@ from manager.store import Transaction, View
 from proto.access.collections import ROOT, is_within
 from proto.errors import InvalidError, NotFoundError
 from proto.objects import Alert, AlertSilence, Node, Service
-from proto.storedtimes import is_future
+from proto.system.storedtimes import is_future
 from proto.text import quoted
 
 SILENCES_MAX = 500

@@ -19,7 +19,7 @@ from proto.access.collections import ROOT
 from proto.ids import new_id
 from proto.objects import Alert, AlertSilence
 from proto.objects.alerts import CRITICAL
-from proto.storedtimes import is_future
+from proto.system.storedtimes import is_future
 from proto.text import printable
 
 CLEAR_SECONDS = 15.0

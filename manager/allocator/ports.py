@@ -16,12 +16,12 @@ import msgspec
 
 from manager.store import View
 from manager.store.tables import MANY_PORTS
-from proto.address import split_port
 from proto.errors import PortTakenError, PreconditionError, ResourceExhaustedError
 from proto.ids import ServiceID
 from proto.networking.networks import tunnel_ports
 from proto.networking.ports import with_allocated_numbers
 from proto.objects import DATA_PATH_PORT, EndpointSpec, PortConfig, PortMode, ProxySettings, Service
+from proto.parsing.address import split_port
 
 # Source: swarmkit manager/allocator (dynamicPortStart, dynamicPortEnd).
 DYNAMIC_PORT_MIN = 30_000

@@ -23,10 +23,10 @@ from manager.authority.issue import Signer, load_csr, sign_certificate, signer_o
 from pki.chain import load_certificates, load_signing_key
 from pki.clocks import BACKDATE_SECONDS, refuse_slow_clock
 from pki.identity import CLIENT_ROLE, NODES, Credentials, read_identity
-from proto.address import ip_of
 from proto.errors import UnavailableError
 from proto.ids import ClientID
 from proto.objects import Cluster, root_certificates_pem
+from proto.parsing.address import ip_of
 
 # Source: RFC 1035, 2.3.4; names of machines may have underscores.
 _HOST = re.compile(r"(?=.{1,253}\Z)[a-z0-9_-]{1,63}(\.[a-z0-9_-]{1,63})*")

@@ -34,8 +34,8 @@ from pki.contexts import client_context
 from pki.identity import Credentials, read_identity, subject_alternative_names
 from proto.errors import DeniedError, InvalidError, UnavailableError
 from proto.ids import NodeID
-from proto.json_text import JsonError, decode_json
 from proto.objects import Cluster, ExternalCA, root_certificates_pem
+from proto.parsing.json_text import JsonError, decode_json
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

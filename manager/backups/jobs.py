@@ -14,7 +14,6 @@ from manager.backups.sets import find_schedule, read_policy
 from manager.store import Transaction, View
 from manager.store.backups import awaits_takeover, get_target
 from manager.store.interruptions.lifecycle import is_awaited
-from proto.backoff import compute_pause
 from proto.errors import PreconditionError, ResourceExhaustedError
 from proto.ids import new_id
 from proto.objects import BackupJob, BackupSet
@@ -29,7 +28,8 @@ from proto.objects.backups import (
     VERIFY,
 )
 from proto.services.schedules import Schedule
-from proto.storedtimes import discard_future, has_elapsed
+from proto.system.backoff import compute_pause
+from proto.system.storedtimes import discard_future, has_elapsed
 from proto.volumes.backuplabels import DUMP
 
 RUNNING_MAX = 4

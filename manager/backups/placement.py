@@ -19,7 +19,7 @@ from manager.store.volumes.rows import get_volume
 from proto.ids import NodeID, new_id
 from proto.objects import BackupJob, BackupSet, Node, NodeState, TaskSpec, VolumeContent
 from proto.objects.backups import RESTORE
-from proto.storedtimes import has_elapsed
+from proto.system.storedtimes import has_elapsed
 from proto.text import printable
 from scheduler import eligible
 from worker.copying.messages import VolumeFacts

@@ -35,7 +35,6 @@ from manager.store.volumes.rows import get_volume
 from manager.store.volumes.slots import find_bound_nodes
 from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
 from proto.ids import NodeID, new_id
-from proto.names import check_volume_name
 from proto.objects import (
     BackupEntry,
     BackupJob,
@@ -46,6 +45,7 @@ from proto.objects import (
     Service,
 )
 from proto.objects.backups import BACKUP, QUEUED, REMOVE, RESTORE, VERIFY
+from proto.parsing.names import check_volume_name
 from proto.text import quoted
 from proto.volumes.backupwire import VolumeChoice
 

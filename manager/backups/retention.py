@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from proto.objects import BackupEntry
-from proto.storedtimes import find_jump, is_future
+from proto.system.storedtimes import find_jump, is_future
 from proto.volumes.backuplabels import KEPT_MAX, Retention
 
 _DAMAGED_SECONDS_MAX = 30 * 86_400.0

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from manager.certificates.hosts import Source, managed
 from manager.certificates.settings import issuer_settings
 from manager.store import Transaction, View
-from proto.backoff import Backoff
 from proto.objects.certificates import AcmeRetry
 from proto.routing.issuer import ACME
+from proto.system.backoff import Backoff
 
 SELF_CHECK_SECONDS = 60.0
 PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX = 600.0, 86_400.0

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from manager.certificates.privateca import create_ca
 from manager.store import Transaction, View
 from pki.chain import key_to_pem, load_certificates, new_key, to_pem
-from proto.address import ip_of, join_port, split_port
 from proto.errors import InvalidError
 from proto.objects.certificates import (
     ACME_ACCOUNT_ID,
@@ -23,6 +22,7 @@ from proto.objects.certificates import (
     IssuerSettings,
     PrivateCA,
 )
+from proto.parsing.address import ip_of, join_port, split_port
 from proto.routing.issuer import ACME, LETS_ENCRYPT, DnsChange, IssuerChange, IssuerInfo
 from proto.routing.routes import ISSUERS, parse_host
 from proto.text import quoted

@@ -16,7 +16,7 @@ from pki.clocks import CLOCK_REMEDY, read_root_start
 from proto.errors import NotFoundError, PreconditionError, TooManyRequestsError
 from proto.objects.certificates import AcmeAccount, ManagedCertificate, certificate_id
 from proto.routing.issuer import ACME, CLUSTER, SUPPLIED
-from proto.storedtimes import is_future
+from proto.system.storedtimes import is_future
 
 SETTLE_SECONDS = 2.0
 """How long proxies get to learn new settings before a server is asked to validate a host."""

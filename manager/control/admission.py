@@ -28,7 +28,6 @@ from manager.store.revisions import forget_removed_stack
 from manager.store.sources import has_previews
 from proto.access.collections import COLLECTION_LABEL, ROOT, ancestors, is_within
 from proto.errors import InvariantViolationError, NameConflictError, PreconditionError
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Collection,
     Config,
@@ -41,6 +40,7 @@ from proto.objects import (
     contents_of,
     with_contents,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.text import quoted
 
 if TYPE_CHECKING:

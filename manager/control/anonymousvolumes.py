@@ -13,7 +13,6 @@ from manager.store.volumes.resolve import name_usable_node
 from manager.store.volumes.slots import BoundVolume
 from proto.errors import PreconditionError
 from proto.ids import TaskID
-from proto.names import NAMESPACE_LABEL, clean_target
 from proto.objects import (
     LocalVolume,
     Mount,
@@ -23,6 +22,7 @@ from proto.objects import (
     VolumeContent,
     ownership_of,
 )
+from proto.parsing.names import NAMESPACE_LABEL, clean_target
 from proto.services.choices import KEEP_VOLUMES
 from proto.volumes.anonymous import (
     ADOPTS_LABEL,

@@ -20,8 +20,8 @@ from manager.control.signin.creators import (
 from pki.tokens import root_digest
 from proto.errors import InvalidError, NameConflictError, NotFoundError, ResourceExhaustedError
 from proto.ids import ClientID, new_id
-from proto.names import check_name
 from proto.objects import ClientCertificate, Cluster, root_certificates_pem
+from proto.parsing.names import check_name
 
 if TYPE_CHECKING:
     from manager.store import Store, Transaction, View

@@ -21,7 +21,6 @@ from proto.containers.ulimits import check_ulimit
 from proto.errors import InvalidError
 from proto.ids import ID_LENGTH, NodeID, ServiceID, TaskID
 from proto.images.references import is_hex_id, parse_reference
-from proto.names import check_hostname, check_volume_name, clean_target
 from proto.objects import (
     ContainerSpec,
     DNSConfig,
@@ -31,6 +30,7 @@ from proto.objects import (
     ServiceSpec,
     Task,
 )
+from proto.parsing.names import check_hostname, check_volume_name, clean_target
 from proto.services.choices import VOLUME_STAY, VOLUME_WRITERS
 from proto.validation.mounts import PROPAGATIONS, check_backup_labels
 

@@ -19,7 +19,6 @@ from manager.store import Transaction, View
 from manager.store.history import file_versions_of, is_in_use
 from proto.errors import PreconditionError
 from proto.ids import ServiceID
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Config,
     File,
@@ -29,6 +28,7 @@ from proto.objects import (
     is_job,
     with_contents,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.choices import VERSIONS_KEPT
 
 F = TypeVar("F", Secret, Config)

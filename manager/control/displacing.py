@@ -22,8 +22,8 @@ from manager.store.sources import add_deployment, cancel_deployment, find_previe
 from manager.store.volume_places import leave_data
 from proto.access.collections import is_within
 from proto.deployments.gitwire import CANCELLED, DISPLACED
-from proto.names import NAMESPACE_LABEL
 from proto.objects import NetworkSpec, Quota, Service, StackSource
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.routing.routes import read_routes
 
 replace = msgspec.structs.replace

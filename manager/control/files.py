@@ -38,7 +38,6 @@ from manager.store.history import list_needed_specs
 from manager.store.revisions import forget_removed_stack
 from proto.errors import InvalidError, NotImplementedYetError, PreconditionError
 from proto.ids import new_id
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Config,
     File,
@@ -48,6 +47,7 @@ from proto.objects import (
     Service,
     contents_of,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.choices import VERSIONS_KEPT
 
 F = TypeVar("F", Secret, Config)

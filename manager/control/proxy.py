@@ -11,10 +11,10 @@ from manager.certificates.settings import configure_issuer
 from manager.control.access.collections import find_collection
 from manager.proxy.table import proxy_settings, route_table
 from manager.store import Transaction
-from proto.address import PORT_MAX
 from proto.errors import InvalidError, NotFoundError, PreconditionError
 from proto.objects import DisabledProxy, DomainAssignment, ProxySettings
 from proto.objects.proxy import PROXY_SETTINGS_ID
+from proto.parsing.address import PORT_MAX
 from proto.routing.issuer import IssuerChange
 from proto.routing.proxywire import ProxySpec
 from proto.routing.routes import ALLOWED_MAX, parse_host, parse_network

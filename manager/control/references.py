@@ -12,10 +12,10 @@ from collections.abc import Iterable, Sequence
 from typing import TypeVar
 
 from manager.store import TableView, View
-from proto import names
 from proto.errors import InvalidError, NotFoundError
 from proto.ids import container_id_of
 from proto.objects import ClientCertificate, Network, Node, Object, Service, Task, spec_version_id
+from proto.parsing import names
 
 T = TypeVar("T", bound=Object)
 _SLOT_DIGITS_MAX = 18

@@ -33,7 +33,6 @@ from proto.access.collections import is_within
 from proto.access.volumeaccess import VolumeAccess
 from proto.errors import ConflictError, InvalidError, PreconditionError
 from proto.ids import ID_LENGTH, base36
-from proto.names import NAMESPACE_LABEL, check_volume_name
 from proto.objects import (
     Mount,
     Node,
@@ -48,9 +47,10 @@ from proto.objects import (
     ownership_of,
 )
 from proto.objects.replication import NO_NODE, REMOVED, REPLICATED_DRIVER, RESTORE
-from proto.replication import snapshots
-from proto.replication.options import parse_settings
+from proto.parsing.names import NAMESPACE_LABEL, check_volume_name
 from proto.services.choices import backup_labels_in
+from proto.volumes.replication import snapshots
+from proto.volumes.replication.options import parse_settings
 
 VOLUMES_MAX = 500
 """How many replicated volumes a cluster may have."""

@@ -18,8 +18,8 @@ from manager.store import View
 from manager.store.sources import find_preview_of
 from proto.errors import DeniedError, InvalidError, PreconditionError
 from proto.ids import ServiceID
-from proto.names import NAMESPACE_LABEL
 from proto.objects import Config, File, Service, ServiceSpec, ownership_of
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.routing.routes import PAGE_BYTES_MAX, Route, read_routes, route_labels
 from proto.text import quoted
 

@@ -26,7 +26,6 @@ from manager.store.runs import is_active, list_runs, list_writers
 from manager.store.volumes.resolve import ServiceVolumes, name_usable_node
 from proto.errors import ConflictError, NotFoundError, PreconditionError
 from proto.ids import ServiceID, TaskID
-from proto.names import NAMESPACE_LABEL
 from proto.networking.fixed_addresses import IPV4_OPTION, IPV6_OPTION
 from proto.objects import (
     ContainerSpec,
@@ -46,6 +45,7 @@ from proto.objects import (
     is_job,
 )
 from proto.objects.replication import NO_NODE
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.choices import RUN_LABEL
 from proto.states import TaskState
 from proto.text import quoted

@@ -13,11 +13,9 @@ import msgspec
 
 from manager.control.container import check_container
 from manager.control.fields import check_service_fields
-from proto.address import PORT_MAX
 from proto.containers.hostaccess import policy_of
 from proto.containers.logdrivers import LOG_DRIVERS, log_settings_of
 from proto.errors import InvalidError, SequenceConflictError
-from proto.names import check_name
 from proto.objects import (
     NANOSECONDS,
     ClusterSpec,
@@ -39,6 +37,8 @@ from proto.objects import (
     UpdateConfig,
     is_job,
 )
+from proto.parsing.address import PORT_MAX
+from proto.parsing.names import check_name
 from proto.services.autoscaling import AUTOSCALE, scaling_rule
 from proto.services.choices import (
     BACKUP_INCLUDE_LABEL,

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 
 import structlog
 
-from proto.backoff import Backoff
+from proto.system.backoff import Backoff
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from gotext import template
 from gotext.placeholders import task_fields
 from proto.ids import container_id_of, default_hostname
-from proto.names import task_name
 from proto.objects import Node, NodeDescription, ServiceSpec, Task
+from proto.parsing.names import task_name
 
 
 def container_names(task: Task, spec: ServiceSpec, node: Node | None) -> tuple[str, ...]:

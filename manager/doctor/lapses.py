@@ -18,7 +18,7 @@ from pki.chain import load_certificates
 from proto.monitoring.checks import Check, some_of
 from proto.objects import NANOSECONDS, BackupStatus, Node, NodeState
 from proto.objects.alerts import BACKUP_STATUS_ID
-from proto.storedtimes import is_future
+from proto.system.storedtimes import is_future
 
 DAY_SECONDS = 86_400
 EXPIRY_WARNING_SECONDS = 7 * DAY_SECONDS

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from proto.monitoring.checks import Check, some_of
-from proto.names import clean_target
 from proto.objects import Mount, ServiceSpec
+from proto.parsing.names import clean_target
 
 _DOCKER_ROOT = "/var/lib/docker"
 _DOCKER_LOGS = f"{_DOCKER_ROOT}/containers"

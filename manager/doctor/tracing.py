@@ -13,7 +13,6 @@ from manager.doctor.hops import Holder, Hop, Trip, has_broken_tunnel, hops_of
 from manager.store import View
 from proto.errors import ConflictError, NotLeaderError, SwarmError
 from proto.ids import NetworkID, NodeID, container_id_of, new_id
-from proto.names import task_name
 from proto.networking.examination import (
     Examination,
     ExaminationResult,
@@ -24,6 +23,7 @@ from proto.networking.examination import (
     TraceReport,
 )
 from proto.objects import OVERLAY, AttachedContainer, Network, NetworkAddresses, Service, Task
+from proto.parsing.names import task_name
 from proto.states import TaskState
 
 ANSWER_SECONDS_MAX = 10.0

@@ -9,7 +9,6 @@ import re
 
 import msgspec
 
-from proto.address import PORT_MAX
 from proto.deployments.gitwire import (
     INTERVAL_SECONDS_MAX,
     INTERVAL_SECONDS_MIN,
@@ -19,6 +18,7 @@ from proto.deployments.gitwire import (
 )
 from proto.errors import InvalidError
 from proto.objects import SourceSpec
+from proto.parsing.address import PORT_MAX
 from proto.routing.routes import parse_host
 from proto.text import quoted
 from worker.build.gitremote import REMOTE

@@ -16,9 +16,9 @@ from manager.proxy.table import proxy_settings
 from manager.store import Transaction, View
 from manager.store.sources import get_source, list_deployments, list_previews
 from proto.access.signin import UI_PATH
-from proto.address import join_port
 from proto.deployments.outcomes import DeploymentOutcome
 from proto.objects import GitDeployment, NodeRole, StackSource
+from proto.parsing.address import join_port
 
 DUE_SECONDS_MAX = 24 * 3600
 """For how long the status of a deployment is tried, once there is a newer one."""

@@ -10,8 +10,8 @@ from typing import TypeVar
 from manager.store import View
 from proto.access.collections import is_within
 from proto.errors import InvalidError
-from proto.names import NAMESPACE_LABEL
 from proto.objects import Config, Secret, Service, ServiceSpec, ownership_of
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.routing.forwardauth import parse_auth_address
 from proto.routing.proxy import Backend
 from proto.routing.routes import read_routes

@@ -14,7 +14,7 @@ import math
 from collections.abc import Collection, Hashable, Mapping
 from typing import Final, Generic, Literal, TypeVar
 
-from proto.backoff import grow_pause
+from proto.system.backoff import grow_pause
 
 K = TypeVar("K", bound=Hashable)
 

@@ -24,10 +24,10 @@ from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError
 from proto.ids import NodeID
 from proto.objects import Node, ReplicatedVolume, VolumeOperation, VolumeOrigin
 from proto.objects.replication import DONE, FILL
-from proto.replication.options import parse_settings
-from proto.replication.reports import LeftCopy
-from proto.replication.wire import VolumeChange
 from proto.text import quoted
+from proto.volumes.replication.options import parse_settings
+from proto.volumes.replication.reports import LeftCopy
+from proto.volumes.replication.wire import VolumeChange
 
 
 class Leftover(NamedTuple):

@@ -18,11 +18,16 @@ from manager.store.replicated import is_up, list_users
 from proto.ids import NodeID
 from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import DONE, RUNNING, TAKEN
-from proto.replication.options import format_settings
-from proto.replication.reports import CopyReport
-from proto.replication.snapshots import get_kind, get_time
-from proto.replication.wire import WireCopy, WireOperation, WireReplicatedVolume, WireSnapshot
 from proto.states import TaskState
+from proto.volumes.replication.options import format_settings
+from proto.volumes.replication.reports import CopyReport
+from proto.volumes.replication.snapshots import get_kind, get_time
+from proto.volumes.replication.wire import (
+    WireCopy,
+    WireOperation,
+    WireReplicatedVolume,
+    WireSnapshot,
+)
 
 AFTERMATH_SECONDS_MAX = 10.0
 """How long an operation counts as running after its result, while nodes clean up or tasks start."""

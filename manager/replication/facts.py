@@ -12,10 +12,10 @@ from manager.replication.promotions import find_copy
 from manager.store import View
 from proto.objects import ReplicatedVolume, VolumeSnapshot
 from proto.objects.replication import REMOVED, TAKEN, WANTED
-from proto.replication import snapshots
-from proto.replication.leases import is_extension
-from proto.replication.reports import CopyReport
-from proto.storedtimes import has_elapsed
+from proto.system.storedtimes import has_elapsed
+from proto.volumes.replication import snapshots
+from proto.volumes.replication.leases import is_extension
+from proto.volumes.replication.reports import CopyReport
 
 UPDATE_SNAPSHOT_SECONDS_MAX = 30.0
 """How long an update waits for its snapshot."""

@@ -22,7 +22,7 @@ from manager.store.interruptions.successors import (
 from manager.store.replicated import is_up, list_users, store_volume
 from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import FILL
-from proto.replication.reports import NO_SPACE
+from proto.volumes.replication.reports import NO_SPACE
 
 COPYING, SWITCHING, ADOPTING = "copying", "switching", "adopting"
 _SENDING_SECONDS_MAX = 15.0

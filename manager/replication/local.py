@@ -47,10 +47,10 @@ from proto.objects import (
     is_global,
 )
 from proto.objects.replication import DONE, FAILED, MIGRATE, RUNNING
-from proto.replication.options import parse_settings
-from proto.replication.snapshots import format_stamp
-from proto.replication.wire import VolumeChange
 from proto.text import quoted
+from proto.volumes.replication.options import parse_settings
+from proto.volumes.replication.snapshots import format_stamp
+from proto.volumes.replication.wire import VolumeChange
 from scheduler import eligible
 from worker.copying.messages import VolumeFacts
 

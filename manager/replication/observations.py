@@ -10,9 +10,9 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 
 from proto.ids import NodeID
 from proto.objects import ReplicatedVolume
-from proto.replication import leases, roles
-from proto.replication.leases import LEASE_SECONDS, Grant, LeaseRequest, Promise
-from proto.replication.reports import CopyReport, Heard
+from proto.volumes.replication import leases, roles
+from proto.volumes.replication.leases import LEASE_SECONDS, Grant, LeaseRequest, Promise
+from proto.volumes.replication.reports import CopyReport, Heard
 
 REPORT_SECONDS_MAX = 10.0
 """An older report does not describe a copy any more."""

@@ -15,7 +15,7 @@ from manager.store.volumes.candidates import find_hidden_volume
 from proto.ids import NodeID
 from proto.objects import BackupSet, ReplicatedVolume, VolumeOrigin, VolumeStandby
 from proto.objects.replication import NO_NODE
-from proto.replication.reports import NAME_TAKEN
+from proto.volumes.replication.reports import NAME_TAKEN
 
 ABSENT_SECONDS_MAX = 60.0
 """How long a standby may be down or fail before another is added."""

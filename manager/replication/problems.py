@@ -14,11 +14,11 @@ from manager.store import View
 from manager.store.replicated import is_up, list_unsent
 from manager.store.volumes.remedies import describe_replicated_remedies, find_backup, suggest_backup
 from proto.monitoring.checks import Check, some_of
-from proto.names import is_volume_name
 from proto.objects import NodeRole, ReplicatedVolume, VolumeProblem, VolumeSettings
-from proto.replication.leases import LEASE_SECONDS
-from proto.replication.reports import DATA_LOST, NAME_TAKEN, NO_SPACE
-from proto.replication.wire import REPLICATION_PORT
+from proto.parsing.names import is_volume_name
+from proto.volumes.replication.leases import LEASE_SECONDS
+from proto.volumes.replication.reports import DATA_LOST, NAME_TAKEN, NO_SPACE
+from proto.volumes.replication.wire import REPLICATION_PORT
 
 UNAVAILABLE, DEGRADED = "volume-unavailable", "volume-degraded"
 BEHIND, FAILED, FULL = "volume-behind", "volume-failed", "volume-full"

@@ -29,8 +29,8 @@ from manager.store.replicated import FENCING, is_up
 from proto.ids import NodeID
 from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import PROMOTE
-from proto.replication.cuts import find_whole_cut
-from proto.replication.reports import CopyReport
+from proto.volumes.replication.cuts import find_whole_cut
+from proto.volumes.replication.reports import CopyReport
 
 FENCING_BROKEN = "fencing a broken owner"
 REPORTS_SECONDS_MAX = 3.0

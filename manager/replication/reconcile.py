@@ -18,7 +18,7 @@ from manager.store.replicated import MOVE_RETRY_SECONDS, is_up, store_volume
 from proto.ids import NodeID
 from proto.objects import NodeAvailability, ReplicatedVolume, Task, VolumeOperation
 from proto.objects.replication import FILL, MOVE, NO_NODE, PROMOTE, RESTORE, RUNNING
-from proto.storedtimes import has_elapsed
+from proto.system.storedtimes import has_elapsed
 
 
 def reconcile_group(tx: Transaction, group: Group, seen: Observations) -> None:

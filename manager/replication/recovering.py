@@ -23,9 +23,9 @@ from manager.store.volumes.bindings import record_content
 from manager.store.volumes.slots import list_bound_users
 from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
 from proto.objects import BackupSet, LocalVolume, Node, Ownership, ReplicatedVolume
-from proto.replication.reports import DATA_LOST
-from proto.replication.snapshots import format_stamp
 from proto.text import quoted
+from proto.volumes.replication.reports import DATA_LOST
+from proto.volumes.replication.snapshots import format_stamp
 
 
 class Renaming(NamedTuple):

@@ -37,7 +37,6 @@ from manager.store.sources import find_preview_in
 from manager.store.volumes.trash import get_trash_seconds
 from proto.errors import ConflictError, InUseError, InvalidError, NotFoundError, PreconditionError
 from proto.ids import NodeID
-from proto.names import is_volume_name
 from proto.objects import (
     Node,
     Ownership,
@@ -48,10 +47,11 @@ from proto.objects import (
     VolumeSnapshot,
 )
 from proto.objects.replication import DONE, PROMOTE, REMOVED, TAKEN
-from proto.replication import snapshots
-from proto.replication.options import parse_settings
-from proto.replication.wire import VolumeChange
+from proto.parsing.names import is_volume_name
 from proto.text import quoted
+from proto.volumes.replication import snapshots
+from proto.volumes.replication.options import parse_settings
+from proto.volumes.replication.wire import VolumeChange
 
 LOSS_JITTER_SECONDS = 2.0
 """By how much the possible loss can differ between two reports of a standby."""

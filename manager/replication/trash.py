@@ -15,7 +15,7 @@ from proto.errors import ConflictError
 from proto.ids import NodeID
 from proto.objects import ReplicatedVolume, VolumeContent, VolumeOperation, VolumeOrigin
 from proto.objects.replication import FILL
-from proto.replication.options import parse_settings
+from proto.volumes.replication.options import parse_settings
 from proto.volumes.trash import TrashEntry, create_taken_error
 
 

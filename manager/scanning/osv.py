@@ -17,7 +17,7 @@ from gotext.durations import parse_instant
 from manager.scanning import ecosystems, origins, severity
 from manager.scanning.inventory import SYSTEM_KINDS, TEXT_CHARACTERS_MAX
 from manager.scanning.versions import HIGHEST, LOWEST, successor
-from proto.json_text import JsonError, decode_json
+from proto.parsing.json_text import JsonError, decode_json
 from proto.text import decoded_text, printable
 
 _CVE = re.compile(r"(?:[A-Z]+-)?(CVE-[0-9]{4}-[0-9]{4,19})")

@@ -23,7 +23,7 @@ from proto.images.scanchanges import (
 )
 from proto.objects import Dismissal, ScanReport, VulnDatabase
 from proto.objects.scanning import VULN_DATABASE_ID
-from proto.storedtimes import find_due_time
+from proto.system.storedtimes import find_due_time
 from proto.text import printable, quoted
 
 DISMISSALS_MAX = 2_000

@@ -6,7 +6,6 @@ from collections.abc import Iterable
 
 from manager.store.tables import View
 from manager.store.taskslots import Slot, is_wanted, number_of, slot_of
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     GlobalJobMode,
     GlobalMode,
@@ -17,6 +16,7 @@ from proto.objects import (
     ServiceSpec,
     Task,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.choices import SCHEDULE
 from proto.services.dependencies import Condition, dependencies_of, runs_once
 from proto.services.restarts import is_ended_by_itself, is_replaced

@@ -9,8 +9,8 @@ from manager.store.sources import find_preview_of, has_previews
 from manager.store.tables import View
 from proto.access.collections import ROOT
 from proto.ids import NodeID, ServiceID
-from proto.names import task_name
 from proto.objects import RestartCondition, ServiceSpec, Task, ownership_of, spec_version_id
+from proto.parsing.names import task_name
 from proto.services.choices import DRAIN_DELAY, PREEMPTION, PRIORITY
 from proto.states import TaskState
 from scheduler import Needs, Resident, Residents, Usage, needs_of

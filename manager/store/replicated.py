@@ -10,7 +10,6 @@ from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volume_homes import is_mount_bound
 from proto.ids import NodeID
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Mount,
     ReplicatedVolume,
@@ -29,6 +28,7 @@ from proto.objects.replication import (
     WANTED,
     is_replicated_driver,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.waits import Blocks, Wait, await_volume, make_wait
 from scheduler import eligible, suits, volumes_on_nodes
 
@@ -294,6 +294,6 @@ def _may_leave(view: View, service: Service, row: ReplicatedVolume) -> bool:
 
 def list_unsent(row: ReplicatedVolume) -> list[str]:
     """Return the names of the snapshots with writes that a promotion has left behind."""
-    from proto.replication.snapshots import UNSENT, get_kind  # noqa: PLC0415 -- only with such volumes
+    from proto.volumes.replication.snapshots import UNSENT, get_kind  # noqa: PLC0415 -- only with such volumes
 
     return [s.name for s in row.snapshots if s.state == TAKEN and get_kind(s.id) == UNSENT]

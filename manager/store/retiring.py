@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 from manager.store.replicated import is_up
 from manager.store.tables import View
 from proto.ids import ServiceID
-from proto.names import NAMESPACE_LABEL
 from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import RetiringService, Service, ServiceSpec, is_job, ownership_of
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.routing.routes import read_routes
 from proto.states import TaskState
 

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from manager.store.sources import forget_deployments, stop_if_removed
 from manager.store.tables import View
-from proto.names import NAMESPACE_LABEL
 from proto.objects import StackRevision
+from proto.parsing.names import NAMESPACE_LABEL
 
 if TYPE_CHECKING:
     from manager.store.transaction import Transaction  # A worker never loads it.

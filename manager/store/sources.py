@@ -10,8 +10,8 @@ from manager.store.tables import View
 from proto.deployments.gitwire import CANCELLED, RETRY, RUNNING
 from proto.deployments.outcomes import DEPLOY, ROLLBACK, DeploymentOutcome
 from proto.errors import NotFoundError
-from proto.names import NAMESPACE_LABEL
 from proto.objects import GitDeployment, ServiceSpec, StackSource, ownership_of
+from proto.parsing.names import NAMESPACE_LABEL
 
 if TYPE_CHECKING:
     from manager.store.transaction import Transaction  # A worker never loads it.

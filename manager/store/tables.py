@@ -21,7 +21,6 @@ from proto.access.collections import ROOT
 from proto.errors import InvariantViolationError, UnavailableError
 from proto.images.imagestore import stored_digest
 from proto.levels import FIRST_LEVEL
-from proto.names import NAMESPACE_LABEL
 from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import (
     AccessSettings,
@@ -95,6 +94,7 @@ from proto.objects import (
     WebSettings,
     spec_version_id,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.routing.routes import read_routes, route_labels
 from proto.services.autoscaling import AUTOSCALE
 from proto.services.choices import UPDATE_ON_PUSH, UPDATE_POLL

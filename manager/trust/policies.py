@@ -16,10 +16,10 @@ from manager.store import Transaction, View
 from proto.access.collections import ROOT, ancestors, is_within
 from proto.errors import InvalidError, NotFoundError
 from proto.images.scanning import SEVERITIES, UNKNOWN
+from proto.images.signatures.keys import load_public_keys, public_pem, short_fingerprint
 from proto.images.trust import POLICY_KINDS, SEVERITY, SIGNATURE, PolicySpec
 from proto.objects import TrustPolicy
 from proto.objects.trust import policy_id
-from proto.signatures.keys import load_public_keys, public_pem, short_fingerprint
 from proto.text import quoted
 
 KEYS_MAX = 16

@@ -33,9 +33,9 @@ from manager.trust.queries import (
 from proto.errors import DeniedError, PreconditionError
 from proto.images.imagestore import stored_digest
 from proto.images.references import has_host, is_digest, is_hex_id, with_tag
+from proto.images.signatures.payloads import describe_others
 from proto.objects import RegistryAuth, ServiceSpec, TrustPolicy, ownership_of
 from proto.objects.images import DATA
-from proto.signatures.payloads import describe_others
 from proto.text import printable
 
 A = TypeVar("A", Resolved, Signers, Verdict)

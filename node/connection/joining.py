@@ -19,9 +19,9 @@ from node.statemachine.moving import is_own
 from node.stored.identity import Identity
 from pki.identity import Credentials
 from proto.access.csr import new_key_and_csr
-from proto.address import join_port, split_port
 from proto.errors import InvalidError, SwarmError, UnavailableError
 from proto.objects import NodeRole
+from proto.parsing.address import join_port, split_port
 from proto.sessions.managers import ManagerPeer
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

@@ -18,12 +18,12 @@ from nodeport.admission import Admission
 from nodeport.connect import connect
 from nodeport.remotes import Remotes
 from pki.identity import CredentialsSource
-from proto.address import node_port_address, split_port
 from proto.clock import Clock
 from proto.errors import SwarmError
 from proto.ids import NodeID
 from proto.networking.examination import ExaminationAnswer
 from proto.objects import NodeDescription
+from proto.parsing.address import node_port_address, split_port
 from proto.sessions.assignments import AgentState, SessionInfo
 from proto.sessions.connections import TaskRequest
 from proto.sessions.managers import ManagerPeer

@@ -10,8 +10,8 @@ from node.host.addresses import LISTEN_DEFAULT, resolve_advertise
 from node.host.machine import address_towards, machine_addresses
 from node.statemachine.moving import has_moved
 from node.stored.identity import Identity
-from proto.address import split_port
 from proto.errors import InvalidError
+from proto.parsing.address import split_port
 from proto.sessions.managers import ManagerPeer
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

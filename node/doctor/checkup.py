@@ -32,10 +32,10 @@ from overlay.hostfirewall.host import Obstacles, obstacles
 from overlay.instance import is_node_link
 from pki.clocks import BACKDATE_SECONDS, explain_slow_clock
 from pki.credentials import NodeCredentials
-from proto.address import split_port
 from proto.errors import SwarmError
 from proto.monitoring.checks import Check
 from proto.objects import DiskStatus
+from proto.parsing.address import split_port
 from proto.system import nesting
 from proto.system.machine import create_socket
 from proto.text import system_reason

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 
 import msgspec
 
-from proto.address import MANAGER_PORT, ip_of, join_port, split_port
 from proto.errors import InvalidError
+from proto.parsing.address import MANAGER_PORT, ip_of, join_port, split_port
 
 LISTEN_DEFAULT = f"0.0.0.0:{MANAGER_PORT}"
 # The NAT bridges of dockerd, Podman, libvirt, LXC, LXD and Incus.

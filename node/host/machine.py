@@ -22,7 +22,6 @@ from overlay.kernel.netlink import NetlinkSocket
 from overlay.macvlan.devices import supported_drivers
 from overlay.ports.listeners import LastingListeners
 from overlay.wireguard.tunnel_config import TunnelKeys
-from proto.address import split_port
 from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     LINK_MTU_MAX,
@@ -38,6 +37,7 @@ from proto.objects import (
     Platform,
     Resources,
 )
+from proto.parsing.address import split_port
 from proto.system.machine import read_hostname
 from proto.system.nesting import read_memory_bytes
 from proto.version import built_from, swarm_version

@@ -9,8 +9,8 @@ import msgspec
 from engine.interfaces.backend import InitRequest
 from node.host.machine import Machine, describe
 from node.stored.identity import Identity
-from proto.address import node_port_address, split_port
 from proto.networking.subnets import DEFAULT_ADDRESS_POOLS, list_clear_pools
+from proto.parsing.address import node_port_address, split_port
 
 if TYPE_CHECKING:
     from manager.store import Transaction

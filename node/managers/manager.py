@@ -59,7 +59,6 @@ from nodeport.served import Served
 from pki.contexts import unverified_context
 from pki.credentials import NodeCredentials
 from pki.identity import Credentials, read_identity
-from proto.address import ip_of, node_port_address, split_port
 from proto.clock import Clock
 from proto.errors import (
     ConflictError,
@@ -84,6 +83,7 @@ from proto.objects import (
     Reachability,
     root_certificates_pem,
 )
+from proto.parsing.address import ip_of, node_port_address, split_port
 from proto.sessions.managers import ManagerPeer
 from proto.world import get_world
 

@@ -23,9 +23,9 @@ from nodeport.admission import Admission
 from pki.credentials import NodeCredentials
 from pki.identity import Credentials
 from pki.kek import Kek
-from proto.address import node_port_address
 from proto.clock import Clock
 from proto.errors import SwarmError
+from proto.parsing.address import node_port_address
 from proto.world import draw_secret
 from raft.settings import Settings
 

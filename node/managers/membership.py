@@ -36,7 +36,6 @@ from pki.identity import MANAGER_ROLE, read_identity
 from pki.kek import KEY_BYTES
 from pki.tokens import new_join_token
 from proto.access.csr import new_key_and_csr
-from proto.address import node_port_address, split_port
 from proto.clock import Clock
 from proto.errors import SwarmError
 from proto.ids import ClusterID, NodeID, new_id
@@ -57,6 +56,7 @@ from proto.objects import (
     Reachability,
     root_certificates_pem,
 )
+from proto.parsing.address import node_port_address, split_port
 from proto.world import SecureRandom, draw_secret, get_world
 from raft.core import Member
 from raft.keys import Kek, KeyRing

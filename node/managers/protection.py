@@ -22,8 +22,8 @@ from node.stored.identity import Identity
 from nodeport.access.validation import node_address
 from overlay.hostfirewall.manager_port_rules import Protected
 from overlay.hostfirewall.manager_ports import Firewall
-from proto.address import split_port
 from proto.errors import RuntimeFailedError
+from proto.parsing.address import split_port
 from proto.sessions.managers import ManagerPeer
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

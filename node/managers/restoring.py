@@ -24,10 +24,10 @@ from pki.contexts import unverified_context
 from pki.identity import Credentials, read_identity
 from pki.tokens import new_join_token
 from proto.access.csr import new_key_and_csr
-from proto.address import MANAGER_PORT, join_port
 from proto.clock import Clock
 from proto.errors import ConflictError, DeniedError
 from proto.objects import ApiToken, BackupKeys, ClientCertificate, JoinTokens, LocalVolume, Node
+from proto.parsing.address import MANAGER_PORT, join_port
 from proto.world import get_world
 
 PROBES_MAX = 256

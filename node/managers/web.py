@@ -13,9 +13,9 @@ from aiohttp import web
 
 from engine.http.web_state import WebState
 from engine.interfaces.peers import Peers
-from proto.address import split_port
 from proto.clock import Clock
 from proto.objects import Account, IssuerSettings, ManagedCertificate, WebSettings
+from proto.parsing.address import split_port
 
 if TYPE_CHECKING:
     from engine.signin.port import WebPort

@@ -10,9 +10,9 @@ from manager.store import View
 from node.host.machine import Machine, RuntimeFacts
 from node.settings.config import DaemonConfig
 from node.stored.identity import Identity
-from proto.address import split_port
 from proto.ids import NodeID
 from proto.images.platform import architecture_of
+from proto.parsing.address import split_port
 from proto.sessions.managers import ManagerPeer
 
 

@@ -17,8 +17,8 @@ from engine.interfaces.backend import Backend
 from proto.clock import Clock
 from proto.containers.logtargets import LogTarget, target_of
 from proto.errors import InvalidError
+from proto.parsing.units.sizes import parse_bytes
 from proto.text import printable, quoted, system_reason
-from proto.units.sizes import parse_bytes
 from proto.world import get_world
 
 

@@ -7,8 +7,8 @@ from collections.abc import Callable
 
 from gotext.units import parse_nano_cpus
 from proto.errors import InvalidError
+from proto.parsing.units.sizes import parse_bytes
 from proto.text import quoted
-from proto.units.sizes import parse_bytes
 from worker.build.settings import (
     CACHE_BYTES_DEFAULT_MAX,
     CACHE_PERCENT_DEFAULT,

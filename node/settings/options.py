@@ -32,8 +32,8 @@ from node.settings.dockerdkeys import arguments_of, key_of
 from node.settings.proxies import Proxies
 from overlay.instance import Instance, derived_suffix
 from proto.errors import InvalidError
+from proto.parsing.units.durations import read_seconds
 from proto.system.paths import path_exists
-from proto.units.durations import read_seconds
 
 CONFIG_FILE = Path("/etc/swarm/swarmd.toml")
 JSON_FILE = CONFIG_FILE.with_suffix(".json")

@@ -14,10 +14,10 @@ from engine.nodes.forwarding.access import STAND_IN_PATH
 from node.standin import program
 from node.stored.identity import Identity
 from pki.identity import MANAGER_ROLE, Credentials, full_name
-from proto.address import api_port_address, split_port
 from proto.errors import reason_of
 from proto.ids import TaskID
 from proto.objects.absence import RESTART_SECONDS
+from proto.parsing.address import api_port_address, split_port
 from proto.sessions.managers import ManagerPeer
 from proto.world import external
 

@@ -6,7 +6,7 @@ a change was taken back.
 
 from __future__ import annotations
 
-from proto.backoff import grow_pause
+from proto.system.backoff import grow_pause
 
 OPEN_SECONDS, OPEN_SECONDS_MAX = 2.0, 60.0
 ROLE_SECONDS, ROLE_SECONDS_MAX = 1.0, 8.0

@@ -21,9 +21,9 @@ from node.host.addresses import (
 )
 from node.statemachine.moving import is_own
 from node.stored.identity import Identity
-from proto.address import join_port, split_port
 from proto.errors import InvalidError
 from proto.objects import ClusterSpec, NodeAvailability
+from proto.parsing.address import join_port, split_port
 
 # What clients send if the user gave no settings.
 _SUBNET_SIZES_UNSAID = frozenset({0, 24})

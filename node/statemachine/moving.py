@@ -12,7 +12,7 @@ import msgspec
 
 from node.host.addresses import InterfaceAddress
 from node.stored.identity import Identity
-from proto.address import join_port, split_port
+from proto.parsing.address import join_port, split_port
 
 
 def is_own(advertise_addr: str, machine: Sequence[InterfaceAddress]) -> bool:

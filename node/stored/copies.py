@@ -11,8 +11,8 @@ import ssl
 from node.stored.identity import Identity
 from pki.contexts import client_context
 from pki.identity import MANAGER_ROLE, Credentials, full_name
-from proto.address import split_port
 from proto.errors import ConflictError
+from proto.parsing.address import split_port
 
 # Nobody may be at the address any more, so that nothing answers at all.
 CONNECT_SECONDS_MAX = 2.0

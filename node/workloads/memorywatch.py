@@ -9,11 +9,11 @@ import structlog
 
 from manager.controllers.supervisor import Supervisor
 from node.workloads.resources import NodeResources
-from proto.backoff import grow_pause
 from proto.clock import Clock
 from proto.errors import SwarmError
 from proto.ids import TaskID
 from proto.objects.memory import MemoryUse
+from proto.system.backoff import grow_pause
 from worker.history.recorder import Recorder
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

@@ -8,9 +8,9 @@ from collections.abc import Callable, Mapping, Sequence
 from engine.interfaces.backend import ContainerPlace, NodeBridge
 from overlay.names import mac_of
 from proto.ids import ContainerID, NetworkID, endpoint_id_of
-from proto.names import task_name
 from proto.networking.networks import OverlayNetwork
 from proto.objects import GWBRIDGE_NAME, Network, NetworkSpec, SubnetConfig
+from proto.parsing.names import task_name
 from proto.sessions.assignments import Assignment
 from worker.network.networking import ContainerNetworks
 from worker.task.summary import ContainerSummary

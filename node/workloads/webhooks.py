@@ -20,9 +20,9 @@ from aiohttp import web
 
 from engine.consistency.leader import LeaderSession
 from pki.identity import Credentials
-from proto.address import api_port_address
 from proto.deployments.gitwire import SIGNATURE_HEADERS, WEBHOOK_BYTES_MAX, WEBHOOK_PATTERN
 from proto.errors import SwarmError
+from proto.parsing.address import api_port_address
 from proto.routing.proxy import PROXY_UID
 from proto.sessions.managers import ManagerPeer
 from worker.execution.apisockets import bind_socket

@@ -8,8 +8,8 @@ from typing import Protocol
 from urllib.parse import unquote
 
 from pki.identity import CertificateIdentity, read_identity
-from proto.address import ip_of, split_port
 from proto.errors import DeniedError
+from proto.parsing.address import ip_of, split_port
 
 # Parsing a certificate takes a tenth of a millisecond, and each call needs the result twice.
 _CACHED_MAX = 1024

@@ -20,7 +20,6 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from proto.address import HOSTNAME_CHARACTERS_MAX, PORT_MAX, ip_of, split_port
 from proto.errors import InvalidError
 from proto.networking.macs import parse_mac
 from proto.objects import (
@@ -35,6 +34,7 @@ from proto.objects import (
     NodeDescription,
     TaskStatus,
 )
+from proto.parsing.address import HOSTNAME_CHARACTERS_MAX, PORT_MAX, ip_of, split_port
 from proto.sessions.logs import LogRecord
 from proto.text import printable
 

@@ -23,9 +23,9 @@ from grpc import aio
 from nodeport.channel import ChannelLimits, open_channel
 from nodeport.streams import admit, is_admitted
 from pki.identity import CredentialsSource
-from proto.address import split_port
 from proto.errors import NotFoundError, UnavailableError, reason_of
 from proto.ids import ClusterID, NodeID
+from proto.parsing.address import split_port
 from proto.sessions.managers import ManagerPeer
 from proto.system.machine import create_socket
 from proto.system.waiting import until_first

@@ -30,7 +30,6 @@ from nodeport.sessions.describing import keep_described
 from nodeport.sessions.turn import BUSY_SECONDS_MIN, BusyBackoff, Turn
 from nodeport.streams import is_admitted, read_spread
 from pki.identity import CredentialsSource
-from proto.backoff import grow_pause
 from proto.clock import Clock
 from proto.errors import (
     DuplicateNodeError,
@@ -61,6 +60,7 @@ from proto.sessions.hosting import ANY_MANAGER, Greeting
 from proto.sessions.managers import ManagerPeer
 from proto.sessions.resuming import KnownAssignments
 from proto.sessions.spread import EARLY_SECONDS_MAX
+from proto.system.backoff import grow_pause
 from proto.v1 import dispatcher_pb2 as pb
 from proto.v1 import dispatcher_pb2_grpc
 

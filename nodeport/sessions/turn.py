@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import random
 
-from proto.backoff import add_jitter, grow_pause
+from proto.system.backoff import add_jitter, grow_pause
 
 BUSY_SECONDS_MIN = 1.0
 """Managers that take so long to answer are busy."""

@@ -27,9 +27,9 @@ import msgspec
 
 from overlay.api import PortKey, PublishedPort
 from overlay.instance import FORWARDING_LINKS, Instance
-from proto.address import PORT_MAX
 from proto.errors import InvalidError
 from proto.objects import ALL_ADDRESSES, ALL_ADDRESSES6, are_addresses_apart
+from proto.parsing.address import PORT_MAX
 
 _PORTS = "sw_ports"
 _REFUSED = "sw_refused"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from overlay.kernel.nft import closing_soon, open_nft
 from overlay.kernel.tables import Chain, Rule, Table
-from proto.replication.wire import REPLICATION_PORT
+from proto.volumes.replication.wire import REPLICATION_PORT
 from proto.world import external
 
 

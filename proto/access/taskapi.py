@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 
 from proto.access.collections import API_ACCOUNT_LABEL
 from proto.errors import InvalidError
-from proto.names import clean_target
+from proto.parsing.names import clean_target
 from proto.text import quoted
 
 SOCKET_LABEL = "swarm.api.socket"

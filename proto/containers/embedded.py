@@ -8,8 +8,8 @@ from __future__ import annotations
 from proto.containers.archives import ARCHIVES_LABEL, Archive, parse_archives
 from proto.containers.variables import VARIABLES_LABEL, parse_variables
 from proto.errors import InvalidError
-from proto.names import clean_target, path_of_file
 from proto.objects import ContainerSpec, SecretReference
+from proto.parsing.names import clean_target, path_of_file
 from proto.text import quoted
 
 _ARCHIVES_MAX = 1_000

@@ -16,9 +16,9 @@ from proto.containers.logtargets import OPTIONS, LogTarget, target_of
 from proto.errors import InvalidError
 from proto.objects import Driver
 from proto.objects.notes import INT64_MAX
-from proto.patterns import searcher
+from proto.parsing.patterns import searcher
+from proto.parsing.units.sizes import read_bytes
 from proto.text import quoted
-from proto.units.sizes import read_bytes
 
 LOG_DRIVERS = tuple(sorted(("json-file", "local", "none", *OPTIONS)))
 

@@ -14,7 +14,7 @@ from itertools import groupby
 from typing import Self
 
 from proto.errors import InvalidError
-from proto.patterns import searcher
+from proto.parsing.patterns import searcher
 from proto.text import decoded_text, lines_of, quoted
 
 FILE_BYTES_MAX = 1 << 20

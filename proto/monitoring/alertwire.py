@@ -6,7 +6,7 @@ import msgspec
 from typing_extensions import override
 
 from proto.errors import InvalidError
-from proto.names import NAME_LENGTH_MAX, is_name
+from proto.parsing.names import NAME_LENGTH_MAX, is_name
 
 ALERTS_PATH = "/alerts/v1/alerts"
 CHANNELS_PATH = "/alerts/v1/channels"

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Annotated
 
-from proto.address import HOSTNAME_CHARACTERS_MAX
 from proto.ids import ContainerID, NetworkID
 from proto.objects.notes import Always, At, Rule, Unsaid
 from proto.objects.spec import Stored
+from proto.parsing.address import HOSTNAME_CHARACTERS_MAX
 
 OVERLAY = "overlay"
 DATA_PATH_PORT = 4789

@@ -51,7 +51,7 @@ class VolumeStandby(Stored, frozen=True):
 
 
 class VolumeSnapshot(Stored, frozen=True):
-    """A snapshot that users see; `proto.replication.snapshots` has the form of its ID.
+    """A snapshot that users see; `proto.volumes.replication.snapshots` has the form of its ID.
 
     Attributes:
         stack, revision: the stack's state that an update has ended after this snapshot.

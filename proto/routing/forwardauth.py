@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from proto.address import PORT_MAX
 from proto.errors import InvalidError
+from proto.parsing.address import PORT_MAX
 
 AUTH_PATH_CHARACTERS_MAX = 1000
 AUTH_SECONDS_MAX = 10.0

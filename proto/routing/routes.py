@@ -15,12 +15,12 @@ from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 
-from proto.address import PORT_MAX
 from proto.errors import InvalidError
+from proto.parsing.address import PORT_MAX
+from proto.parsing.units.durations import read_seconds
 from proto.routing.forwardauth import parse_auth_address
 from proto.states import CLOSED_PORTS
 from proto.text import did_you_mean, quoted, whole_number
-from proto.units.durations import read_seconds
 
 ROUTE_LABEL = "swarm.route"
 

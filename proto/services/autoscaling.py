@@ -10,8 +10,8 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from proto.errors import InvalidError
+from proto.parsing.units.durations import read_seconds
 from proto.text import quoted, whole_number
-from proto.units.durations import read_seconds
 
 AUTOSCALE = "swarm.autoscale"
 

@@ -12,9 +12,9 @@ from typing import Literal, NamedTuple, cast
 
 from proto.containers.signals import is_signal
 from proto.errors import InvalidError
+from proto.parsing.units.durations import read_seconds
 from proto.services.dependencies import check_dependencies
 from proto.services.updatesteps import check_update_steps
-from proto.units.durations import read_seconds
 
 
 class Choice(NamedTuple):

@@ -17,9 +17,9 @@ import zlib
 
 import msgspec
 
-from proto.backoff import compute_pause
 from proto.objects import NANOSECONDS, Attempts, FailureCause, RestartCondition, RestartPolicy, Task
 from proto.states import TaskState
+from proto.system.backoff import compute_pause
 
 DELAY_SECONDS_MAX = 60.0
 STABLE_SECONDS = 60.0

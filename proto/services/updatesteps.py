@@ -12,7 +12,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from proto.errors import InvalidError
-from proto.units.durations import read_seconds
+from proto.parsing.units.durations import read_seconds
 
 UPDATE_STEPS = "swarm.update.steps"
 STEPS_MAX = 20

@@ -13,8 +13,8 @@ import msgspec
 from proto.containers.archives import parse_archives
 from proto.errors import ImageVolumesError
 from proto.images.storenames import STORE_LABEL
-from proto.names import clean_target
 from proto.objects import ContainerSpec, TaskStatus
+from proto.parsing.names import clean_target
 from proto.services.choices import KEEP_VOLUMES
 from proto.states import IMAGE_VOLUMES_MISMATCH
 

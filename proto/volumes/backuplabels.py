@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from proto.errors import InvalidError
+from proto.parsing.units.durations import read_seconds
 from proto.services.choices import BACKUP_CHECK_LABEL, BACKUP_LABEL, Choice, backup_labels_in
 from proto.services.schedules import Schedule
 from proto.text import did_you_mean, quoted
-from proto.units.durations import read_seconds
 
 PAUSE, STOP, DUMP, LIVE = "pause", "stop", "dump", "live"
 ENABLED = Choice(BACKUP_LABEL, ("true", "false"), "whether the volume is backed up on a schedule")

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import re
 
-from proto.names import clean_target
 from proto.objects import ContainerSpec, Mount
+from proto.parsing.names import clean_target
 from proto.services.choices import VOLUME_WRITERS
 
 DATABASE_PORTS = {

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from proto.names import clean_target
 from proto.objects import Mount
+from proto.parsing.names import clean_target
 from proto.text import printable
 
 _CHARACTERS_MAX = 200

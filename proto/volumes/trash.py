@@ -8,8 +8,8 @@ from proto.access.collections import ROOT
 from proto.errors import ConflictError, NotFoundError
 from proto.ids import NodeID
 from proto.objects import RemovalReason, VolumeSnapshot
-from proto.replication.reports import LeftCopy
 from proto.text import quoted
+from proto.volumes.replication.reports import LeftCopy
 
 UNKNOWN_SIZE = -1
 

@@ -14,13 +14,13 @@ from proto.containers.hostaccess import ALLOWABLE
 from proto.deployments.stacks import IMAGE_LABEL
 from proto.errors import InvalidError
 from proto.images.references import parse_reference, with_tag
-from proto.names import NAMESPACE_LABEL
 from proto.networking.fixed_addresses import IPV4_OPTION, IPV6_OPTION
 from proto.networking.linknames import OPTION_INTERFACE
+from proto.parsing.names import NAMESPACE_LABEL
+from proto.parsing.units.durations import parse_duration
 from proto.services.choices import PUBLISH_ADDRESS
 from proto.services.dependencies import DEPENDS_ON
 from proto.text import whole_number
-from proto.units.durations import parse_duration
 from stack.compose.lowering import lower_manifest
 from stack.compose_mode import PROJECT_MOUNT, is_compose
 from stack.conversion.capabilities import effective_capabilities

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from proto.address import PORT_MAX
 from proto.errors import InvalidError
+from proto.parsing.address import PORT_MAX
 from proto.services.choices import PUBLISH_ADDRESS
 from proto.services.portaddresses import ADDRESSES_LABEL, format_addresses
 from proto.text import whole_number

@@ -6,7 +6,7 @@ import posixpath
 from collections.abc import Mapping
 from typing import Any
 
-from proto.units.sizes import parse_bytes
+from proto.parsing.units.sizes import parse_bytes
 from proto.validation.mounts import check_tmpfs_options
 
 _SHM = "/dev/shm"  # noqa: S108 -- in a container

@@ -14,11 +14,11 @@ from typing import Any, NamedTuple
 
 from gotext.durations import format_duration
 from gotext.words import command_words
-from proto.address import PORT_MAX
 from proto.errors import InvalidError
+from proto.parsing.address import PORT_MAX
+from proto.parsing.units.durations import parse_duration
+from proto.parsing.units.sizes import parse_bytes
 from proto.text import did_you_mean, quoted
-from proto.units.durations import parse_duration
-from proto.units.sizes import parse_bytes
 from stack.document import Path, Position
 from stack.report import Report
 from stack.schema.overrides import Effect, Override, Overrides

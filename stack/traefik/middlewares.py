@@ -8,10 +8,10 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from proto.errors import InvalidError
+from proto.parsing.units.durations import read_seconds
 from proto.routing.forwardauth import IDENTITY_PREFIXES, parse_auth_address
 from proto.routing.routes import RATE_PERIODS, parse_network
 from proto.text import whole_number
-from proto.units.durations import read_seconds
 from stack.traefik.headers import convert_headers
 from stack.traefik.labels import Labels, split_list
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from proto.containers.variables import VARIABLES_LABEL, SecretVariables, format_variables
-from proto.names import NAME_LENGTH_MAX
+from proto.parsing.names import NAME_LENGTH_MAX
 from stack.compose_mode import MOUNT_CHOICES
 
 _REFERENCE = re.compile("\ud800([_a-zA-Z0-9]+)\ud801")

@@ -27,7 +27,7 @@ sys.path.insert(0, str(Path(__file__).parents[2]))
 
 from lab.image import make_rootfs_tar
 from lab.lab import Lab
-from proto.names import NAMESPACE_LABEL
+from proto.parsing.names import NAMESPACE_LABEL
 from tests.integration.cluster.conftest import Cluster
 from tests.support.labnames import own_name
 from tests.ui.browser import FIRST_PAGE, Tab, chromium

@@ -18,7 +18,6 @@ from manager.orchestrator.simulation import Simulation
 from manager.store import Transaction, View
 from proto.ids import ClusterID, NodeID, ServiceID
 from proto.levels import FEATURE_LEVEL
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Cluster,
     ClusterSpec,
@@ -41,6 +40,7 @@ from proto.objects import (
     UpdateConfig,
     spec_version_id,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.choices import PREEMPTION, PRIORITY
 from proto.states import TaskState
 from scheduler import eviction

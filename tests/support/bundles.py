@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from overlay.kernel.netns import enter_namespace
-from proto.address import MANAGER_PORT
+from proto.parsing.address import MANAGER_PORT
 
 TIMEOUT_SECONDS = 90
 

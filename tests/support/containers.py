@@ -11,8 +11,8 @@ from typing import Any
 import msgspec
 
 from proto.ids import container_id_of
-from proto.names import task_name
 from proto.objects import ServiceSpec, Task
+from proto.parsing.names import task_name
 from proto.states import TaskState
 from worker.runtime.api import OpenedRoot
 from worker.task.summary import ContainerSummary

@@ -1,4 +1,4 @@
-"""Only `proto/backoff.py` makes a pause grow exponentially."""
+"""Only `proto/system/backoff.py` makes a pause grow exponentially."""
 
 import ast
 import re
@@ -58,12 +58,12 @@ def find_backoffs(source):
 
 
 def test_no_backoff_is_written_by_hand():
-    """Use `proto.backoff`."""
+    """Use `proto.system.backoff`."""
     found = [
         f"{path.relative_to(ROOT)}:{line}"
         for package in PACKAGES
         for path in sorted((ROOT / package).rglob("*.py"))
-        if path != ROOT / "proto/backoff.py"
+        if path != ROOT / "proto/system/backoff.py"
         for line in find_backoffs(path.read_text())
     ]
     assert not found, "\n".join(found)

@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from playwright.sync_api import expect
 
-from proto.signatures.keys import public_pem, short_fingerprint
+from proto.images.signatures.keys import public_pem, short_fingerprint
 from tests.integration.registry.site import image_of, index_of, small_image, tar_of
 from tests.integration.registry.test_scanning import serving
 from tests.support.registries import running_registry

@@ -10,7 +10,7 @@ import yaml
 
 from overlay.instance import Instance
 from overlay.vxlan.underlay_rules import tunnel_ports
-from proto.address import MANAGER_PORT
+from proto.parsing.address import MANAGER_PORT
 from tests.support.packages import ROOT
 
 COMMON = ROOT / "ansible/roles/common"

@@ -16,7 +16,7 @@ import structlog
 
 from proto.errors import ResourceExhaustedError, SwarmError, reason_of
 from proto.ids import ContainerID, TaskID, container_id_of
-from proto.names import is_volume_name
+from proto.parsing.names import is_volume_name
 from proto.system.waiting import until_first
 from proto.world import create_context
 from worker.backups import messages as m

@@ -21,8 +21,8 @@ from typing import NamedTuple
 import msgspec
 
 from disk import jobthread
-from proto.backoff import compute_pause
 from proto.errors import RuntimeFailedError
+from proto.system.backoff import compute_pause
 from proto.system.waiting import run_together
 from worker.backups.activity import run_on_disk
 from worker.backups.http2 import LISTING_TYPE, WINDOW_BYTES, Exchange, serve_locally, serve_requests

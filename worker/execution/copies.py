@@ -10,7 +10,7 @@ from functools import partial
 
 from disk import jobthread
 from proto.ids import container_id_of
-from proto.names import clean_target
+from proto.parsing.names import clean_target
 from proto.sessions.assignments import Assignment
 from proto.volumes.copies import is_copy
 from worker.execution.contents import FileContents

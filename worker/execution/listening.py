@@ -18,9 +18,9 @@ import structlog
 
 from overlay.kernel import netns
 from overlay.ports.listeners import listeners
-from proto.backoff import Backoff
 from proto.errors import reason_of
 from proto.ids import TaskID, container_id_of
+from proto.system.backoff import Backoff
 from worker.network.following import NetworkFollower
 from worker.runtime.linux import procfs
 from worker.task.events import PortsChecked

@@ -33,8 +33,8 @@ from proto.errors import (
     with_message,
 )
 from proto.ids import ContainerID, ImageID, TaskID, container_id_of
-from proto.names import clean_target
 from proto.objects import Ownership, RegistryAuth, ownership_of
+from proto.parsing.names import clean_target
 from proto.services.choices import FILE_SIGNAL, KEEP_VOLUMES, RUN_LABEL
 from proto.sessions.assignments import ISOLATED_LABEL, FileContent
 from proto.volumes.copies import is_copy

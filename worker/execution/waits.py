@@ -11,9 +11,9 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Iterator
 
-from proto.backoff import Backoff
 from proto.clock import Clock
 from proto.ids import TaskID
+from proto.system.backoff import Backoff
 from proto.text import time_of_day
 
 SHOWN_SECONDS = 5.0

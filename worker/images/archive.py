@@ -18,7 +18,7 @@ import msgspec
 from proto.errors import InvalidError
 from proto.images import references
 from proto.images.oci import Descriptor, Manifest
-from proto.json_text import JsonError, decode_json
+from proto.parsing.json_text import JsonError, decode_json
 from proto.text import quoted
 from worker.images.formats import manifests
 from worker.images.formats.config import ImagePlatform, Parsed, parse_config

@@ -17,7 +17,7 @@ import msgspec
 from proto.errors import ConflictError, InvalidError, NotFoundError
 from proto.ids import ImageID
 from proto.images import references
-from proto.units.durations import parse_positive_duration
+from proto.parsing.units.durations import parse_positive_duration
 from worker.images import state as states
 from worker.images.api import Deletion, ImageConfig
 from worker.images.formats.config import seconds_of

@@ -12,8 +12,8 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from proto.names import NAMESPACE_LABEL
 from proto.objects import NANOSECONDS
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.sessions.keptlogs import LoggedTask
 from proto.sessions.logs import TaskOrigin
 from worker.files import tree

@@ -10,8 +10,8 @@ import msgspec
 
 from proto.errors import InvalidError
 from proto.ids import ContainerID
-from proto.names import clean_target
 from proto.objects import Driver, Mount
+from proto.parsing.names import clean_target
 from proto.text import quoted
 from worker.images.api import ImageConfig
 from worker.runtime.api import ContainerMount

@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING
 import msgspec
 import structlog
 
-from proto.backoff import Backoff
 from proto.errors import SwarmError, reason_of
 from proto.ids import TaskID
 from proto.networking.networks import NetworkUpdate
 from proto.objects import ProxyStatus
 from proto.routing.proxy import ProxyConfig, ProxyState, ProxyUpdate
+from proto.system.backoff import Backoff
 from proto.system.waiting import cancel_tasks
 
 if TYPE_CHECKING:

@@ -16,9 +16,9 @@ from collections.abc import Iterable, Mapping, Sequence
 import msgspec
 from typing_extensions import override
 
-from proto.address import PORT_MAX
 from proto.errors import InvalidError
 from proto.ids import TaskID
+from proto.parsing.address import PORT_MAX
 from proto.routing.forwardauth import AUTH_ROUTE_PREFIX, AUTH_SECONDS_MAX, parse_auth_address
 from proto.routing.proxy import (
     Backend,

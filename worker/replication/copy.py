@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from disk import jobthread
 from overlay.kernel.netns import uncancelled
 from proto.objects import ReplicatedVolume
-from proto.replication.snapshots import SYNC, format_snapshot_id, get_kind
+from proto.volumes.replication.snapshots import SYNC, format_snapshot_id, get_kind
 from proto.world import draw_name
 from worker.replication.btrfs import syscalls
 from worker.replication.cutparts import CutPart, write_parts

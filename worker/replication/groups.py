@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from proto.ids import NodeID
 from proto.objects.replication import WANTED
-from proto.replication import roles
-from proto.replication.cuts import find_whole_cut, name_cut
+from proto.volumes.replication import roles
+from proto.volumes.replication.cuts import find_whole_cut, name_cut
 from worker.replication.capturing import capture_together
 from worker.replication.copy import Copy
 

@@ -22,8 +22,8 @@ import structlog
 from disk.files import sync_directory
 from proto.errors import PreconditionError, RuntimeFailedError, SwarmError, reason_of
 from proto.objects import ReplicatedVolume
-from proto.replication.snapshots import REPLACED, format_snapshot_id, is_snapshot_id
 from proto.system.paths import path_exists
+from proto.volumes.replication.snapshots import REPLACED, format_snapshot_id, is_snapshot_id
 from proto.world import external
 from worker.copying.support import find_replica_obstacle
 from worker.files import kernel, tree

@@ -19,10 +19,10 @@ from proto.errors import ConflictError, SwarmError, reason_of
 from proto.ids import NodeID
 from proto.objects import ReplicatedVolume
 from proto.objects.replication import REPLICATED_DRIVER
-from proto.replication import roles
-from proto.replication.options import format_settings
-from proto.replication.reports import LeftCopy
 from proto.system.paths import is_directory, path_exists
+from proto.volumes.replication import roles
+from proto.volumes.replication.options import format_settings
+from proto.volumes.replication.reports import LeftCopy
 from proto.world import draw_name
 from worker.copying.volumes import find_volume
 from worker.replication.cutparts import read_parts

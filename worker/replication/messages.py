@@ -12,9 +12,9 @@ from collections.abc import Mapping
 from proto.channel.messages import Failed, Message, Progress, Text
 from proto.ids import NodeID
 from proto.objects import RegistryAuth, ReplicatedVolume
-from proto.replication.leases import Grant, LeaseRequest
-from proto.replication.reports import CopyReport, LeftCopy
 from proto.sessions.assignments import Assignment
+from proto.volumes.replication.leases import Grant, LeaseRequest
+from proto.volumes.replication.reports import CopyReport, LeftCopy
 from worker.volume.record import Volume
 
 

@@ -13,8 +13,9 @@ from disk import jobthread
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
 from proto.ids import NodeID
 from proto.objects.replication import WANTED
-from proto.replication import roles
-from proto.replication.leases import (
+from proto.system.waiting import cancel_tasks
+from proto.volumes.replication import roles
+from proto.volumes.replication.leases import (
     LEADER,
     LEASE_SECONDS,
     RENEW_SECONDS,
@@ -23,9 +24,8 @@ from proto.replication.leases import (
     Lease,
     LeaseRequest,
 )
-from proto.replication.reports import LinkReport
-from proto.replication.snapshots import SYNC, UPDATE, get_kind, get_time
-from proto.system.waiting import cancel_tasks
+from proto.volumes.replication.reports import LinkReport
+from proto.volumes.replication.snapshots import SYNC, UPDATE, get_kind, get_time
 from worker.replication.btrfs import extents, syscalls
 from worker.replication.copy import Copy, run_blocking
 from worker.replication.groups import Groups

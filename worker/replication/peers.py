@@ -19,9 +19,9 @@ from proto.channel.messages import Failed, Message, Progress
 from proto.channel.streams import FrameStream, translate_errors
 from proto.errors import RuntimeFailedError, SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID
-from proto.replication.wire import REPLICATION_PORT
 from proto.system.waiting import cancel_tasks, timeout_without_pauses
 from proto.text import printable
+from proto.volumes.replication.wire import REPLICATION_PORT
 from proto.world import external
 from worker.replication.messages import FromPeer
 from worker.replication.trees import PIECE_BYTES

@@ -8,11 +8,12 @@ from collections.abc import Sequence
 
 from proto.channel.messages import Message, Text
 from proto.errors import ConflictError, RuntimeFailedError, UnavailableError
-from proto.replication import leases, roles
-from proto.replication.cuts import name_last_cut
-from proto.replication.leases import LEASE_SECONDS, LeaseRequest, Promise
-from proto.replication.reports import CutReport
-from proto.replication.snapshots import (
+from proto.system.waiting import cancel_tasks
+from proto.volumes.replication import leases, roles
+from proto.volumes.replication.cuts import name_last_cut
+from proto.volumes.replication.leases import LEASE_SECONDS, LeaseRequest, Promise
+from proto.volumes.replication.reports import CutReport
+from proto.volumes.replication.snapshots import (
     SYNC,
     UNSENT,
     find_last_state,
@@ -20,7 +21,6 @@ from proto.replication.snapshots import (
     get_time,
     is_snapshot_id,
 )
-from proto.system.waiting import cancel_tasks
 from proto.world import draw_name
 from worker.replication import messages as m
 from worker.replication.btrfs import syscalls

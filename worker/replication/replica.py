@@ -14,11 +14,11 @@ from msgspec.structs import replace
 from proto.errors import ConflictError, RuntimeFailedError, SwarmError, reason_of
 from proto.objects import ReplicatedVolume, VolumeSnapshot
 from proto.objects.replication import REMOVED, REPLICATED_DRIVER, TAKEN, WANTED
-from proto.replication import roles
-from proto.replication.options import format_settings
-from proto.replication.reports import DATA_LOST, NAME_TAKEN, NO_SPACE, CopyReport
-from proto.replication.snapshots import UNSENT, UPDATE, get_kind, name_snapshot
 from proto.system.waiting import cancel_tasks
+from proto.volumes.replication import roles
+from proto.volumes.replication.options import format_settings
+from proto.volumes.replication.reports import DATA_LOST, NAME_TAKEN, NO_SPACE, CopyReport
+from proto.volumes.replication.snapshots import UNSENT, UPDATE, get_kind, name_snapshot
 from worker.copying.volumes import UNSCHEDULED, find_volume
 from worker.replication.btrfs import syscalls
 from worker.replication.copy import Copy, run_blocking

@@ -11,15 +11,15 @@ from typing import Protocol
 
 import structlog
 
-from proto.backoff import Backoff
 from proto.channel.messages import Text
 from proto.errors import RuntimeFailedError, SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID
 from proto.objects import VolumeStandby
-from proto.replication.leases import LEASE_SECONDS, RENEW_SECONDS, Grant, LeaseRequest
-from proto.replication.reports import NO_SPACE, LinkReport
-from proto.replication.snapshots import get_time
+from proto.system.backoff import Backoff
 from proto.system.waiting import run_together
+from proto.volumes.replication.leases import LEASE_SECONDS, RENEW_SECONDS, Grant, LeaseRequest
+from proto.volumes.replication.reports import NO_SPACE, LinkReport
+from proto.volumes.replication.snapshots import get_time
 from worker.replication import messages as m
 from worker.replication.copy import Copy
 from worker.replication.groups import Groups, Round

@@ -21,8 +21,9 @@ from proto.channel.sockets import Channel
 from proto.errors import ConflictError, InvalidError, SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID, TaskID
 from proto.objects import ReplicatedVolume, VolumeOrigin
-from proto.replication import roles
-from proto.replication.leases import (
+from proto.system.waiting import cancel_tasks, until_first
+from proto.volumes.replication import roles
+from proto.volumes.replication.leases import (
     EXTENSION_SECONDS_MAX,
     LEADER,
     LEASE_SECONDS,
@@ -31,9 +32,8 @@ from proto.replication.leases import (
     LeaseRequest,
     is_extension,
 )
-from proto.replication.reports import NAME_TAKEN, CopyReport
-from proto.replication.snapshots import REPLACED, format_snapshot_id
-from proto.system.waiting import cancel_tasks, until_first
+from proto.volumes.replication.reports import NAME_TAKEN, CopyReport
+from proto.volumes.replication.snapshots import REPLACED, format_snapshot_id
 from worker.replication import messages as m
 from worker.replication.capturing import end_leftover_pauses
 from worker.replication.copy import Copy, run_blocking

@@ -12,8 +12,8 @@ from disk.files import sync_directory
 from proto.access.collections import ROOT
 from proto.errors import SwarmError, reason_of
 from proto.objects import RemovalReason
-from proto.replication.options import format_settings
-from proto.replication.reports import LeftCopy
+from proto.volumes.replication.options import format_settings
+from proto.volumes.replication.reports import LeftCopy
 from proto.volumes.trash import TrashEntry
 from proto.world import get_world
 from worker.replication.image import CopyRecord, Image

@@ -6,8 +6,8 @@ import asyncio
 
 import structlog
 
-from proto.backoff import grow_pause
 from proto.errors import SwarmError, reason_of
+from proto.system.backoff import grow_pause
 from proto.system.waiting import cancel_tasks
 from worker.replication.copy import Copy, run_blocking
 

@@ -19,7 +19,6 @@ from proto.containers.healthchecks import check_health
 from proto.containers.logdrivers import LOG_DRIVERS, log_settings_of
 from proto.errors import ConflictError, InvalidError
 from proto.ids import ContainerID
-from proto.names import check_hostname, check_volume_name, clean_target
 from proto.objects import (
     ALL_ADDRESSES,
     ALL_ADDRESSES6,
@@ -31,9 +30,10 @@ from proto.objects import (
     PortMode,
     StandaloneSpec,
 )
+from proto.parsing.names import check_hostname, check_volume_name, clean_target
+from proto.parsing.units.sizes import parse_bytes
 from proto.services.choices import BACKUP_EXCLUDE_LABEL, BACKUP_INCLUDE_LABEL
 from proto.text import quoted
-from proto.units.sizes import parse_bytes
 from proto.validation.mounts import PROPAGATIONS
 from proto.validation.texts import split_extra_host
 from worker.images.api import ImageConfig

@@ -6,8 +6,8 @@ from the beginning after a run of 10 s.
 
 from __future__ import annotations
 
-from proto.backoff import grow_pause
 from proto.objects import HostSettings
+from proto.system.backoff import grow_pause
 from worker.standalone.record import Record
 
 DELAY_SECONDS_MIN = 0.1

@@ -26,7 +26,6 @@ from proto.containers.hostaccess import Device, HostAccess, host_access_of
 from proto.containers.logdrivers import with_default_format
 from proto.errors import InvalidError
 from proto.ids import ImageID, NodeID, container_id_of
-from proto.names import NAMESPACE_LABEL, check_hostname, task_name
 from proto.networking.linknames import OPTION_INTERFACE, link_name_fault
 from proto.networking.networks import NetworkPlace
 from proto.objects import (
@@ -47,6 +46,7 @@ from proto.objects import (
     TaskSpec,
     ownership_of,
 )
+from proto.parsing.names import NAMESPACE_LABEL, check_hostname, task_name
 from proto.routing.routes import route_labels
 from proto.services.choices import KEEP_VOLUMES, RUN_LABEL
 from proto.sessions.logs import TaskOrigin

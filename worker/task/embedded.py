@@ -11,8 +11,8 @@ from proto.containers.archives import Archive, parse_archives
 from proto.containers.embedded import check_embedded_secrets, find_embedded_secrets
 from proto.containers.variables import parse_variables
 from proto.errors import InvalidError
-from proto.names import clean_target
 from proto.objects import ContainerSpec, file_version_id
+from proto.parsing.names import clean_target
 from proto.sessions.assignments import FileContent
 from worker.runtime.api import RESTORE_PREFIX, ContainerFile, ContainerVariables
 from worker.runtime.spec.secretvalues import SecretValues, check_values_size

@@ -9,8 +9,8 @@ import msgspec
 from gotext import template
 from gotext.functions import SERVICE_FUNCTIONS, Function
 from proto.errors import InvalidError
-from proto.names import clean_target, path_of_file
 from proto.objects import FileTarget, contents_of, file_version_id
+from proto.parsing.names import clean_target, path_of_file
 from proto.sessions.assignments import Assignment, FileContent
 from worker.runtime.api import ContainerFile
 from worker.task.container import PlannedMount, Templates

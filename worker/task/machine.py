@@ -23,7 +23,6 @@ from typing import NamedTuple, assert_never
 
 import msgspec
 
-from proto.backoff import compute_pause
 from proto.errors import InvariantViolationError
 from proto.ids import ImageID, container_id_of
 from proto.objects import FailureCause, PortConfig, TaskStatus
@@ -37,6 +36,7 @@ from proto.states import (
     TaskState,
     check_transition,
 )
+from proto.system.backoff import compute_pause
 from proto.text import QUOTED_CHARACTERS_MAX, printable
 from worker.api import Assignment
 from worker.images.api import ImageConfig

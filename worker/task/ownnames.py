@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from proto.names import NAMESPACE_LABEL
 from proto.networking.networks import NetworkPlace
 from proto.objects import EndpointMode, ReplicatedMode, ServiceSpec
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.choices import KEEP_VOLUMES, RUN_LABEL
 
 _OWN_STACK = "*"

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from disk import jobthread
 from proto.clock import Clock
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
-from proto.storedtimes import estimate_age
+from proto.system.storedtimes import estimate_age
 from proto.volumes.trash import UNKNOWN_SIZE, TrashEntry, create_gone_error
 from worker.diskspace import measure_shortage, spare_bytes
 from worker.files import tree

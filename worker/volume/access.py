@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from proto.access.collections import is_within
 from proto.errors import ConflictError
-from proto.names import NAMESPACE_LABEL
 from proto.objects import Ownership, TaskSpec, ownership_of
+from proto.parsing.names import NAMESPACE_LABEL
 from worker.options.mounts import VolumeRequest
 from worker.volume.record import Volume
 

@@ -35,8 +35,8 @@ from proto.errors import (
     SwarmError,
 )
 from proto.ids import ContainerID
-from proto.names import NAMESPACE_LABEL, check_volume_name, is_volume_name
 from proto.objects import Ownership
+from proto.parsing.names import NAMESPACE_LABEL, check_volume_name, is_volume_name
 from proto.services.choices import backup_labels_in
 from proto.system.paths import is_directory, path_exists
 from proto.world import draw_name

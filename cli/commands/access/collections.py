@@ -10,7 +10,7 @@ from cli.output.views import Row
 from cli.parsing.flags import Flag, Flags, unsigned
 from cli.program import Console, Spec
 from gotext.units import binary_size, parse_nano_cpus
-from proto.units.sizes import parse_bytes
+from proto.parsing.units.sizes import parse_bytes
 
 _NO_LIMIT = -1
 _QUOTA_MEMBERS = {

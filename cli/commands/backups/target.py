@@ -15,8 +15,8 @@ from cli.output.views import inspect
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from gotext.durations import format_duration
+from proto.parsing.units.durations import parse_positive_duration
 from proto.text import system_reason
-from proto.units.durations import parse_positive_duration
 from proto.volumes.backupwire import JOBS_PATH, STATUS_PATH, TARGET_PATH, VOLUMES_PATH
 
 _RECORD_BYTES_MAX = 16 * 1024 * 1024

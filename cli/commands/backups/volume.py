@@ -15,8 +15,8 @@ from cli.program import Console, Spec
 from gotext.durations import since_to_instant
 from gotext.units import human_size
 from proto.errors import InvalidError
+from proto.parsing.units.durations import parse_seconds
 from proto.text import quoted
-from proto.units.durations import parse_seconds
 from proto.volumes.backupwire import STATUS_PATH, VOLUMES_PATH
 
 _SHORT_ID = 12

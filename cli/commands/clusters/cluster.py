@@ -12,9 +12,9 @@ from cli.parsing.flags import Flag, Flags, boolean, signed, unsigned
 from cli.parsing.values import listen_address, subnet
 from cli.program import Console, Spec
 from cli.specs.clusterspec import availability, external_ca, merged
-from proto.address import MANAGER_PORT
 from proto.containers.hostaccess import policy_of
-from proto.units.durations import parse_positive_duration
+from proto.parsing.address import MANAGER_PORT
+from proto.parsing.units.durations import parse_positive_duration
 
 LISTEN_DEFAULT = f"0.0.0.0:{MANAGER_PORT}"
 SUBNET_SIZE_DEFAULT = 24

@@ -14,7 +14,7 @@ from cli.program import Console, Spec
 from cli.signin.listings import web_text
 from cli.signin.prompts import pem_in
 from proto.access.signin import UI_MISSING, UI_PATH, UI_SETUP_PATH, WEB_PORT_DEFAULT
-from proto.address import join_port
+from proto.parsing.address import join_port
 from proto.routing.routes import parse_host
 
 APPLY_SECONDS_MAX = 30.0

@@ -21,8 +21,8 @@ from cli.parsing.keyvalues import as_mapping, label
 from cli.program import Console, Spec
 from gotext.units import human_size, parse_nano_cpus
 from proto.errors import InvalidError
+from proto.parsing.units.sizes import parse_bytes
 from proto.text import whole_number
-from proto.units.sizes import parse_bytes
 from stack.schema.ports import Port, parse_short, split_host
 
 _CONTAINERS = "[OPTIONS] CONTAINER [CONTAINER...]"

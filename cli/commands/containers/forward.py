@@ -13,8 +13,8 @@ from cli.errors import CommandError, DaemonError
 from cli.parsing.flags import Flag, Flags
 from cli.parsing.ports import parse_forwarded
 from cli.program import Console, Spec
-from proto.address import join_port
 from proto.errors import SwarmError
+from proto.parsing.address import join_port
 
 CONNECTIONS_MAX = 100
 """How many connections are forwarded at the same time; others wait."""

@@ -22,7 +22,7 @@ from cli.signin.prompts import secrets_from_stdin
 from proto.deployments import gitwire
 from proto.deployments.gitwire import DEPLOYED, SOURCES_PATH, UNCHANGED
 from proto.deployments.outcomes import DeploymentOutcome
-from proto.units.durations import parse_positive_duration
+from proto.parsing.units.durations import parse_positive_duration
 
 _COLUMNS = ("Stack", "URL", "Ref", "State", "Commit", "Result")
 _SOURCES = Listing({name: name.upper() for name in _COLUMNS}, _COLUMNS)

@@ -16,8 +16,8 @@ from gotext.durations import human_duration, parse_instant
 from gotext.units import human_size
 from proto.errors import InvalidError
 from proto.images.registry import REGISTRY_PATH, check_repository_name, is_tag
-from proto.units.durations import parse_seconds
-from proto.units.sizes import parse_bytes
+from proto.parsing.units.durations import parse_seconds
+from proto.parsing.units.sizes import parse_bytes
 
 _REPOSITORIES = f"{REGISTRY_PATH}/repositories"
 _NONE = "none"

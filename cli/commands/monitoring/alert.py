@@ -11,8 +11,8 @@ from cli.output.views import Listing, Row
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from proto.monitoring.alertwire import ALERTS_PATH, SILENCES_PATH
+from proto.parsing.units.durations import parse_seconds
 from proto.text import quoted
-from proto.units.durations import parse_seconds
 
 _SHORT_ID = 12
 _COLUMNS = ("ID", "Severity", "Object", "State", "Began", "Summary")

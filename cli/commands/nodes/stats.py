@@ -15,8 +15,8 @@ from cli.stats.fetch import fetch_alerts, fetch_history, fetch_nodes
 from cli.stats.rows import NODES, SERVICES, format_node, format_service
 from proto.errors import InvalidError
 from proto.monitoring.historypaths import SPAN_SECONDS_DEFAULT, SPAN_SECONDS_MAX
+from proto.parsing.units.durations import parse_seconds
 from proto.text import printable_json
-from proto.units.durations import parse_seconds
 
 EVENTS_MAX = 10
 """How many deployments and alerts are listed below the charts."""

@@ -10,8 +10,8 @@ from cli.commands.replication.operations import follow_operation
 from cli.connection.transport import filters
 from cli.errors import CommandError, DaemonError
 from cli.program import Console
-from proto.names import NAMESPACE_LABEL
-from proto.replication.wire import OPERATIONS_PATH, VOLUMES_PATH
+from proto.parsing.names import NAMESPACE_LABEL
+from proto.volumes.replication.wire import OPERATIONS_PATH, VOLUMES_PATH
 
 
 def _list_ended(console: Console) -> set[str]:

@@ -8,7 +8,7 @@ from typing import Any
 from cli.output.views import Listing, Row
 from cli.program import Console
 from gotext.units import binary_size
-from proto.replication.wire import VOLUMES_PATH
+from proto.volumes.replication.wire import VOLUMES_PATH
 
 _ADDED = ("Owner", "Copies", "Used", "State")
 

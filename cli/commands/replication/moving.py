@@ -11,8 +11,8 @@ from cli.errors import CommandError
 from cli.parsing.flags import Flag, Flags
 from cli.parsing.keyvalues import as_mapping
 from cli.program import Console, Spec
+from proto.parsing.units.durations import read_seconds
 from proto.text import quoted
-from proto.units.durations import read_seconds
 
 OPTION = Flag("opt", "map", "Set an option: size, copies, interval or max-loss", "o", many=True)
 _FROM = Flag("from", "string", "The node of a local volume whose name several have")

@@ -8,7 +8,7 @@ from typing import Any
 from cli.commands.backups.progress import JobFollower
 from cli.errors import CommandError
 from cli.program import Console
-from proto.replication.wire import OPERATIONS_PATH, VOLUMES_PATH
+from proto.volumes.replication.wire import OPERATIONS_PATH, VOLUMES_PATH
 
 
 def send_change(console: Console, verb: str, body: Mapping[str, object]) -> Any:

@@ -10,8 +10,8 @@ from cli.output.views import Listing
 from cli.parsing.flags import Flag, Flags
 from cli.parsing.keyvalues import as_mapping
 from cli.program import Console, Spec
-from proto.replication.wire import VOLUMES_PATH
 from proto.text import quoted
+from proto.volumes.replication.wire import VOLUMES_PATH
 
 _COLUMNS = ("Name", "Kind", "Created", "Revision", "Nodes")
 _SNAPSHOTS = Listing({name: name.upper() for name in (*_COLUMNS, "ID")}, _COLUMNS)

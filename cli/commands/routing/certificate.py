@@ -11,9 +11,9 @@ from cli.errors import CommandError
 from cli.output.views import Listing, inspect
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from proto.backoff import Backoff
 from proto.routing.issuer import CA_PATH, CERTIFICATES_PATH
 from proto.routing.routes import parse_host
+from proto.system.backoff import Backoff
 
 ORDER_SECONDS_MAX = 60.0
 """How long a command waits for a certificate."""

@@ -9,8 +9,8 @@ from cli.files.contentfile import given_text
 from cli.parsing.flags import Flag, Flags
 from cli.signin.prompts import pem_in
 from proto.errors import InvalidError
+from proto.parsing.units.durations import parse_duration
 from proto.routing.issuer import ACME
-from proto.units.durations import parse_duration
 
 _NANOSECONDS = 10**9
 

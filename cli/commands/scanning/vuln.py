@@ -16,7 +16,7 @@ from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from gotext.durations import parse_instant
 from proto.images.scanning import SCANS_PATH
-from proto.units.durations import parse_seconds
+from proto.parsing.units.durations import parse_seconds
 
 _DISMISSALS = f"{SCANS_PATH}/dismissals"
 _SECONDS_MAX = 100 * 366 * 86_400

@@ -20,8 +20,8 @@ from cli.program import Console, Spec
 from gotext.durations import human_duration
 from gotext.units import human_size
 from proto.images.scanning import SCANS_PATH
+from proto.parsing.units.durations import parse_seconds
 from proto.text import system_reason, well_formed
-from proto.units.durations import parse_seconds
 
 _PATH = f"{SCANS_PATH}/database"
 _DEFAULT = "default"

@@ -12,8 +12,8 @@ from cli.specs import hostaccess
 from gotext.units import parse_nano_cpus
 from gotext.words import command_words
 from proto.errors import InvalidError
-from proto.units.durations import parse_positive_duration
-from proto.units.sizes import parse_bytes
+from proto.parsing.units.durations import parse_positive_duration
+from proto.parsing.units.sizes import parse_bytes
 
 _DURATION = "(ns|us|ms|s|m|h|d|w)"
 

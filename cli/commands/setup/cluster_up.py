@@ -29,8 +29,8 @@ from cli.parsing.flags import Flag, Flags
 from cli.plans import clusterplan
 from cli.plans.clusterplan import MANAGER, PACKAGE, WORKER, MachineFacts, MachinePlan
 from cli.program import Console, Spec
-from proto.address import MANAGER_PORT, join_port
 from proto.errors import SwarmError
+from proto.parsing.address import MANAGER_PORT, join_port
 
 NAME_DEFAULT = "swarm"
 STACK_DEFAULT = "app"

@@ -12,7 +12,7 @@ from cli.program import Console, Spec
 from cli.signin.listings import PROVIDERS, provider_rows
 from cli.signin.prompts import pem_in, secrets_from_stdin
 from proto.access.signin import GOOGLE_ISSUER
-from proto.units.durations import parse_seconds
+from proto.parsing.units.durations import parse_seconds
 
 _PATH = "/providers/v1"
 _MEMBERS = {

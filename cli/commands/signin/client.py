@@ -27,9 +27,9 @@ from cli.program import Console, Spec
 from gotext.durations import parse_instant
 from proto.access.csr import new_key_and_csr
 from proto.access.signin import env_script
-from proto.address import MANAGER_PORT, join_port
 from proto.errors import InvalidError
-from proto.units.durations import parse_seconds
+from proto.parsing.address import MANAGER_PORT, join_port
+from proto.parsing.units.durations import parse_seconds
 
 _CLOCK_SKEW_SECONDS = 60
 EXPIRY_DEFAULT = "90d"

@@ -17,8 +17,8 @@ from cli.files.privatefile import write_private
 from cli.parsing.flags import Flag, Flags, boolean
 from cli.parsing.values import csv_pairs
 from cli.program import Console, Spec
-from proto.address import join_port, split_port
 from proto.errors import InvalidError, SwarmError
+from proto.parsing.address import join_port, split_port
 
 _KEYS = ("ca", "cert", "from", "host", "key", "skip-tls-verify")
 _IN_MEMORY = "<IN MEMORY>"

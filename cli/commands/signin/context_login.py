@@ -22,9 +22,9 @@ from cli.parsing.flags import Flag, Flags, unsigned
 from cli.program import Console, Spec
 from cli.signin import prompts, trust
 from proto.access.signin import CODE_REQUIRED, LOCAL_PROVIDER, WEB_PORT_DEFAULT, certificates_in
-from proto.address import join_port, split_port
+from proto.parsing.address import join_port, split_port
+from proto.parsing.units.durations import parse_seconds
 from proto.text import decoded_text
-from proto.units.durations import parse_seconds
 
 LOGIN_EXPIRY_DEFAULT = "30d"
 _SESSION_PATH = "/signin/v1/session"

@@ -9,7 +9,7 @@ from cli.errors import CommandError
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from cli.signin.listings import TOKENS, token_rows
-from proto.units.durations import parse_seconds
+from proto.parsing.units.durations import parse_seconds
 
 _PATH = "/tokens/v1"
 

@@ -17,7 +17,7 @@ from cli.parsing.flags import Flags
 from cli.program import Console
 from proto.errors import SwarmError
 from proto.images.references import with_tag
-from proto.names import NAMESPACE_LABEL
+from proto.parsing.names import NAMESPACE_LABEL
 from stack.builds import BuildTarget, ServiceBuild
 
 PARALLEL_BUILDS_MAX = 4

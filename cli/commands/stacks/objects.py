@@ -10,7 +10,7 @@ from cli.errors import CommandError, DaemonError
 from cli.program import Console
 from proto.deployments.stacks import check_stack_name
 from proto.errors import InvalidError
-from proto.names import NAMESPACE_LABEL
+from proto.parsing.names import NAMESPACE_LABEL
 
 
 def stack_filter(name: str, **more: Sequence[str]) -> dict[str, str | None]:

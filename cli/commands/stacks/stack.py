@@ -19,7 +19,7 @@ from cli.parsing.flags import Flag, Flags, boolean
 from cli.program import Console, Spec
 from proto.deployments.outcomes import OnFailure
 from proto.errors import InvalidError, SwarmError
-from proto.names import NAMESPACE_LABEL
+from proto.parsing.names import NAMESPACE_LABEL
 
 _NOT_FOLLOWED = frozenset({HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND})
 

@@ -13,7 +13,7 @@ from cli.program import Console, Spec
 from cli.signin.prompts import pem_in, read_secret_key
 from gotext.units import binary_size
 from proto.images.storenames import STORAGE_PATH
-from proto.units.sizes import parse_bytes
+from proto.parsing.units.sizes import parse_bytes
 
 STALLED_SECONDS_MAX = 60.0
 """How long a command waits for a move that has a problem and makes no progress."""

@@ -16,8 +16,8 @@ from cli.program import Console, Spec
 from gotext.durations import format_duration, human_duration
 from gotext.units import binary_size, human_size
 from proto.images.storenames import CACHE_PATH
-from proto.units.durations import parse_positive_duration
-from proto.units.sizes import parse_bytes
+from proto.parsing.units.durations import parse_positive_duration
+from proto.parsing.units.sizes import parse_bytes
 
 VIEW = Listing(
     headers={

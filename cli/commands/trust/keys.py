@@ -14,7 +14,7 @@ from cli.files.privatefile import write_private
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from cli.signin import prompts
-from proto.signatures import keys
+from proto.images.signatures import keys
 from proto.text import system_reason
 
 PASSWORD_VARIABLE = "COSIGN_PASSWORD"  # noqa: S105 -- its name

@@ -12,8 +12,8 @@ from cli.output.views import Listing, Row
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from proto.access.collections import ROOT, parse_collection
+from proto.images.signatures.keys import SHORT_FINGERPRINT_LENGTH, public_pem
 from proto.images.trust import POLICIES_PATH
-from proto.signatures.keys import SHORT_FINGERPRINT_LENGTH, public_pem
 
 _COLLECTION = COLLECTION._replace(help="Collection, with all below it (default: the cluster)")
 _VIEW = Listing(

@@ -15,9 +15,9 @@ from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
 from proto.errors import InvalidError, SwarmError
 from proto.images.references import parse_reference
+from proto.images.signatures.keys import PrivateKey, PublicKey, public_pem, short_fingerprint
+from proto.images.signatures.payloads import describe_others, new_signature, signed_formats
 from proto.images.trust import SIGNATURES_PATH, Format, NewSignatures, SignedImage
-from proto.signatures.keys import PrivateKey, PublicKey, public_pem, short_fingerprint
-from proto.signatures.payloads import describe_others, new_signature, signed_formats
 
 
 def _formats(text: str) -> tuple[Format, ...]:

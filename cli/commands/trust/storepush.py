@@ -12,9 +12,9 @@ from cli.connection.transport import Engine, decoded
 from cli.errors import CommandError, DaemonError
 from cli.program import Console
 from proto.images.oci import Descriptor
+from proto.images.signatures import layout
+from proto.images.signatures.keys import PublicKey
 from proto.images.trust import Format, Signature, SignedImage
-from proto.signatures import layout
-from proto.signatures.keys import PublicKey
 
 
 def push_signatures(

@@ -10,8 +10,8 @@ from manager.control.clients import IssuedClient
 from manager.control.signin.web import public_host
 from manager.store import View
 from proto.access.signin import env_script
-from proto.address import join_port, split_port
 from proto.errors import PreconditionError
+from proto.parsing.address import join_port, split_port
 
 _MODE = (stat.S_IFREG | 0o600) << 16
 

@@ -23,8 +23,8 @@ import math
 from collections import OrderedDict
 from collections.abc import Hashable
 
-from proto.address import ip_of
 from proto.errors import TooManyRequestsError
+from proto.parsing.address import ip_of
 
 PAIR_BURST = 10
 PAIR_REFILL_SECONDS = 30.0

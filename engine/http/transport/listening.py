@@ -5,8 +5,8 @@ from __future__ import annotations
 import errno
 import socket
 
-from proto.address import split_port
 from proto.errors import InUseError, InvalidError, UnavailableError
+from proto.parsing.address import split_port
 from proto.world import external
 
 BACKLOG = 1024

@@ -21,7 +21,7 @@ from typing_extensions import override
 
 from engine.http.transport.earlyinput import UpgradeFilter
 from engine.http.transport.tlsbridge import bridged
-from proto.backoff import grow_pause
+from proto.system.backoff import grow_pause
 from proto.system.machine import duplicate_socket
 
 # Each look for whether a client has read the head comes after twice the time of the one before.

@@ -28,9 +28,9 @@ from manager.trust.queries import (
 )
 from manager.trust.review import Review
 from proto.errors import SwarmError
+from proto.images.signatures.keys import load_public_keys
+from proto.images.signatures.payloads import signed_formats
 from proto.images.trust import REVIEW_SECONDS_MAX
-from proto.signatures.keys import load_public_keys
-from proto.signatures.payloads import signed_formats
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

@@ -11,9 +11,9 @@ from gotext.timestamps import rfc3339
 from manager.trust import policies
 from proto.access.collections import COLLECTION_PARAMETER, ROOT, parse_collection
 from proto.errors import InvalidError, NotFoundError
+from proto.images.signatures.keys import fingerprint, load_public_keys
 from proto.images.trust import POLICY_KINDS, PolicyChange, PolicySpec, WireKey, WirePolicy
 from proto.objects import TrustPolicy
-from proto.signatures.keys import fingerprint, load_public_keys
 from proto.text import quoted
 
 

@@ -15,10 +15,10 @@ from manager.trust.queries import unreadable
 from proto.errors import InvalidError, SwarmError
 from proto.images.oci import Descriptor
 from proto.images.references import parse_tagged
+from proto.images.signatures import layout
+from proto.images.signatures.layout import MANIFEST_BYTES_MAX, SIGNATURE_BYTES_MAX, SIGNATURES_MAX
 from proto.images.trust import Format, Signature
 from proto.objects import ClusterImage, ImageBlob
-from proto.signatures import layout
-from proto.signatures.layout import MANIFEST_BYTES_MAX, SIGNATURE_BYTES_MAX, SIGNATURES_MAX
 from worker.images.distribution.attachments import Attachments, open_attachments
 from worker.images.transfer import sources
 

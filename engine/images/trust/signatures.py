@@ -30,12 +30,12 @@ from manager.store.repositories import collections_with, find_manifest, split_na
 from proto.errors import InvalidError, NotFoundError, SwarmError, UnavailableError, with_message
 from proto.images.oci import OCI_INDEX, OCI_MANIFEST, Descriptor
 from proto.images.references import has_host, is_digest, parse_tagged
+from proto.images.signatures import layout
+from proto.images.signatures.keys import load_public_keys
+from proto.images.signatures.layout import MANIFEST_BYTES_MAX
+from proto.images.signatures.payloads import signed_formats
 from proto.images.trust import Format, NewSignatures, SignedImage
 from proto.objects import ClusterImage
-from proto.signatures import layout
-from proto.signatures.keys import load_public_keys
-from proto.signatures.layout import MANIFEST_BYTES_MAX
-from proto.signatures.payloads import signed_formats
 from worker.images.distribution.attachments import Attachments
 from worker.images.formats.manifests import parse_manifest
 

@@ -14,7 +14,7 @@ from aiohttp import web
 
 from engine.http.requests import json_response
 from proto.errors import SwarmError
-from proto.json_text import JsonError, decode_json
+from proto.parsing.json_text import JsonError, decode_json
 from proto.text import printable_lines
 
 E = TypeVar("E", bound=SwarmError)

@@ -19,8 +19,8 @@ from engine.nodes.forwarding.forward import FORWARDER, PAUSE_SECONDS_MAX
 from manager.store import View
 from proto.access.signin import CODE_REQUIRED
 from proto.errors import TooManyRequestsError, UnauthorizedError, UnavailableError
-from proto.json_text import decode_json
 from proto.objects import ApiToken
+from proto.parsing.json_text import decode_json
 from proto.world import draw_secret
 
 REMEMBERED_MAX = 4096

@@ -44,7 +44,7 @@ from proto.deployments.gitwire import READING_SECONDS_MAX, REVIEW_PATH, SIGNATUR
 from proto.errors import LockedError, NotLeaderError, ResourceExhaustedError, UnavailableError
 from proto.ids import NodeID, new_id
 from proto.images.trust import REVIEW_SECONDS_MAX
-from proto.json_text import JsonError, decode_json
+from proto.parsing.json_text import JsonError, decode_json
 from proto.sessions.managers import ManagerPeer
 
 # Source: moby daemon/cluster/cluster.go (swarmRequestTimeout).

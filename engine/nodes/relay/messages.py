@@ -15,7 +15,7 @@ import h11
 import msgspec
 
 from proto.errors import InvalidError, UnavailableError
-from proto.json_text import JsonError, decode_json
+from proto.parsing.json_text import JsonError, decode_json
 
 HEAD_BYTES_MAX = 1 << 16
 HEAD_END = b"\r\n\r\n"

@@ -17,7 +17,7 @@ from engine.http.requests import CLOCK, asked_of, json_response, volume_backend_
 from engine.listing.journal import JOURNAL
 from manager.access.backupcommands import require_backup_commands
 from proto.errors import ConflictError, ResourceExhaustedError, RuntimeFailedError
-from proto.names import check_volume_name
+from proto.parsing.names import check_volume_name
 from proto.system.waiting import closing
 from proto.text import system_reason
 from proto.validation.fields import Field, check_fields

@@ -26,7 +26,7 @@ from proto.monitoring.alertwire import (
     WireSettings,
     WireSilence,
 )
-from proto.names import is_name
+from proto.parsing.names import is_name
 
 if TYPE_CHECKING:
     import engine.observability.alerts.alerts

@@ -30,8 +30,8 @@ from manager.orchestrator.waits.listing import list_waits
 from manager.proxy.table import proxy_settings
 from manager.store.taskslots import is_wanted
 from proto.ids import NodeID
-from proto.names import NAMESPACE_LABEL
 from proto.objects import Alert, BackupSet, ReplicatedMode, Service, StackSource, WaitKind
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.routing.outcomes import RATE_SECONDS
 from proto.routing.proxywire import WireRoute
 from proto.routing.traffic import Traffic

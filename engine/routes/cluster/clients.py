@@ -40,8 +40,8 @@ from manager.control.signin.creators import Creator
 from proto.access.csr import new_key_and_csr
 from proto.errors import NotFoundError
 from proto.ids import new_id
-from proto.names import check_name
 from proto.objects import ClientCertificate, Cluster
+from proto.parsing.names import check_name
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 

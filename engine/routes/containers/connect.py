@@ -16,8 +16,8 @@ from engine.http.terminals.consoles import while_connected
 from engine.http.transport.frames import RAW_TYPE
 from engine.http.transport.takeover import Answered, taken_over
 from engine.routes.containers.containers import ENTERED, found_container
-from proto.address import PORT_MAX
 from proto.errors import InvalidError
+from proto.parsing.address import PORT_MAX
 from proto.system.pacing import Pace
 from proto.text import whole_number
 

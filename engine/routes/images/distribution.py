@@ -35,7 +35,7 @@ from proto.access.imageaccess import ImageAccess
 from proto.errors import NotFoundError, SwarmError, UnavailableError, reason_of
 from proto.images.imagecache import CacheRequest
 from proto.images.references import Reference, has_host, parse_tagged
-from proto.json_text import JsonError, decode_json
+from proto.parsing.json_text import JsonError, decode_json
 from proto.text import printable
 from worker.images.formats.config import digest_of
 from worker.images.formats.manifests import checked_digest, parse_manifest

@@ -44,8 +44,8 @@ from proto.deployments.projects import WireStoredProject
 from proto.deployments.stacks import DEPLOYMENT_BYTES_MAX, check_stack_name
 from proto.errors import InvalidError
 from proto.ids import NodeID
-from proto.names import NAMESPACE_LABEL
 from proto.objects import ServiceSpec, StackRevision
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.text import printable, whole_number
 
 if TYPE_CHECKING:

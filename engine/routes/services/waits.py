@@ -20,8 +20,8 @@ from engine.http.requests import CLOCK, backend_of, json_response
 from engine.routes.services.services import SERVICE
 from gotext.timestamps import rfc3339
 from manager.store.replicated import find_volume
-from proto.names import task_name
 from proto.objects import Service, WaitKind, ownership_of
+from proto.parsing.names import task_name
 from proto.services.waits import Awaited, Blocks, Wait
 
 if TYPE_CHECKING:

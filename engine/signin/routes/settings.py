@@ -26,10 +26,10 @@ from manager.control.signin.setup import has_administrator, offer_setup
 from pki.contexts import server_context
 from pki.identity import Credentials
 from proto.access.signin import fingerprint_of
-from proto.address import join_port, split_port
 from proto.errors import InvalidError
-from proto.json_text import JsonError, decode_json
 from proto.objects import Node, WebSettings
+from proto.parsing.address import join_port, split_port
+from proto.parsing.json_text import JsonError, decode_json
 from proto.sessions.managers import ManagerPeer
 from proto.world import draw_secret
 

@@ -23,8 +23,8 @@ from proto.channel.sockets import Channel
 from proto.errors import SwarmError, reason_of
 from proto.ids import NodeID
 from proto.objects import Node, VolumeOperation
-from proto.replication.reports import LeftCopy
-from proto.replication.wire import VolumeChange
+from proto.volumes.replication.reports import LeftCopy
+from proto.volumes.replication.wire import VolumeChange
 from worker.replication import messages as m
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

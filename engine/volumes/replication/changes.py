@@ -26,7 +26,7 @@ from proto.errors import NotFoundError, RuntimeFailedError
 from proto.ids import new_id
 from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import TAKEN
-from proto.replication.wire import VolumeChange
+from proto.volumes.replication.wire import VolumeChange
 
 SNAPSHOT_SECONDS_MAX = 20.0
 read_change = body_decoder(VolumeChange)

@@ -9,7 +9,7 @@ from aiohttp import web
 
 from engine.http.requests import replication_backend_of
 from engine.nodes.relay.nodelinks import NodeLinks, Serve, accept_leader
-from proto.replication.wire import NODE_PATH
+from proto.volumes.replication.wire import NODE_PATH
 
 if TYPE_CHECKING:
     from manager.controllers.host import Manager

@@ -19,9 +19,9 @@ from manager.store import Transaction
 from manager.store.replicated import find_volume, is_up
 from proto.errors import InvalidError, PreconditionError, SwarmError, reason_of
 from proto.ids import NodeID
-from proto.names import is_volume_name
 from proto.objects import Node, VolumeOperation
 from proto.objects.replication import DONE, MIGRATE
+from proto.parsing.names import is_volume_name
 from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

@@ -26,7 +26,7 @@ from manager.store import Transaction
 from manager.store.volumes.missing import give_up
 from proto.errors import InvalidError, NotFoundError, PreconditionError, UnavailableError
 from proto.objects import LocalVolume
-from proto.replication.wire import VolumeChange
+from proto.volumes.replication.wire import VolumeChange
 from worker.replication.messages import RenameVolume
 
 

@@ -13,7 +13,7 @@ from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.targets import SWARM, listed, whole
 from engine.http.requests import body_decoder
 from proto.late import LateName, call_late
-from proto.replication.wire import (
+from proto.volumes.replication.wire import (
     NODE_PATH,
     OPERATIONS_PATH,
     VOLUMES_PATH,

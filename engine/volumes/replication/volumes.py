@@ -37,8 +37,8 @@ from proto.errors import ConflictError, NotFoundError
 from proto.ids import ContainerID
 from proto.objects import DiskState, ReplicatedVolume
 from proto.objects.replication import REPLICATED_DRIVER
-from proto.replication.options import format_settings, parse_settings
 from proto.services.choices import backup_labels_in
+from proto.volumes.replication.options import format_settings, parse_settings
 from proto.volumes.trashwire import WireRemoval
 from worker.volume.record import Volume
 

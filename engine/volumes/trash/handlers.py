@@ -34,9 +34,9 @@ from proto.errors import (
     reason_of,
 )
 from proto.ids import NodeID
-from proto.names import check_volume_name
 from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import DONE, REPLICATED_DRIVER, RUNNING
+from proto.parsing.names import check_volume_name
 from proto.volumes.trash import create_taken_error
 from proto.volumes.trashwire import (
     TrashPurge,

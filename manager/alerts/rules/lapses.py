@@ -15,7 +15,7 @@ from pki.clocks import CLOCK_REMEDY, explain_slow_clock
 from proto.access.collections import ROOT
 from proto.objects import AlertChannel, root_certificates_pem
 from proto.objects.alerts import CRITICAL, WARNING
-from proto.storedtimes import discard_future, is_future
+from proto.system.storedtimes import discard_future, is_future
 
 CHANNEL_RULE = "channel-failing"
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from manager.alerts.conditions import Cover, choose_hold
 from manager.alerts.health import Health, is_away, is_in_maintenance
 from proto.objects import Alert, Node, Service
-from proto.storedtimes import has_elapsed
+from proto.system.storedtimes import has_elapsed
 
 _JOIN_SECONDS = 120.0
 """For how long after an alert the outages of dependent services count as its effects."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 from manager.access.places import collection_of_service
 from manager.store import View
 from proto.ids import ServiceID
-from proto.names import NAMESPACE_LABEL
 from proto.objects import Service
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.routing.routes import read_routes
 from proto.services.dependencies import dependencies_of
 

@@ -35,7 +35,7 @@ from proto.services.causes import (
 )
 from proto.services.restarts import STABLE_SECONDS, is_ended_by_itself, is_replaced, policy_of_job
 from proto.states import TaskState
-from proto.storedtimes import has_elapsed
+from proto.system.storedtimes import has_elapsed
 
 QUICK_FAILURES_MIN = 4
 """So many failures in a row, each within a minute of the start, are a crash loop."""

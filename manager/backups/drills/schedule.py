@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from manager.store import Transaction, View
 from manager.store.backups import get_target
 from proto.objects import BackupSet
-from proto.storedtimes import discard_future, has_elapsed
+from proto.system.storedtimes import discard_future, has_elapsed
 from proto.volumes.backuplabels import parse_schedule
 
 _OFF = "off"

@@ -18,8 +18,8 @@ from manager.store.volumes.anonymous import get_origin
 from manager.store.volumes.slots import has_run
 from proto.containers.archives import ARCHIVES_LABEL, parse_archives
 from proto.deployments.projects import is_folder_volume
-from proto.names import NAMESPACE_LABEL, clean_target
 from proto.objects import Mount, ReplicatedMode, Service, ServiceSpec, VolumeContent
+from proto.parsing.names import NAMESPACE_LABEL, clean_target
 from proto.services.consequences import Consequence, Grade, Harm
 from proto.volumes.copies import is_copy
 from proto.volumes.databases import is_database_mount, is_database_path

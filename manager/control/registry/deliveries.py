@@ -11,11 +11,11 @@ import msgspec
 
 from manager.store import Transaction, View
 from manager.store.repositories import split_name, subject_of_tag
-from proto.backoff import compute_pause
 from proto.images.imagestore import stored_digest
 from proto.objects import Delivery, Repository, Service
 from proto.services.choices import UPDATE_ON_PUSH
-from proto.storedtimes import is_future
+from proto.system.backoff import compute_pause
+from proto.system.storedtimes import is_future
 
 ATTEMPTS_MAX = 12
 RETRY_SECONDS_MIN = 2.0

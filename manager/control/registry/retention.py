@@ -26,7 +26,7 @@ from proto.objects import (
     RetentionRule,
     UploadedBlob,
 )
-from proto.storedtimes import is_future
+from proto.system.storedtimes import is_future
 
 UPLOADED_BLOB_SECONDS = 3600.0
 """How long a blob waits for its manifest."""

@@ -11,10 +11,10 @@ from manager.control.signin.external import accounts_of, withdraw
 from manager.store import Transaction, View
 from pki.chain import load_certificates, to_pem
 from proto.access.signin import LOCAL_PROVIDER
-from proto.address import ip_of
 from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError
-from proto.names import check_name
 from proto.objects import IdentityProvider
+from proto.parsing.address import ip_of
+from proto.parsing.names import check_name
 from proto.services.consequences import Consent, Consequence, Grade, Harm
 from proto.text import printable, quoted
 

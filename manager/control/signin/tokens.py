@@ -23,8 +23,8 @@ from manager.control.signin.creators import Creator, bounds_of, check_lifetime, 
 from manager.store import Transaction, View
 from proto.access.collections import parse_collection
 from proto.errors import InvalidError, NameConflictError, NotFoundError, ResourceExhaustedError
-from proto.names import check_name
 from proto.objects import ApiToken, ClientCertificate
+from proto.parsing.names import check_name
 from proto.text import did_you_mean, printable, quoted
 from proto.world import SecureRandom
 

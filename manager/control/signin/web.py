@@ -13,9 +13,9 @@ from manager.authority.clients import is_host_to_certify
 from manager.authority.issue import signer_of
 from manager.store import Transaction, View
 from pki.chain import check_key, extension_of, is_issued_by, load_certificates, to_pem
-from proto.address import ip_of
 from proto.errors import InvalidError, PreconditionError
 from proto.objects import Cluster, PrivateCA, WebSettings
+from proto.parsing.address import ip_of
 from proto.routing.routes import parse_host
 from proto.text import quoted
 

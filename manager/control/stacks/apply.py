@@ -56,7 +56,6 @@ from proto.errors import (
     SwarmError,
 )
 from proto.ids import NetworkID, ServiceID, new_id
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Config,
     File,
@@ -70,6 +69,7 @@ from proto.objects import (
     is_job,
     with_contents,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.consequences import Harm
 from proto.services.schedules import schedule_of
 from proto.text import printable

@@ -9,11 +9,11 @@ import msgspec
 
 from manager.allocator.subnets import parse_subnet
 from manager.store import View
-from proto.names import NAMESPACE_LABEL
 from proto.networking.mtu import mtu_of
 from proto.networking.subnets import completed_subnet
 from proto.objects import Driver, Network, NetworkSpec, Service, ServiceSpec, SubnetConfig
 from proto.objects.replication import is_replicated_driver
+from proto.parsing.names import NAMESPACE_LABEL
 
 _DEFAULT_VOLUME_DRIVER = "local"
 

@@ -12,8 +12,8 @@ from manager.control.registry_auth import AuthSource
 from manager.store import Transaction
 from proto.deployments.stacks import Substitution, check_stack_name
 from proto.errors import DeniedError, InvalidError
-from proto.names import NAMESPACE_LABEL
 from proto.objects import FileSpec, NetworkSpec, RegistryAuth, ServiceSpec, StackProject
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.consequences import Consent
 from proto.text import printable
 from proto.volumes.hostpaths import PathReports

@@ -28,7 +28,6 @@ from proto.deployments.outcomes import OnFailure
 from proto.deployments.stacks import REVISIONS_KEPT
 from proto.errors import PreconditionError
 from proto.ids import ConfigID, SecretID
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Config,
     File,
@@ -40,6 +39,7 @@ from proto.objects import (
     StackRevision,
     contents_of,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 
 NAMES_SHOWN_MAX = 3
 FOUND_FIRST = "state before the first deployment"

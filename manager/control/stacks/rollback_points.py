@@ -16,7 +16,7 @@ from manager.control.stacks.state import decode_state
 from manager.store import View
 from proto.objects import ReplicatedVolume, Service, VolumeSnapshot
 from proto.objects.replication import TAKEN
-from proto.replication.snapshots import REPLACED, UPDATE, get_kind, get_time
+from proto.volumes.replication.snapshots import REPLACED, UPDATE, get_kind, get_time
 
 
 def find_serving_revision(view: View, stack: str) -> int:

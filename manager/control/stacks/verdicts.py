@@ -33,7 +33,7 @@ from proto.services.choices import UPDATE_TIMEOUT
 from proto.services.restarts import is_ended_by_itself
 from proto.services.schedules import schedule_of
 from proto.states import TaskState
-from proto.storedtimes import discard_future, has_elapsed, is_future
+from proto.system.storedtimes import discard_future, has_elapsed, is_future
 from proto.text import printable
 
 FAILURES_KEPT_MAX = 20

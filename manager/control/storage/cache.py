@@ -37,7 +37,7 @@ from proto.objects import (
     spec_version_id,
 )
 from proto.states import TaskState
-from proto.storedtimes import discard_future, has_elapsed
+from proto.system.storedtimes import discard_future, has_elapsed
 from proto.text import printable, quoted
 
 CACHE_ID = "cache"

@@ -15,8 +15,8 @@ from manager.store import Store, Transaction
 from manager.store.backups import get_target
 from proto.channel.messages import Text
 from proto.errors import SwarmError, UnavailableError, reason_of
-from proto.names import is_volume_name
 from proto.objects import BackupJob, Node
+from proto.parsing.names import is_volume_name
 from proto.world import get_world
 from worker.backups.messages import DiscardStaging, name_staging_volume
 from worker.copying.messages import Inventory, ListVolumes, VolumeFacts

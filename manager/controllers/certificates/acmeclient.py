@@ -40,10 +40,10 @@ from manager.controllers.certificates.messages import (
     Warned,
 )
 from pki.chain import extension_of, key_to_pem, load_certificates, load_signing_key, new_key
-from proto.backoff import grow_pause
 from proto.clock import SystemClock
 from proto.errors import ProviderError
 from proto.objects.certificates import ManagedCertificate
+from proto.system.backoff import grow_pause
 from proto.text import whole_number
 
 REQUEST_SECONDS_MAX = 30

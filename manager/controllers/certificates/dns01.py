@@ -17,9 +17,9 @@ import dns.rdatatype
 import dns.tsig
 import dns.update
 
-from proto.address import split_port
 from proto.errors import ProviderError, reason_of
 from proto.objects.certificates import DnsSettings
+from proto.parsing.address import split_port
 from proto.routing.issuer import HOOK_OUTPUT
 from proto.system import linux
 from proto.text import printable

@@ -16,10 +16,10 @@ import structlog
 from manager.controllers.host import Identity, Manager, NodeParts
 from pki.contexts import client_context
 from pki.identity import MANAGER_ROLE, Credentials, full_name
-from proto.address import api_port_address
 from proto.errors import UnavailableError, reason_of
 from proto.ids import NodeID
 from proto.images.imagestore import StoreChange
+from proto.parsing.address import api_port_address
 from proto.sessions.managers import ManagerPeer
 from proto.system.machine import create_socket_pair
 from worker.images.blobs.transfer import Peer, read_all, request, tcp_connection

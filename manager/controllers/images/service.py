@@ -24,7 +24,6 @@ from manager.store import View
 from manager.store.bucket import generation_of, images_with
 from manager.store.repositories import blob_in
 from proto.access.imageaccess import FULL_ACCESS, ImageAccess
-from proto.backoff import Backoff
 from proto.clock import Clock
 from proto.errors import (
     InvalidError,
@@ -42,6 +41,7 @@ from proto.images.imagestore import Export, MoveName, Publication
 from proto.images.references import DEFAULT_DOMAIN, Reference, parse_reference, parse_tagged
 from proto.images.storenames import store_name
 from proto.objects import ImageBlob, StorageSettings
+from proto.system.backoff import Backoff
 from proto.system.paths import path_exists
 from proto.system.waiting import until_first
 from proto.world import get_world

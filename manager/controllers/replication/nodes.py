@@ -15,16 +15,16 @@ from manager.controllers.context import Context
 from manager.replication.observations import Observations, needs_extension
 from manager.store import Transaction, View
 from manager.store.replicated import find_address, store_volume
-from proto.backoff import Backoff
 from proto.channel.sockets import Channel
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID
 from proto.objects import ReplicatedVolume
-from proto.replication import leases, roles
-from proto.replication.leases import LEASE_SECONDS, Grant, LeaseRequest
-from proto.replication.reports import CopyReport, Heard
+from proto.system.backoff import Backoff
 from proto.system.waiting import timeout_without_pauses, until_first
 from proto.text import printable
+from proto.volumes.replication import leases, roles
+from proto.volumes.replication.leases import LEASE_SECONDS, Grant, LeaseRequest
+from proto.volumes.replication.reports import CopyReport, Heard
 from worker.replication import messages as m
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

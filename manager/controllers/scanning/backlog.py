@@ -10,11 +10,11 @@ from manager.controllers.scanning.inventories import Inventories
 from manager.scanning.running import Running
 from manager.scanning.sources import StoredImage
 from manager.store import View
-from proto.backoff import grow_pause
 from proto.clock import Clock
 from proto.errors import InvalidError, SwarmError
 from proto.ids import NodeID
 from proto.objects import ScanReport
+from proto.system.backoff import grow_pause
 
 RETRY_SECONDS_MIN, RETRY_SECONDS_MAX = 5.0, 6 * 3600.0
 INVALID_RETRY_SECONDS_MIN = 600.0

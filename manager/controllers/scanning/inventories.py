@@ -31,8 +31,8 @@ from proto.errors import (
 from proto.ids import NodeID
 from proto.images.references import parse_tagged
 from proto.images.scanchanges import RecordScan, ScanChange
-from proto.json_text import JsonError, decode_json
 from proto.objects import ScanReport
+from proto.parsing.json_text import JsonError, decode_json
 from worker.images.blobs.exchange import export
 from worker.images.blobs.transfer import read_all, request
 from worker.images.formats.config import digest_of

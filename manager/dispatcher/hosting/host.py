@@ -32,7 +32,6 @@ from manager.dispatcher.overload.timer import TimerDelays
 from manager.store import Store, View
 from manager.store.watch import Change, Event, Watch
 from nodeport.access.validation import checked_instance
-from proto.backoff import grow_pause
 from proto.clock import Clock
 from proto.errors import (
     NotLeaderError,
@@ -56,6 +55,7 @@ from proto.sessions.hosting import (
     Told,
 )
 from proto.sessions.spread import SPREAD_NODES_MIN
+from proto.system.backoff import grow_pause
 from proto.system.waiting import until_first
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections import deque
 
 from nodeport.access.rate_limit import Allowance, Rate
-from proto.backoff import grow_pause
 from proto.ids import NodeID
 from proto.sessions.spread import spread_seconds
+from proto.system.backoff import grow_pause
 
 _WINDOW_SECONDS, _DELAYS_OVERLOADED = 10.0, 4
 """Delays in so many different seconds of the window double the period. One pause does not."""

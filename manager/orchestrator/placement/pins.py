@@ -13,7 +13,6 @@ from manager.orchestrator.plan import ServiceState
 from manager.store import View
 from manager.store.replicated import VolumePin, find_pin, list_mounted, list_users
 from proto.ids import NodeID, ServiceID
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Node,
     ReplicatedVolume,
@@ -21,6 +20,7 @@ from proto.objects import (
     VolumeOperation,
     WaitKind,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.waits import Blocks, await_volume, make_wait
 from scheduler import (
     Decision,

@@ -21,13 +21,13 @@ from collections.abc import Mapping, Sequence
 
 from manager.orchestrator.draft import Draft
 from manager.store.taskslots import is_wanted, slot_of
-from proto.backoff import compute_pause
 from proto.ids import NodeID
-from proto.names import task_name
 from proto.objects import Node, Task, WaitKind, ownership_of
+from proto.parsing.names import task_name
 from proto.services.choices import PRIORITY
 from proto.services.waits import Awaited, Blocks, make_wait
 from proto.states import TaskState
+from proto.system.backoff import compute_pause
 from scheduler import (
     RESIDENTS_MAX,
     Eviction,

@@ -11,8 +11,8 @@ from collections.abc import Iterable
 
 from manager.orchestrator.rollout import config_of, is_judged
 from manager.store import View
-from proto.names import NAMESPACE_LABEL
 from proto.objects import Service, Task, UpdateState, UpdateStatus
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.routing.outcomes import FAILURES_MIN, Outcome
 from proto.routing.routes import TIMEOUT_SECONDS_DEFAULT, read_routes
 from proto.routing.traffic import KEPT_SECONDS, Traffic, TrafficLog

@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from manager.store.transaction import Transaction
-from proto.names import NAMESPACE_LABEL
 from proto.objects import Service, ServiceSpec, UpdateCause, UpdateState
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.causes import read_update_cause
 
 

@@ -48,7 +48,6 @@ from manager.store.replicated import has_only_own_drivers, is_up
 from manager.store.taskslots import is_wanted
 from proto.access.collections import ROOT
 from proto.ids import NodeID, ServiceID
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     GlobalJobMode,
     GlobalMode,
@@ -65,6 +64,7 @@ from proto.objects import (
     ownership_of,
     spec_version_id,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.causes import (
     read_update_cause,
 )

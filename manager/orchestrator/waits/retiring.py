@@ -20,7 +20,6 @@ from manager.store.replicated import list_kept_names, list_migrations, list_moun
 from manager.store.taskslots import is_wanted, slot_of
 from manager.store.volumes.holders import list_removed_holders
 from proto.ids import TaskID
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     BackupJob,
     ReplicatedMode,
@@ -30,6 +29,7 @@ from proto.objects import (
     WaitKind,
     is_job,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.waits import Blocks, make_wait
 from proto.states import TaskState
 from scheduler import Needs, NodeChoice, Usage, confirm, group_of, needs_of

@@ -6,7 +6,7 @@ import re
 
 from manager.scanning.formats.system import text_of
 from manager.scanning.inventory import NPM, PYPI, Package, package
-from proto.json_text import decode_json
+from proto.parsing.json_text import decode_json
 
 _PYTHON_FIELD = re.compile(r"^(name|version)[ \t]*:(.*)", re.IGNORECASE | re.MULTILINE)
 

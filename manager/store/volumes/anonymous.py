@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from proto.names import NAMESPACE_LABEL, clean_target
 from proto.objects import Mount, ServiceSpec
+from proto.parsing.names import NAMESPACE_LABEL, clean_target
 from proto.services.choices import BACKUP_LABEL, KEEP_VOLUMES, VOLUME_STAY, VOLUME_WRITERS
 from proto.volumes.anonymous import (
     DECLARED,

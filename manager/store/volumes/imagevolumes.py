@@ -13,8 +13,8 @@ from manager.store.transaction import Transaction
 from manager.store.volumes import anonymous, rows, unwritten
 from proto.access.collections import is_within_any
 from proto.ids import NodeID, TaskID, new_id
-from proto.names import NAMESPACE_LABEL
 from proto.objects import Mount, Service, ServiceSpec, StopReason, Task, TaskStatus, ownership_of
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.states import TaskState
 from proto.volumes.anonymous import (
     FROM_LABEL,

@@ -14,7 +14,6 @@ from manager.store.volumes.bindings import put_volume
 from manager.store.volumes.trash import is_trashed
 from manager.store.volumes.unconfirmed import follow_moves
 from proto.ids import NodeID
-from proto.names import is_volume_name
 from proto.objects import (
     BackupSet,
     LocalVolume,
@@ -23,6 +22,7 @@ from proto.objects import (
     VolumeContent,
     ownership_of,
 )
+from proto.parsing.names import is_volume_name
 from proto.text import printable
 from proto.volumes.volumereports import RemovalReport, VolumeReport
 

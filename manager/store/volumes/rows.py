@@ -14,7 +14,6 @@ from manager.store.tables import View
 from manager.store.volume_homes import is_mount_bound
 from proto.access.volumeaccess import VolumeAccess
 from proto.ids import NodeID, ServiceID, TaskID
-from proto.names import is_volume_name
 from proto.objects import (
     LocalVolume,
     Mount,
@@ -29,6 +28,7 @@ from proto.objects import (
     ownership_of,
     spec_version_id,
 )
+from proto.parsing.names import is_volume_name
 from proto.states import TaskState
 from scheduler import volumes_on_nodes
 

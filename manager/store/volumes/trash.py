@@ -11,8 +11,8 @@ from manager.store.transaction import Transaction
 from manager.store.volumes.rows import list_bindings
 from proto.access.collections import ROOT
 from proto.ids import NodeID
-from proto.names import is_volume_name
 from proto.objects import LocalVolume, Service, TrashedVolume, VolumeContent
+from proto.parsing.names import is_volume_name
 from proto.services.choices import VOLUME_TRASH
 from proto.text import printable
 from proto.volumes.volumereports import RemovalReport

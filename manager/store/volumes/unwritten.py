@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volumes import anonymous, missing, rows
-from proto.names import NAMESPACE_LABEL
 from proto.objects import ContainerSpec, LocalVolume, Mount, Service, ServiceSpec, VolumeContent
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.choices import KEEP_VOLUMES
 from proto.volumes.anonymous import PER_REPLICA, list_image_origins
 from proto.volumes.copies import find_family, is_copy

@@ -13,7 +13,7 @@ from manager.store.tables import View
 from manager.store.volumes import missing, rows
 from proto.monitoring.checks import some_of
 from proto.objects import LocalVolume, ReplicatedVolume, Service, VolumeContent, ownership_of
-from proto.storedtimes import has_elapsed
+from proto.system.storedtimes import has_elapsed
 from proto.volumes.volumereports import derive_volume_id
 
 LEFT_BEHIND = "left behind"

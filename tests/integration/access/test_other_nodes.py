@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from engine.gate.mandate import Mandate, header_of
 from engine.gate.targets import Scope
 from engine.server.app import ROUTES
-from proto.signatures.keys import public_pem
+from proto.images.signatures.keys import public_pem
 from tests.integration.access.teams import BANK, IMAGE, SHOP, cluster_with_teams, user
 from tests.integration.cluster.conftest import _eventually as eventually
 from tests.support.bundles import Bundle

@@ -21,7 +21,7 @@ from gotext.timestamps import rfc3339
 from lab.engine import EngineRefusedError
 from manager.access.actions import ADMIN_ONLY, GRANTABLE
 from proto.levels import FEATURE_LEVEL
-from proto.names import NAMESPACE_LABEL
+from proto.parsing.names import NAMESPACE_LABEL
 from tests.integration.access.teams import IMAGE, cluster_with_teams, grant
 from tests.integration.cluster.conftest import _eventually as eventually
 from tests.support.bundles import Bundle

@@ -8,7 +8,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from proto.signatures.keys import public_pem
+from proto.images.signatures.keys import public_pem
 from tests.integration.cluster.conftest import eventually
 from tests.integration.registry.site import SHOP, image_of, registry_site, small_image, tar_of
 from tests.support.registries import PASSWORD, USER, serving

@@ -9,7 +9,7 @@ import time
 from collections import defaultdict
 from pathlib import Path
 
-from proto.replication.leases import LEASE_SECONDS
+from proto.volumes.replication.leases import LEASE_SECONDS
 from tests.integration.backups.conftest import run_cluster
 from tests.long.failovers.database import Control, Database
 from tests.support import needs

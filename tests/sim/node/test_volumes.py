@@ -31,7 +31,6 @@ from manager.store.replicated import find_pin, is_up
 from manager.store.volumes import holders, resolve
 from manager.store.volumes.reports import forget_orphan, store_absence, store_report
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError, PreconditionError
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     BackupEntry,
     BackupSet,
@@ -49,6 +48,7 @@ from proto.objects import (
     VolumeUser,
     spec_version_id,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.sessions.assignments import StatusUpdate
 from proto.states import TaskState
 from proto.volumes.backupwire import VolumeChoice

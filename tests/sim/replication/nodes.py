@@ -2,8 +2,8 @@
 
 import math
 
-from proto.replication import leases, roles
-from proto.replication.leases import (
+from proto.volumes.replication import leases, roles
+from proto.volumes.replication.leases import (
     LEADER,
     LEASE_SECONDS,
     RESTART_SECONDS,
@@ -11,7 +11,7 @@ from proto.replication.leases import (
     LeaseRequest,
     Promise,
 )
-from proto.replication.reports import CopyReport, LinkReport
+from proto.volumes.replication.reports import CopyReport, LinkReport
 
 EMPTY = (None, -math.inf)
 """A content is the content before it, and the true time of its last write."""

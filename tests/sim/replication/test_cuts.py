@@ -12,8 +12,8 @@ import pytest
 
 from disk import jobthread
 from proto.objects import ReplicatedVolume, VolumeStandby
-from proto.replication.cuts import find_whole_cut
 from proto.system.waiting import until_first
+from proto.volumes.replication.cuts import find_whole_cut
 from tests.support.repetitions import choose_seeds
 from worker.replication import capturing, groups
 from worker.replication import copy as copies

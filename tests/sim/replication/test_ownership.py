@@ -6,7 +6,7 @@ import pytest
 
 from manager.replication import moves, observations, promotions
 from proto.objects.replication import MOVE, PROMOTE
-from proto.replication import leases
+from proto.volumes.replication import leases
 from tests.sim.replication.world import BrokenPromiseError, World, run_faults
 from tests.support.repetitions import choose_seeds
 

@@ -15,9 +15,9 @@ from manager.store.replicated import store_volume
 from proto.errors import SwarmError
 from proto.objects import NodeState, VolumeOperation
 from proto.objects.replication import MOVE, PROMOTE
-from proto.replication.leases import LEADER
-from proto.replication.reports import Heard
-from proto.replication.wire import VolumeChange
+from proto.volumes.replication.leases import LEADER
+from proto.volumes.replication.reports import Heard
+from proto.volumes.replication.wire import VolumeChange
 from tests.sim.replication.nodes import EMPTY, Node
 from tests.unit.replication.conftest import VolumeStory
 

@@ -6,7 +6,6 @@ from manager.control.stacks.revisions import Origin
 from manager.control.submission import Rollback
 from manager.dispatcher.files import file_update
 from proto.errors import DeniedError, PreconditionError
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     ConfigReference,
     EndpointSpec,
@@ -21,6 +20,7 @@ from proto.objects import (
     UpdateConfig,
     ownership_of,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.sessions.assignments import registry_auth_id
 from proto.states import TaskState
 from tests.unit.access.conftest import SHOP, replace, spec_of, with_container

@@ -7,7 +7,6 @@ from manager.control.access.collections import update_collection
 from manager.control.stacks.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
 from proto.errors import DeniedError
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     EndpointSpec,
     GlobalMode,
@@ -18,6 +17,7 @@ from proto.objects import (
     Resources,
     UpdateConfig,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from tests.unit.access.conftest import BANK, SHOP, replace, spec_of, with_container
 
 MIB = 2**20

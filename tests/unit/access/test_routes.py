@@ -13,7 +13,6 @@ from manager.orchestrator.updates.update import is_start_first
 from manager.proxy.htpasswd import read_users
 from manager.proxy.table import proxy_settings, route_table
 from proto.errors import DeniedError, InvalidError, PreconditionError
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     FileSpec,
     Mount,
@@ -24,6 +23,7 @@ from proto.objects import (
     Service,
     UpdateConfig,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.routing.proxywire import ProxySpec
 from tests.unit.access.conftest import BANK, SHOP, replace, spec_of, with_container
 from tests.unit.access.test_stacks import deploy

@@ -5,7 +5,6 @@ import pytest
 from manager.control.stacks.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
 from proto.errors import DeniedError, InvalidError, NameConflictError
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     FileSpec,
     FileTarget,
@@ -16,6 +15,7 @@ from proto.objects import (
     SecretReference,
     StackProject,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from tests.unit.access.conftest import BANK, SHOP, replace, spec_of
 from tests.unit.access.test_services import collection_of
 

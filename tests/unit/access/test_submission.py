@@ -9,7 +9,6 @@ from manager.control.stacks.revisions import Origin
 from manager.control.submission import Creation, Rollback, Update
 from proto.errors import NameConflictError, SequenceConflictError
 from proto.images.imagestore import STORE_LABEL
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     EndpointSpec,
     FileSpec,
@@ -19,6 +18,7 @@ from proto.objects import (
     RegistryAuth,
     SecretReference,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from tests.unit.access.conftest import SHOP, replace, spec_of, with_container
 
 MISSPELLED = {"swarm.routes": "example.com"}

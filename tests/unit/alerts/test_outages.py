@@ -6,7 +6,6 @@ from manager.alerts.rules.routes import find_rejected_routes
 from manager.alerts.situation import Checkup
 from manager.doctor.proxies import proxy_checks
 from proto.monitoring.checks import Check
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     AlertSilence,
     Attempts,
@@ -30,6 +29,7 @@ from proto.objects import (
     spec_version_id,
 )
 from proto.objects.absence import DOWN_REASONS
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.states import TaskState
 from tests.unit.alerts.conftest import SHOP, replace
 from tests.unit.alerts.test_rules import CLOSED, crash, strand

@@ -6,7 +6,6 @@ from manager.certificates.privateca import create_ca
 from manager.dispatcher.absences import with_absence
 from manager.doctor.lapses import DAY_SECONDS, check_lapses
 from pki.chain import load_certificates
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Absence,
     AlertChannel,
@@ -39,6 +38,7 @@ from proto.objects import (
     WebSettings,
 )
 from proto.objects.absence import DOWN_REASONS
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.routing.routes import with_closed_ports
 from proto.states import MEMORY_LIMIT_REACHED, TaskState
 from tests.unit.alerts.conftest import SHOP, replace

@@ -7,7 +7,7 @@ import pytest
 from cli import main
 from cli.help_sections import DESTRUCTIVE, SECTIONS
 from cli.plans.projects import IN_USE, StackVolume, choose_volumes, order_services
-from proto.names import NAMESPACE_LABEL
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.states import ServiceFacts, decide_state
 
 _NO_NODE = (("node", "no suitable node"),)

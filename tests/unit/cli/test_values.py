@@ -23,8 +23,8 @@ from gotext.durations import (
 from gotext.words import command_words
 from proto.errors import InvalidError
 from proto.images.references import parse_reference
-from proto.units.durations import parse_duration, parse_positive_duration
-from proto.units.sizes import parse_bytes
+from proto.parsing.units.durations import parse_duration, parse_positive_duration
+from proto.parsing.units.sizes import parse_bytes
 from stack.variables.envfile import env_lines
 
 SECOND = 1_000_000_000

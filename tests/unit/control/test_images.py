@@ -13,7 +13,6 @@ from proto.errors import DeniedError, InvalidError, NotFoundError, PreconditionE
 from proto.images.imagestore import CopyReport, SetName, Upload
 from proto.images.storenames import STORE_LABEL
 from proto.levels import FEATURE_LEVEL
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     ClusterImage,
     ContainerSpec,
@@ -31,6 +30,7 @@ from proto.objects import (
     Task,
     TaskSpec,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.states import TaskState
 from raft.members import MemberStatus
 

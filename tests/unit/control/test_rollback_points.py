@@ -10,8 +10,8 @@ from proto.errors import PreconditionError
 from proto.levels import FEATURE_LEVEL
 from proto.objects import Driver, Mount, NodeAvailability, ReplicatedVolume, Task, TaskStatus
 from proto.objects.replication import TAKEN
-from proto.replication.snapshots import get_time
 from proto.states import TaskState
+from proto.volumes.replication.snapshots import get_time
 from tests.unit.control.conftest import StandingClock
 from tests.unit.control.test_stacks import service
 

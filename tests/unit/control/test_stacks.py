@@ -9,7 +9,6 @@ from manager.control.stacks.revisions import FOUND, FOUND_FIRST, Origin
 from manager.store.history import lasting_contents
 from proto.deployments.stacks import IMAGE_LABEL, REVISIONS_KEPT
 from proto.errors import InvalidError, PreconditionError
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     ConfigReference,
     ContainerSpec,
@@ -36,6 +35,7 @@ from proto.objects import (
     contents_of,
     file_version_id,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.oldmessages import parse_update_message
 
 replace = msgspec.structs.replace

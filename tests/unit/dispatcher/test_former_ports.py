@@ -8,7 +8,6 @@ from manager.orchestrator.storing import write
 from manager.store import Transaction
 from manager.store.history import present_version
 from proto.levels import FEATURE_LEVEL
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Cluster,
     ContainerSpec,
@@ -24,6 +23,7 @@ from proto.objects import (
     UpdateState,
     UpdateStatus,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.states import TaskState
 from tests.unit.allocator.test_networks import view_of
 

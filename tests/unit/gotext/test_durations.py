@@ -4,8 +4,8 @@ import pytest
 
 from cli.parsing.flags import decimal, signed, unsigned
 from proto.errors import InvalidError
+from proto.parsing.units.durations import DURATION_MAX, parse_duration, parse_seconds
 from proto.text import whole_number
-from proto.units.durations import DURATION_MAX, parse_duration, parse_seconds
 
 MANY = 5_000 * "9"
 

@@ -15,7 +15,6 @@ from manager.orchestrator.waits.dependencies import HeardNodes, find_start_wait
 from manager.store import Store
 from manager.store.taskslots import is_wanted
 from proto.ids import ClusterID, NodeID, ServiceID
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     Cluster,
     ContainerSpec,
@@ -36,6 +35,7 @@ from proto.objects import (
     UpdateState,
     spec_version_id,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.dependencies import DEPENDS_ON, ORDER_SECONDS_MAX
 from proto.states import TaskState
 from tests.unit.orchestrator.heldlog import HeldLog, settle

@@ -4,8 +4,8 @@ from ipaddress import ip_address
 
 import pytest
 
-from proto.address import ip_of, join_port, split_port
 from proto.errors import InvalidError
+from proto.parsing.address import ip_of, join_port, split_port
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import random
 
-from proto.backoff import Backoff, compute_pause, grow_pause
+from proto.system.backoff import Backoff, compute_pause, grow_pause
 
 
 def test_all_forms_double_up_to_the_limit():

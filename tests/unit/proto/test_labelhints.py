@@ -5,9 +5,9 @@ import pytest
 from manager.access.allowlist import LABELS
 from manager.control.advice import warnings_about
 from proto.objects import Mount
+from proto.parsing.units.durations import read_seconds
 from proto.services import labelhints
 from proto.services.choices import UPDATE_POLL
-from proto.units.durations import read_seconds
 from proto.volumes.backuplabels import parse_policy
 from tests.unit.access.conftest import spec_of
 

@@ -3,7 +3,7 @@
 import pytest
 
 from proto.errors import InvalidError
-from proto.names import (
+from proto.parsing.names import (
     check_own_network_name,
     check_volume_name,
     is_volume_name,

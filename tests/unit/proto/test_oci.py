@@ -7,7 +7,7 @@ import pytest
 from engine.imagestore.registry import manifests as registry
 from proto.errors import InvalidError
 from proto.images import oci
-from proto.signatures import layout
+from proto.images.signatures import layout
 from worker.images.formats import manifests
 
 DIGEST = "sha256:" + "a" * 64

@@ -7,14 +7,14 @@ from node.settings.options import parse_options
 from proto.containers.logdrivers import log_settings_of
 from proto.errors import InvalidError
 from proto.objects import Driver
-from proto.replication.options import format_settings, parse_settings
+from proto.parsing.units.durations import parse_seconds
+from proto.parsing.units.sizes import parse_bytes
 from proto.routing.routes import parse_routes
 from proto.services.autoscaling import scaling_rule
 from proto.services.choices import DRAIN_DELAY
 from proto.services.updatesteps import update_steps
-from proto.units.durations import parse_seconds
-from proto.units.sizes import parse_bytes
 from proto.volumes.backuplabels import parse_policy, parse_retention
+from proto.volumes.replication.options import format_settings, parse_settings
 
 
 @pytest.mark.parametrize("text", ["864s", "14m24s", "24s14m", "0.24h", ".01d", "+864000000µs"])

@@ -11,8 +11,8 @@ from manager.store import Transaction
 from manager.store.replicated import find_volume
 from proto.objects import Node, Ownership, ReplicatedVolume, VolumeOperation
 from proto.objects.replication import REMOVED
-from proto.replication.options import parse_settings
-from proto.replication.reports import CopyReport, Heard, LinkReport
+from proto.volumes.replication.options import parse_settings
+from proto.volumes.replication.reports import CopyReport, Heard, LinkReport
 from tests.unit.access.conftest import node_of
 from tests.unit.alerts.conftest import Story
 

@@ -8,8 +8,8 @@ from manager.replication.adoption import request_adoption
 from manager.replication.problems import check_volumes
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError
 from proto.objects import Node, ReplicatedVolume, VolumeSettings
-from proto.replication.reports import NAME_TAKEN, LeftCopy
-from proto.replication.wire import VolumeChange
+from proto.volumes.replication.reports import NAME_TAKEN, LeftCopy
+from proto.volumes.replication.wire import VolumeChange
 from tests.unit.replication.test_decisions import start
 from worker.replication.cutparts import CutPart, write_parts
 from worker.replication.image import CopyRecord, Image, Moment

@@ -25,9 +25,9 @@ from proto.objects import (
     VolumeSnapshot,
 )
 from proto.objects.replication import TAKEN
-from proto.replication.leases import LEASE_SECONDS, LeaseRequest
-from proto.replication.reports import NAME_TAKEN
-from proto.replication.wire import VolumeChange
+from proto.volumes.replication.leases import LEASE_SECONDS, LeaseRequest
+from proto.volumes.replication.reports import NAME_TAKEN
+from proto.volumes.replication.wire import VolumeChange
 from tests.unit.access.conftest import spec_of
 
 

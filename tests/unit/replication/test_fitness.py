@@ -15,8 +15,8 @@ from proto.objects import (
     VolumeOperation,
     spec_version_id,
 )
-from proto.replication.reports import NO_SPACE
 from proto.states import TaskState
+from proto.volumes.replication.reports import NO_SPACE
 from tests.unit.access.conftest import node_of, spec_of
 from tests.unit.replication.test_decisions import drain, kill, list_problems
 from tests.unit.replication.test_interruptions import TaskStory

@@ -3,7 +3,7 @@
 import pytest
 
 from proto.errors import InvalidError
-from proto.replication.options import format_settings, parse_settings
+from proto.volumes.replication.options import format_settings, parse_settings
 
 
 def test_options_are_written_so_that_they_read_the_same():

@@ -18,9 +18,9 @@ from proto.objects import (
     Service,
     VolumeBinding,
 )
-from proto.replication.reports import CutReport
-from proto.replication.wire import VolumeChange
 from proto.states import TaskState
+from proto.volumes.replication.reports import CutReport
+from proto.volumes.replication.wire import VolumeChange
 from tests.unit.access.conftest import spec_of
 from tests.unit.replication.test_decisions import drain, kill, list_problems, mount, revive, start
 

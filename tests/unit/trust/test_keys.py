@@ -14,7 +14,7 @@ from cli.errors import CommandError
 from cli.parsing.flags import Flags
 from cli.program import Console
 from proto.errors import InvalidError
-from proto.signatures import keys
+from proto.images.signatures import keys
 
 SAMPLES = Path(__file__).with_name("cosign")
 PRIVATE, PUBLIC = ((SAMPLES / name).read_text() for name in ("cosign.key", "cosign.pub"))

@@ -23,6 +23,7 @@ from proto.errors import (
     UnavailableError,
 )
 from proto.images.scanning import Finding, Gap
+from proto.images.signatures.keys import public_pem
 from proto.images.trust import POLICY_KINDS, PolicySpec
 from proto.objects import (
     ClusterImage,
@@ -33,7 +34,6 @@ from proto.objects import (
     TrustPolicy,
     spec_version_id,
 )
-from proto.signatures.keys import public_pem
 from tests.unit.access.conftest import BANK, SHOP, spec_of, with_container
 from tests.unit.control.test_stacks import service as stack_service
 

@@ -12,10 +12,10 @@ from manager.scanning.sources import RemoteImage
 from manager.trust.queries import DigestQuery, SignatureQuery
 from proto.errors import DeniedError, InvalidError
 from proto.images.oci import OCI_INDEX, OCI_MANIFEST, Descriptor
+from proto.images.signatures import keys, layout
+from proto.images.signatures.payloads import IN_TOTO, new_signature, signed_formats
 from proto.images.trust import Format, Signature
 from proto.objects import RegistryAuth
-from proto.signatures import keys, layout
-from proto.signatures.payloads import IN_TOTO, new_signature, signed_formats
 from tests.support.mockregistry import MockRegistry, Reply, error
 
 SAMPLES = Path(__file__).with_name("cosign")

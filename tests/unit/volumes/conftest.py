@@ -22,8 +22,8 @@ from manager.store.volumes import following
 from manager.store.volumes.reports import store_report
 from manager.store.volumes.rows import get_volume
 from manager.store.volumes.usage import describe_use
-from proto.names import NAMESPACE_LABEL
 from proto.objects import Mount, NodeStatus, Placement, ReplicatedMode, TaskStatus, VolumeContent
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.sessions.assignments import StatusUpdate
 from proto.states import TaskState
 from proto.volumes.volumereports import VolumeReport

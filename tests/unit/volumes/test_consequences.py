@@ -17,7 +17,6 @@ from proto.containers.variables import VARIABLES_LABEL, SecretVariables, format_
 from proto.deployments.gitwire import VariablesChange, WireVariable
 from proto.deployments.stacks import Substitution
 from proto.errors import ConsequencesError, InvalidError, PreconditionError
-from proto.names import NAMESPACE_LABEL
 from proto.objects import (
     EndpointSpec,
     FileSpec,
@@ -37,6 +36,7 @@ from proto.objects import (
     VolumeOperation,
     contents_of,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.routing.protections import keep_protections
 from proto.services.consequences import Consent, Harm
 from proto.states import TaskState

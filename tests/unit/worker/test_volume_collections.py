@@ -7,8 +7,8 @@ import pytest
 
 from proto.errors import ConflictError, NotFoundError
 from proto.ids import ContainerID
-from proto.names import NAMESPACE_LABEL
 from proto.objects import Ownership
+from proto.parsing.names import NAMESPACE_LABEL
 from worker.options.mounts import VolumeRequest
 from worker.standalone.record import RecordStore
 from worker.volume.store import VolumeStore

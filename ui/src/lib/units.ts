@@ -26,7 +26,7 @@ export function sizeText(bytes: number): string {
   return `${bytes / 1024 ** power}${power ? SIZE_UNITS[power]?.toUpperCase() : ""}`;
 }
 
-/** Reads `30d`, `0.5h` or `1m30s`, as `proto/units/durations.py` does, and returns seconds. */
+/** Reads `30d`, `0.5h` or `1m30s`, as `proto/parsing/units/durations.py` does, and returns seconds. */
 export function parseDuration(text: string): number {
   let seconds = 0;
   const rest = text.trim().replace(DURATION_PART, (_, number: string, unit: string) => {

@@ -9,8 +9,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Literal
 
 from proto.errors import InvalidError
+from proto.parsing.units.sizes import parse_bytes
 from proto.text import did_you_mean, quoted
-from proto.units.sizes import parse_bytes
 from worker.build.plan import (
     BindMount,
     CacheMount,

@@ -9,12 +9,12 @@ import msgspec
 
 from gotext.durations import format_duration
 from gotext.format import quote
-from proto.address import PORT_MAX
 from proto.errors import InvalidError
-from proto.json_text import JsonError
 from proto.objects import HEALTH_NS_MIN
+from proto.parsing.address import PORT_MAX
+from proto.parsing.json_text import JsonError
+from proto.parsing.units.durations import parse_duration
 from proto.text import quoted
-from proto.units.durations import parse_duration
 from worker.build.dockerfile.instructions import Instruction
 from worker.images.formats.config import RawConfig, RawHealth
 from worker.images.formats.gojson import decode_like_go

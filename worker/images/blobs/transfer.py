@@ -22,7 +22,6 @@ import msgspec
 import structlog
 from typing_extensions import override
 
-from proto.address import split_port
 from proto.errors import (
     ConflictError,
     CorruptError,
@@ -36,8 +35,9 @@ from proto.errors import (
     reason_of,
 )
 from proto.images.storenames import STORE_PATH
-from proto.json_text import JsonError, decode_json
 from proto.objects import ImageBlob
+from proto.parsing.address import split_port
+from proto.parsing.json_text import JsonError, decode_json
 from proto.text import printable
 from worker.images.blobs.encoding import decoding
 from worker.images.blobs.verify import Consume, in_blob_thread, read_verified

@@ -14,8 +14,8 @@ import msgspec
 from typing_extensions import override
 
 from proto.errors import InvalidError, UnavailableError
-from proto.json_text import JsonError, decode_json
 from proto.objects import RegistryAuth
+from proto.parsing.json_text import JsonError, decode_json
 
 _CLIENT_ID = "docker"
 _PART = re.compile(r'([\w.-]+)(?:\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,]*)))?')

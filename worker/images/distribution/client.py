@@ -21,8 +21,8 @@ from yarl import URL
 from proto.errors import InvalidError, NotFoundError
 from proto.images.oci import DOCKER_LIST, DOCKER_MANIFEST, OCI_INDEX, OCI_MANIFEST, Descriptor
 from proto.images.references import Reference, is_digest
-from proto.json_text import JsonError, decode_json
 from proto.objects import RegistryAuth
+from proto.parsing.json_text import JsonError, decode_json
 from worker.images.distribution.download import Download
 from worker.images.distribution.endpoints import RegistryRules
 from worker.images.distribution.failures import Limits, RequestError, combined, retry_pause

@@ -17,7 +17,7 @@ from proto.errors import (
     make_error,
 )
 from proto.images.references import Reference
-from proto.json_text import JsonError, decode_json
+from proto.parsing.json_text import JsonError, decode_json
 from proto.text import printable
 
 _DETAIL_CHARACTERS_MAX = 300

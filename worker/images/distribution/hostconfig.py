@@ -16,8 +16,8 @@ from pathlib import Path
 import msgspec
 
 from proto.errors import InvalidError, RuntimeFailedError, reason_of
-from proto.json_text import JsonError, decode_json
 from proto.objects import RegistryAuth
+from proto.parsing.json_text import JsonError, decode_json
 from worker.images.distribution.clusterroots import cluster_roots
 from worker.images.distribution.endpoints import RegistryRules
 from worker.images.distribution.registriesconf import REGISTRIES_VARIABLE, parse_registries

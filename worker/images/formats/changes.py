@@ -12,12 +12,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
-from proto.address import PORT_MAX
 from proto.errors import InvalidError
-from proto.json_text import JsonError, decode_json
 from proto.objects import HEALTH_NS_MIN
+from proto.parsing.address import PORT_MAX
+from proto.parsing.json_text import JsonError, decode_json
+from proto.parsing.units.durations import parse_positive_duration
 from proto.text import WHITE_SPACE, lines_of, whole_number
-from proto.units.durations import parse_positive_duration
 from worker.images.formats.config import RawConfig, RawHealth
 
 _SHELL = ["/bin/sh", "-c"]

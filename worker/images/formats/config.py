@@ -25,8 +25,8 @@ from proto.images.platform import (
     os_of,
 )
 from proto.images.references import is_digest
-from proto.json_text import JsonError, decode_json
 from proto.objects import HEALTH_NS_MIN, HealthConfig
+from proto.parsing.json_text import JsonError, decode_json
 from proto.text import quoted
 from worker.images.api import HistoryEntry, ImageConfig
 from worker.images.formats.gojson import decode_like_go

@@ -12,7 +12,7 @@ from typing import TypeVar, cast
 import msgspec
 from msgspec import inspect
 
-from proto.json_text import decode_json
+from proto.parsing.json_text import decode_json
 
 T = TypeVar("T")
 

@@ -23,7 +23,7 @@ from proto.images.oci import (
     PlatformField,
 )
 from proto.images.references import is_digest
-from proto.json_text import JsonError
+from proto.parsing.json_text import JsonError
 from proto.text import quoted
 from worker.images.formats.config import ImagePlatform
 from worker.images.formats.gojson import decode_like_go

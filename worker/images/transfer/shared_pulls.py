@@ -23,10 +23,10 @@ from weakref import WeakValueDictionary
 
 import structlog
 
-from proto.backoff import Backoff
 from proto.errors import UnavailableError
 from proto.images.references import registry_of
 from proto.objects import RegistryAuth
+from proto.system.backoff import Backoff
 from worker.images.api import Image, ProgressMessage
 from worker.images.work import await_shielded
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import msgspec
 
 from proto.images.references import Reference
-from proto.json_text import JsonError, decode_json
+from proto.parsing.json_text import JsonError, decode_json
 
 
 class _Requirement(msgspec.Struct, frozen=True):

@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from proto.errors import ResourceExhaustedError, RuntimeFailedError
-from proto.replication.reports import NO_SPACE
+from proto.volumes.replication.reports import NO_SPACE
 from proto.world import external, get_world
 from worker.files import beneath, tree
 from worker.files.cloning import clone_tree

@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from proto.containers.archives import IGNORED, ONCE
 from proto.errors import InvalidError, RuntimeFailedError
-from proto.names import clean_target
+from proto.parsing.names import clean_target
 from proto.text import quoted
 from proto.volumes.copies import FILE, FOLDER, check_path, digest_content, is_within, list_ancestors
 from worker.files import copies, kernel, tree

@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from proto.containers.archives import ENTRIES_MAX, UNPACKED_BYTES_MAX
-from proto.names import clean_target
+from proto.parsing.names import clean_target
 from worker.files.owners import owner_on_node
 from worker.runtime.api import ContainerArchive, ContainerConfig, ContainerFile, ContainerMount
 from worker.runtime.archives.delivering import deliver_files

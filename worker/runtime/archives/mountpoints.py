@@ -18,7 +18,7 @@ import msgspec
 
 from proto.containers.embedded import is_reserved_target
 from proto.errors import SettingsRefusedError
-from proto.names import clean_target
+from proto.parsing.names import clean_target
 from proto.text import quoted
 from worker.files import beneath, packing
 from worker.runtime.api import ContainerMount

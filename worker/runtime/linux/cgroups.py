@@ -16,8 +16,8 @@ from typing import Literal
 
 import msgspec
 
-from proto.backoff import compute_pause
 from proto.errors import RuntimeFailedError
+from proto.system.backoff import compute_pause
 from worker.files import tree
 
 MOUNT_POINT = Path("/sys/fs/cgroup")

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from proto.errors import RuntimeFailedError
-from proto.names import SECRETS_DIRECTORY
+from proto.parsing.names import SECRETS_DIRECTORY
 from worker.files.owners import owner_on_node
 from worker.runtime.api import ContainerArchive, ContainerFile, ContainerMount, ContainerVariables
 from worker.runtime.linux import syscalls

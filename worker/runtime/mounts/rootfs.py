@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from proto.errors import RuntimeFailedError, SettingsRefusedError
-from proto.names import clean_target
+from proto.parsing.names import clean_target
 from proto.system.nesting import IS_UNPRIVILEGED
 from proto.text import quoted
 from worker.files import beneath, filling, packing, tree

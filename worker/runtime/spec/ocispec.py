@@ -19,7 +19,7 @@ import msgspec
 from proto.containers import capabilities
 from proto.errors import InvalidError
 from proto.ids import default_hostname
-from proto.names import clean_target
+from proto.parsing.names import clean_target
 from proto.text import quoted
 from worker.files.owners import RANGE_IDS
 from worker.runtime.api import (

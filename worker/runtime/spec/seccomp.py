@@ -21,7 +21,7 @@ from collections.abc import Collection, Iterator, Mapping
 import msgspec
 
 from proto.errors import InvalidError
-from proto.json_text import JsonError, decode_json
+from proto.parsing.json_text import JsonError, decode_json
 from worker.runtime.spec.seccomp_calls import UNRESTRICTED
 
 DEFAULT_PROFILE_PATH = "/usr/share/containers/seccomp.json"

@@ -5,7 +5,7 @@ import shutil
 from types import SimpleNamespace
 from unittest import mock
 
-from proto.replication.wire import REPLICATION_PORT
+from proto.volumes.replication.wire import REPLICATION_PORT
 from proto.world import get_world
 from tests.sim.cluster.models.fence import Fence
 from worker.replication import peers

@@ -42,7 +42,7 @@ class Trust(Feature):
 
     def install(self):
         install_store(self.cluster)
-        return mock.patch("proto.signatures.payloads.sign", _sign)
+        return mock.patch("proto.images.signatures.payloads.sign", _sign)
 
     def set_up(self):
         cluster, self._user = self.cluster, StoreUser(self.cluster)

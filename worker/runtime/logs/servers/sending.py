@@ -17,11 +17,11 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from proto.backoff import Backoff
 from proto.containers.logtargets import LogTarget
 from proto.errors import SwarmError, reason_of
 from proto.ids import ContainerID
 from proto.sessions.logs import LogOptions, LogRecord
+from proto.system.backoff import Backoff
 from worker.runtime.api import ContainerConfig
 from worker.runtime.directory import ContainerDirectory
 from worker.runtime.logs.servers.connections import LogConnection, connect

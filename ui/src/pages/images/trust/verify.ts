@@ -1,5 +1,5 @@
 // Verifies cosign's signatures in the browser, as the CLI does for `swarm image verify`.
-// The rules are those of proto/signatures. This only informs the user: managers enforce policies.
+// The rules are those of proto/images/signatures. This only informs the user: managers enforce policies.
 
 import type { Signature, SignedImage } from "@/api/wire";
 

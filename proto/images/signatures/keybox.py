@@ -11,7 +11,7 @@ import msgspec
 from cryptography.hazmat.primitives.kdf.scrypt import Scrypt
 
 from proto.errors import InvalidError
-from proto.json_text import JsonError, decode_json
+from proto.parsing.json_text import JsonError, decode_json
 
 # ruff: noqa: PLC0415 -- Daemons verify signatures, and never decrypt a key.
 

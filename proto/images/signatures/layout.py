@@ -21,10 +21,10 @@ import msgspec
 from proto.errors import InvalidError
 from proto.images import oci
 from proto.images.references import hex_of, is_digest
+from proto.images.signatures.keys import PublicKey, fingerprint
+from proto.images.signatures.payloads import IN_TOTO, SIGNATURE_PREDICATE
 from proto.images.trust import Format, Signature
-from proto.json_text import JsonError, decode_json
-from proto.signatures.keys import PublicKey, fingerprint
-from proto.signatures.payloads import IN_TOTO, SIGNATURE_PREDICATE
+from proto.parsing.json_text import JsonError, decode_json
 
 SIGNATURES_MAX = 100
 """How many signatures of an image are read, in each format."""

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 
 from proto.errors import InvalidError
+from proto.parsing.units import TEXT_CHARACTERS_MAX, scale_number
 from proto.text import quoted
-from proto.units import TEXT_CHARACTERS_MAX, scale_number
 
 SECOND = 1_000_000_000
 DURATION_MAX = 2**63 - 1

@@ -8,10 +8,10 @@ from msgspec.structs import replace
 
 from proto.errors import InvalidError
 from proto.objects.replication import REPLICATED_OPTIONS, VolumeSettings
-from proto.replication.leases import LEASE_SECONDS
+from proto.parsing.units.durations import read_seconds
+from proto.parsing.units.sizes import read_bytes
 from proto.text import did_you_mean, quoted, whole_number
-from proto.units.durations import read_seconds
-from proto.units.sizes import read_bytes
+from proto.volumes.replication.leases import LEASE_SECONDS
 
 SIZE_BYTES_MIN, SIZE_BYTES_MAX = 256 << 20, 15 << 40
 """btrfs needs the first, and a file on ext4 has less than 16 TiB."""

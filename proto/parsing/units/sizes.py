@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 
 from proto.errors import InvalidError
+from proto.parsing.units import TEXT_CHARACTERS_MAX, scale_number
 from proto.text import QUOTED_CHARACTERS_MAX, printable
-from proto.units import TEXT_CHARACTERS_MAX, scale_number
 
 _PREFIXES = "kmgtpezy"
 # The patterns are compiled at their first use, since most commands read no size.

@@ -14,9 +14,9 @@ from collections.abc import Iterable
 import msgspec
 
 from proto.images.references import hex_of
+from proto.images.signatures.keys import PrivateKey, PublicKey, sign, verifies
 from proto.images.trust import Format, Signature
-from proto.json_text import JsonError, decode_json
-from proto.signatures.keys import PrivateKey, PublicKey, sign, verifies
+from proto.parsing.json_text import JsonError, decode_json
 
 IN_TOTO = "application/vnd.in-toto+json"
 SIGNATURE_PREDICATE = "https://sigstore.dev/cosign/sign/v1"

@@ -1,0 +1,1 @@
+"""Reads and checks what users write: names, addresses, patterns, JSON and units."""
