@@ -12,7 +12,7 @@ import msgspec
 
 from disk.files import Files
 from manager.store import View
-from manager.store.imagecopies import cached_registries
+from manager.store.images.copies import cached_registries
 from node.connection.certificate import NodeCertificate
 from node.connection.link import LeaderLink
 from node.doctor.examining import Examine

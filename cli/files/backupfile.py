@@ -3,7 +3,7 @@
     swarm-backup 1 argon2id BASE64     salt, nonce, and the key under AES-256-GCM
     swarm-backup 1 x25519 BASE64       the key under HPKE, for a recipient's public key
 
-The body follows the line; only daemons read it (`manager/store/backup.py`). With `1+images` in
+The body follows the line; only daemons read it (`manager/store/backup_file.py`). With `1+images` in
 place of the 1, the body has the cluster's images as well (`manager/controllers/images/backup.py`).
 
 Source: RFC 9106, section 4, the second recommended setting; RFC 9180, the base mode.

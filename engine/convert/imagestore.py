@@ -13,7 +13,7 @@ from gotext.timestamps import rfc3339
 from manager.control.images.access import collections_of
 from manager.control.registry.releases import is_deployed
 from manager.store import View
-from manager.store.imagecopies import managers_of
+from manager.store.images.copies import managers_of
 from proto.access.collections import ROOT
 from proto.images.imagestore import stored_digest
 from proto.objects import ClusterImage

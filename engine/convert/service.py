@@ -12,7 +12,7 @@ from engine.schema.sent import as_sent, left_out
 from engine.schema.words import word_of
 from engine.schema.write import to_json
 from gotext.timestamps import rfc3339
-from manager.store.overlap import starts_first
+from manager.store.services.overlap import starts_first
 from proto.objects import (
     NANOSECONDS,
     ReplicatedJobMode,

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from manager.access.caller import rights_in
 from manager.access.places import stack_collections
 from manager.alerts.messages import format_time
-from manager.control.stacks.drift import history_of
+from manager.control.deployments.drift import history_of
 from manager.control.stacks.outcomes import decide_outcome, find_live, find_rollout
 from manager.control.stacks.rollouts import is_return_due
 from manager.git.previews import find_expiry, has_compose_meaning, list_hosts
@@ -17,8 +17,8 @@ from manager.git.specs import list_fingerprints
 from manager.git.statuses import find_report_error
 from manager.proxy.table import proxy_settings
 from manager.store import View
-from manager.store.backups import awaits_takeover
-from manager.store.sources import list_all_deployments, list_deployments, list_previews
+from manager.store.backup_sets import awaits_takeover
+from manager.store.git_sources import list_all_deployments, list_deployments, list_previews
 from proto.access.collections import ROOT
 from proto.deployments.gitwire import (
     DEPLOYED,

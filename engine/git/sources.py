@@ -23,12 +23,12 @@ from engine.http.requests import (
 from engine.routes.services.stack_plans import described
 from manager.control.admission import knows_stack, require_on_stack
 from manager.control.stacks.rollouts import record_failed_build
-from manager.control.stacks.state import decode_state, state_of
 from manager.git import settings
 from manager.git.deployments import read_log, wake
 from manager.git.webhooks import is_signed
-from manager.store.revisions import revisions_of
-from manager.store.sources import get_source, list_all_deployments, list_deployments
+from manager.store.git_sources import get_source, list_all_deployments, list_deployments
+from manager.store.stacks.revisions import revisions_of
+from manager.store.stacks.state import decode_state, state_of
 from proto.deployments.gitwire import FailedBuild, FollowChange, WireGitLog
 from proto.errors import NotFoundError, UnauthorizedError
 from proto.objects import StackSource

@@ -14,7 +14,7 @@ from engine.gate.state import view_of
 from engine.gate.targets import listed
 from engine.http.requests import body_decoder, flag, json_response
 from engine.routes.services.stacks import ANY_STACK
-from manager.store.sources import create_unfollowed_error
+from manager.store.git_sources import create_unfollowed_error
 from proto.deployments.gitwire import (
     REVIEW_PATH,
     SOURCES_PATH,

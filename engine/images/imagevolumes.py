@@ -12,7 +12,7 @@ from aiohttp import web
 from engine.http.requests import backend_of, image_backend_of, registry_auth
 from engine.images.imageaccess import images_with, reading_access
 from manager.control.images.access import USE
-from manager.control.images.pinning import find_image, images_in
+from manager.control.specs.image_pinning import find_image, images_in
 from proto.access.imageaccess import ImageAccess
 from proto.errors import NotFoundError, SwarmError, reason_of
 from proto.images.references import Reference, parse_reference

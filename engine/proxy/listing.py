@@ -16,8 +16,8 @@ from engine.gate.visibility import visibility_of
 from engine.http.requests import CLOCK, backend_of, json_response
 from engine.proxy.certificates import certificate_to_json
 from manager.certificates.hosts import certificate_statuses
-from manager.control.service_changes import status_of
-from manager.dispatcher.mesh import is_known_serving
+from manager.control.specs.service_changes import status_of
+from manager.dispatcher.networking.mesh import is_known_serving
 from manager.proxy.reach import obstacle, proxy_state, service_obstacle
 from manager.proxy.table import Claim, RouteTable, format_url, proxy_settings, route_table
 from manager.store import View

@@ -40,7 +40,7 @@ from proto.errors import NotFoundError, SequenceConflictError
 from proto.objects import Config, File, FileSpec, Secret
 
 if TYPE_CHECKING:
-    from manager.control.files import FileControl
+    from manager.control.files.control import FileControl
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 

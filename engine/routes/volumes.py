@@ -107,7 +107,7 @@ def _find_replicated(request: web.Request, name: str) -> ReplicatedVolume | None
     view = _find_cluster_state(request)
     if view is None:
         return None
-    from manager.store.replicated import find_volume
+    from manager.store.volumes.replicated.rows import find_volume
 
     return find_volume(view, name)
 
@@ -234,7 +234,7 @@ async def _is_replicated(request: web.Request, wanted: _Wanted) -> bool:
         raise InvalidError(
             "a replicated volume belongs to the cluster: create it on a manager, without --node"
         )
-    from manager.store.replicated import has_plugin
+    from manager.store.volumes.replicated.rows import has_plugin
 
     return not has_plugin(view)
 

@@ -29,7 +29,7 @@ from engine.nodes.forwarding.access import (
 from engine.nodes.forwarding.forward import FORWARDED_BY, OBJECT_ID, REPEAT
 from engine.signin import browser
 from engine.ui.files import PAGES
-from manager.control.signin.tokens import SESSION_SECONDS, is_token, token_for
+from manager.control.access.tokens import SESSION_SECONDS, is_token, token_for
 from pki.identity import CLIENT_ROLE, CLIENTS, CertificateIdentity
 from proto.errors import DeniedError, SwarmError, UnauthorizedError
 from proto.ids import NodeID

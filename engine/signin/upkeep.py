@@ -5,9 +5,9 @@ from __future__ import annotations
 import structlog
 
 from engine.signin.outbound import talking_to
+from manager.control.access.tokens import expired
 from manager.control.signin.control import SignInControl
 from manager.control.signin.external import ExternalUser, accounts_to_recheck, apply_recheck
-from manager.control.signin.tokens import expired
 from manager.store import Store, Transaction
 from proto.clock import Clock
 from proto.errors import ProviderError

@@ -13,7 +13,7 @@ from engine.convert.task import shown_desired_state, state_word, task_error
 from engine.schema.write import to_json
 from gotext.timestamps import rfc3339
 from manager.access.places import collection_of_service
-from manager.control.service_changes import status_of
+from manager.control.specs.service_changes import status_of
 from manager.proxy.table import format_url, proxy_settings
 from manager.store import View
 from proto.objects import (

@@ -7,7 +7,7 @@ from itertools import chain
 
 from manager.access.rights import Rights
 from manager.store import View
-from manager.store.sources import get_source
+from manager.store.git_sources import get_source
 from proto.access.collections import (
     BUILT_IN_COLLECTIONS,
     COLLECTION_LABEL,

@@ -12,8 +12,8 @@ from typing import NamedTuple, assert_never
 
 from manager.access.places import collection_of_service
 from manager.store import View
-from manager.store.history import is_revertible
-from manager.store.sources import find_preview_in, find_preview_of
+from manager.store.git_sources import find_preview_in, find_preview_of
+from manager.store.tasks.spec_versions import is_revertible
 from proto.access.collections import ROOT, ancestors, is_within
 from proto.errors import DeniedError
 from proto.objects import (

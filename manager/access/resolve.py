@@ -14,7 +14,7 @@ from manager.access.actions import (
 from manager.access.places import default_node_collections, own_collection
 from manager.access.rights import Rights
 from manager.store import View
-from manager.store.sources import CREDENTIAL_KIND, find_git_account
+from manager.store.git_sources import CREDENTIAL_KIND, find_git_account
 from proto.access.collections import ROOT, is_within, is_within_any
 from proto.errors import DeniedError
 from proto.objects import Account, ApiToken, Grant, Role, ownership_of, spec_version_id

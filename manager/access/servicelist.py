@@ -93,7 +93,8 @@ def _is_plain_volume(driver: Driver) -> bool:
 
 
 def _is_safe_volume(driver: Driver) -> bool:
-    # `manager.control.replicated` asks for host access if the name leads to a plugin.
+    # `manager.control.services.replicated_volumes` asks for host access if the name leads to a
+    # plugin.
     return _is_plain_volume(driver) or is_replicated_driver(driver.name, driver.options)
 
 

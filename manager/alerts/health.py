@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from manager.control.service_changes import is_up_to_date
-from manager.dispatcher.mesh import is_known_serving
+from manager.control.specs.service_changes import is_up_to_date
+from manager.dispatcher.networking.mesh import is_known_serving
 from manager.proxy.reach import obstacle
 from manager.proxy.table import claims_of, proxy_settings
 from manager.store import View
-from manager.store.taskslots import Slot, is_wanted, number_of, slot_of
+from manager.store.tasks.slots import Slot, is_wanted, number_of, slot_of
 from proto.ids import NodeID, ServiceID
 from proto.objects import (
     Node,

@@ -7,7 +7,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from manager.alerts.health import Health, find_unhealthy, is_stopped_on_purpose
-from manager.dispatcher.mesh import is_serving
+from manager.dispatcher.networking.mesh import is_serving
 from manager.store import View
 from proto.ids import NodeID, ServiceID
 from proto.monitoring.checks import Check

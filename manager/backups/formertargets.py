@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from manager.backups.damage import forget_verifications
 from manager.backups.users import match_users
 from manager.store import Transaction, View
-from manager.store.backups import get_keys, get_target
+from manager.store.backup_sets import get_keys, get_target
 from proto.ids import NodeID
 from proto.objects import BackupKeys, BackupSet
 from proto.objects.backups import FormerTarget

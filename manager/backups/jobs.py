@@ -12,7 +12,7 @@ from manager.backups.drills.schedule import list_due_drills, record_drill
 from manager.backups.moments import has_same_schedule, list_together
 from manager.backups.sets import find_schedule, read_policy
 from manager.store import Transaction, View
-from manager.store.backups import awaits_takeover, get_target
+from manager.store.backup_sets import awaits_takeover, get_target
 from manager.store.interruptions.lifecycle import is_awaited
 from proto.errors import PreconditionError, ResourceExhaustedError
 from proto.ids import new_id

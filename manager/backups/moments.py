@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterable, Sequence
 from manager.backups.retention import find_last_good
 from manager.backups.sets import find_schedule, list_services, list_sets_on, read_policy
 from manager.store import View
-from manager.store.backups import get_target
+from manager.store.backup_sets import get_target
 from manager.store.interruptions.successors import list_needed
-from manager.store.replicated import list_kept_names
+from manager.store.volumes.replicated.rows import list_kept_names
 from proto.errors import PreconditionError
 from proto.ids import ServiceID
 from proto.objects import BackupEntry, BackupSet, Node

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 
 from manager.backups.sets import list_services
 from manager.store import Transaction, View
-from manager.store.replicated import find_volume, is_up
-from manager.store.volume_places import move_homes
 from manager.store.volumes import rows
 from manager.store.volumes.bindings import bind_slot
+from manager.store.volumes.locations import move_homes
+from manager.store.volumes.replicated.rows import find_volume, is_up
 from manager.store.volumes.slots import BoundVolume, list_current_users
 from proto.ids import NodeID
 from proto.monitoring.checks import some_of

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 from manager.backups.jobs import AWAITED_RETRY_SECONDS, is_postponed, list_open, queue_job
 from manager.backups.moments import choose_recovery_backup
 from manager.backups.sets import describe_volume, find_set, list_services
-from manager.control.replicated import convert_restored
+from manager.control.services.replicated_volumes import convert_restored
 from manager.store import Transaction, View
-from manager.store.replicated import is_up
-from manager.store.volume_places import move_homes
 from manager.store.volumes.bindings import record_content
+from manager.store.volumes.locations import move_homes
+from manager.store.volumes.replicated.rows import is_up
 from manager.store.volumes.rows import get_volume
 from proto.ids import NodeID, new_id
 from proto.objects import BackupJob, BackupSet, Node, NodeState, TaskSpec, VolumeContent

@@ -15,7 +15,7 @@ from manager.backups.retention import find_last_good
 from manager.backups.sets import find_schedule
 from manager.doctor.lapses import BACKUP_GRACE_SECONDS
 from manager.store import View
-from manager.store.backups import awaits_takeover, get_target, is_isolated
+from manager.store.backup_sets import awaits_takeover, get_target, is_isolated
 from proto.ids import NodeID
 from proto.monitoring.checks import Check, some_of
 from proto.objects import BackupSet

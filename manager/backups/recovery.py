@@ -18,14 +18,14 @@ from manager.backups.sets import find_schedule, list_services, mark_gone
 from manager.backups.settings import adopt_recipient
 from manager.backups.states import describe_states, rank_states
 from manager.backups.users import match_users
-from manager.control.nodes import with_removed
+from manager.control.nodes.control import with_removed
 from manager.control.references import find_node
-from manager.control.replicated import forget_copies, is_lost
-from manager.store import Transaction, View, backups
-from manager.store.backups import get_keys, get_target
-from manager.store.replicated import store_volume
-from manager.store.trials import find_way_out
-from manager.store.volume_homes import is_excluded
+from manager.control.services.replicated_volumes import forget_copies, is_lost
+from manager.store import Transaction, View, backup_sets
+from manager.store.backup_sets import get_keys, get_target
+from manager.store.services.trial_isolation import find_way_out
+from manager.store.volumes.affinity import is_excluded
+from manager.store.volumes.replicated.rows import store_volume
 from manager.store.volumes.slots import list_current_users
 from proto.access.collections import SYSTEM, is_within_any
 from proto.errors import InvalidError, NotFoundError, with_message
@@ -231,7 +231,7 @@ def _describe_state(
 
 
 def _describe_isolation(view: View) -> Iterator[str]:
-    if not backups.is_isolated(view):
+    if not backup_sets.is_isolated(view):
         return
     yield "keep the tasks from reaching anything outside their networks, and order no certificates"
     for service in sorted(view.services, key=lambda service: service.spec.name):

@@ -26,11 +26,11 @@ from manager.backups.placement import choose_node
 from manager.backups.retention import find_last_good
 from manager.backups.sets import find_schedule, list_services, mark_gone
 from manager.backups.tasks import remove_helper
-from manager.control.replicated import is_lost
+from manager.control.services.replicated_volumes import is_lost
 from manager.store import Transaction, View
-from manager.store.replicated import find_volume, is_up
-from manager.store.volume_places import list_data_nodes
+from manager.store.volumes.locations import list_data_nodes
 from manager.store.volumes.missing import give_up
+from manager.store.volumes.replicated.rows import find_volume, is_up
 from manager.store.volumes.rows import get_volume
 from manager.store.volumes.slots import find_bound_nodes
 from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError

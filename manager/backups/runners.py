@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from manager.backups.sets import list_services
 from manager.backups.users import find_mount_paths
-from manager.control.placeholders import expand_placeholders
+from manager.control.specs.placeholders import expand_placeholders
 from manager.store import View
 from manager.store.interruptions.successors import list_templates
 from manager.store.volumes.rows import is_template

@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from manager.store import Transaction, View
-from manager.store.backups import get_target
-from manager.store.replicated import find_volume, list_kept_names
+from manager.store.backup_sets import get_target
+from manager.store.volumes.replicated.rows import find_volume, list_kept_names
 from manager.store.volumes.rows import list_templates
 from manager.store.volumes.slots import list_bound_users, list_current_users
 from proto.errors import InvalidError

@@ -14,7 +14,7 @@ from manager.backups.jobs import CANCELLED, READ_ONLY, VERIFY_SECONDS, end_job, 
 from manager.backups.sets import create_set
 from manager.backups.tasks import remove_helper, restart_isolated
 from manager.store import Transaction, View
-from manager.store.backups import awaits_takeover, get_keys, get_target
+from manager.store.backup_sets import awaits_takeover, get_keys, get_target
 from proto.errors import ConflictError, InvalidError, PreconditionError
 from proto.ids import new_id
 from proto.objects import BackupJob, BackupKeys, BackupSet, BackupTarget

@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from manager.backups.runners import Runner, expand_templates, find_replay_path, find_runner
-from manager.control import service_changes
-from manager.control.services import write_creation
+from manager.control.services.control import write_creation
+from manager.control.specs import service_changes
 from manager.store import Transaction, View
 from manager.store.interruptions.lifecycle import (
     advance_interruption,
@@ -19,7 +19,7 @@ from manager.store.interruptions.successors import (
     list_templates,
     require_restart,
 )
-from manager.store.stops import stop_task
+from manager.store.tasks.stops import stop_task
 from proto.errors import PreconditionError, RuntimeFailedError
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects import (

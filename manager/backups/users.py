@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from manager.access.places import collection_of_service
 from manager.backups.sets import USERS_MAX, list_services
 from manager.store import View
-from manager.store.replicated import list_users
+from manager.store.volumes.replicated.rows import list_users
 from proto.ids import ServiceID
 from proto.objects import BackupSet, VolumeUser, is_global
 

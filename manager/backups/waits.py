@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from gotext.durations import format_duration
 from manager.backups.jobs import RUNNING_MAX, awaits_tasks, choose_runnable, list_needs, list_open
 from manager.store import Transaction, View
-from manager.store.backups import get_target
+from manager.store.backup_sets import get_target
 from proto.access.collections import is_within_any
 from proto.errors import InvalidError
 from proto.objects import BackupJob

@@ -3,7 +3,7 @@
 These checks run within the transaction, on the very rows that it stores. So it makes no difference
 whether a spec comes from a create, an update, a rollback or a stack, and nothing can change between
 the check and the write. Without a caller, objects keep their collections and new ones go to `/`.
-`authoring.py` does the same for the specs of services.
+`specs/authorization.py` does the same for the specs of services.
 """
 
 from __future__ import annotations
@@ -24,8 +24,8 @@ from manager.access.places import (
 )
 from manager.access.rights import Rights
 from manager.store import View
-from manager.store.revisions import forget_removed_stack
-from manager.store.sources import has_previews
+from manager.store.git_sources import has_previews
+from manager.store.stacks.revisions import forget_removed_stack
 from proto.access.collections import COLLECTION_LABEL, ROOT, ancestors, is_within
 from proto.errors import InvariantViolationError, NameConflictError, PreconditionError
 from proto.objects import (

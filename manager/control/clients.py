@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from manager.authority.clients import client_signer, issue_client_certificate
-from manager.control.references import find_client
-from manager.control.signin.creators import (
+from manager.control.access.token_creators import (
     LOCAL_ADMINISTRATOR,
     Creator,
     account_named,
@@ -17,6 +16,7 @@ from manager.control.signin.creators import (
     check_lifetime,
     owner_for,
 )
+from manager.control.references import find_client
 from pki.tokens import root_digest
 from proto.errors import InvalidError, NameConflictError, NotFoundError, ResourceExhaustedError
 from proto.ids import ClientID, new_id

@@ -14,8 +14,8 @@ from manager.authority.rotation import (
     is_rotation_wanted,
     prepare_rotation,
 )
-from manager.control.support import refuse_unsupported_cluster
-from manager.control.validation import check_cluster_spec, check_version
+from manager.control.specs.unsupported import refuse_unsupported_cluster
+from manager.control.specs.validation import check_cluster_spec, check_version
 from manager.store import Store, Transaction, View
 from pki.identity import CredentialsSource
 from pki.tokens import new_join_token

@@ -17,11 +17,11 @@ from manager.access.caller import Caller
 from manager.control.callerstore import CallerStore
 from manager.control.clients import ClientControl
 from manager.control.cluster import ClusterControl
-from manager.control.files import FileControl
+from manager.control.files.control import FileControl
+from manager.control.hypothetical_changes import Supposition, supposed
 from manager.control.networks import NetworkControl
-from manager.control.nodes import NodeControl, ObserveManagers
-from manager.control.services import ServiceControl
-from manager.control.supposing import Supposition, supposed
+from manager.control.nodes.control import NodeControl, ObserveManagers
+from manager.control.services.control import ServiceControl
 from manager.control.tasks import TaskControl
 from manager.proxy.reports import read_outcome
 from manager.store import Store, Transaction, View

@@ -17,9 +17,9 @@ from manager.access.quotas import quotas_over, total, usage_in, usage_of_service
 from manager.allocator.collisions import overlap
 from manager.allocator.subnets import free_subnets, parse_subnet
 from manager.store import Transaction, View
-from manager.store.revisions import forget_removed_stack
-from manager.store.sources import add_deployment, cancel_deployment, find_preview_of, get_source
-from manager.store.volume_places import leave_data
+from manager.store.git_sources import add_deployment, cancel_deployment, find_preview_of, get_source
+from manager.store.stacks.revisions import forget_removed_stack
+from manager.store.volumes.locations import leave_data
 from proto.access.collections import is_within
 from proto.deployments.gitwire import CANCELLED, DISPLACED
 from proto.objects import NetworkSpec, Quota, Service, StackSource

@@ -14,12 +14,12 @@ from manager.access.caller import rights_in
 from manager.allocator.networks import create_network
 from manager.allocator.subnets import is_waiting_for_removal
 from manager.control.admission import placed
-from manager.control.fields import NETWORK_FIELDS
 from manager.control.references import find_network, names_of
+from manager.control.specs.fields import NETWORK_FIELDS
 from manager.store import View
-from manager.store.history import list_needed_specs
-from manager.store.revisions import forget_removed_stack
-from manager.store.sources import has_previews
+from manager.store.git_sources import has_previews
+from manager.store.stacks.revisions import forget_removed_stack
+from manager.store.tasks.spec_versions import list_needed_specs
 from overlay.macvlan.parents import MODES
 from proto.errors import (
     DeniedError,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from manager.control.references import find_task, find_task_of_container, task_name
-from manager.control.service_changes import is_up_to_date
+from manager.control.specs.service_changes import is_up_to_date
 from manager.store import Store, View
 from proto.errors import NotFoundError
 from proto.ids import NodeID, ServiceID, TaskID, container_id_of

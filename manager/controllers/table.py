@@ -41,7 +41,7 @@ def _load_registry() -> Loop:
 
 
 def _load_scanning() -> Loop:
-    from manager.controllers.scanning.loop import keep_scans
+    from manager.controllers.scan_loop import keep_scans
 
     return keep_scans
 

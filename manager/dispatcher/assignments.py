@@ -17,8 +17,8 @@ from collections.abc import Set as AbstractSet
 import msgspec
 
 from manager.allocator.ports import find_taken_ports
-from manager.store.backups import is_isolated
-from manager.store.retiring import find_reachable
+from manager.store.backup_sets import is_isolated
+from manager.store.services.retiring import find_reachable
 from manager.store.tables import UPDATING, View
 from manager.store.watch import Change
 from proto.ids import NodeID, ServiceID, TaskID
@@ -227,7 +227,7 @@ def _assignment(view: View, task: Task) -> Assignment:
     if service and service.spec.labels != spec.labels:
         spec = _with_present_labels(spec, service.spec)
     if is_isolated(view):
-        from manager.store.trials import isolate_spec  # noqa: PLC0415 -- only in a trial
+        from manager.store.services.trial_isolation import isolate_spec  # noqa: PLC0415 -- only in a trial
 
         spec = isolate_spec(view, spec)
     # Most have no ports, and comparing specs takes long.

@@ -66,7 +66,7 @@ from manager.dispatcher.events import (
     WriteStored,
 )
 from manager.dispatcher.machine import DispatcherMachine
-from manager.dispatcher.networks import PROXY_KINDS, NetworkDirectory
+from manager.dispatcher.networking.networks import PROXY_KINDS, NetworkDirectory
 from manager.dispatcher.writer import Writer
 from manager.dispatcher.writes import operations_of
 from manager.proxy.reports import note_report

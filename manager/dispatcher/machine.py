@@ -8,7 +8,7 @@ instruction, whose outcome is another event. Whatever has to happen later waits 
 The parts of the machine decide on one thing each, and none calls another: `detector` which nodes
 have failed, `slowness` how much extra time they get, `session` what one node has yet to be sent,
 `subscriptions` which managers read which output, `draining` and `proxy_drains` when a task may be
-stopped, `allowance` how much a node may have stored, `hosting.hosts` at which manager it should be,
+stopped, `allowance` how much a node may have stored, `session_hosts` at which manager it should be,
 `overload` what changes while managers are behind.
 
 The shell carries out the instructions in their order.
@@ -32,7 +32,6 @@ from manager.dispatcher.assignments import (
     touched_nodes,
 )
 from manager.dispatcher.descriptions import accepted
-from manager.dispatcher.detector import RETRY_SECONDS, FailureDetector
 from manager.dispatcher.draining import DrainingTasks
 from manager.dispatcher.events import (
     NOBODY,
@@ -86,16 +85,17 @@ from manager.dispatcher.events import (
     WriteFailed,
     WriteStored,
 )
-from manager.dispatcher.hosting.hosts import Hosts
-from manager.dispatcher.hosting.tickets import TicketSession
-from manager.dispatcher.liveness import GRACE_FACTOR, HeartbeatSettings
-from manager.dispatcher.networks import NetworkDirectory, is_unheard
-from manager.dispatcher.outages import Outages
+from manager.dispatcher.hosted_session import TicketSession
+from manager.dispatcher.liveness.detector import RETRY_SECONDS, FailureDetector
+from manager.dispatcher.liveness.heartbeats import GRACE_FACTOR, HeartbeatSettings
+from manager.dispatcher.liveness.outages import Outages
+from manager.dispatcher.liveness.slowness import DELAY_SECONDS_MIN, Slowness, extra_for
+from manager.dispatcher.networking.networks import NetworkDirectory, is_unheard
 from manager.dispatcher.overload.lateness import LATE_SECONDS_MIN, LEADER, Lateness
 from manager.dispatcher.overload.stretch import Stretch
 from manager.dispatcher.proxy_drains import Confirmation, ProxyDrains
 from manager.dispatcher.session import Session
-from manager.dispatcher.slowness import DELAY_SECONDS_MIN, Slowness, extra_for
+from manager.dispatcher.session_hosts import Hosts
 from manager.dispatcher.statuses import IgnoredStatuses, cost
 from manager.dispatcher.subscriptions import (
     SUBSCRIPTIONS_MAX,
@@ -103,8 +103,8 @@ from manager.dispatcher.subscriptions import (
     node_asked_by,
     obstacle_to,
 )
-from manager.store.imagecopies import cached_registries
-from manager.store.retiring import find_reachable
+from manager.store.images.copies import cached_registries
+from manager.store.services.retiring import find_reachable
 from manager.store.tables import View
 from manager.store.watch import Change, Resync
 from nodeport.access.rate_limit import Allowance, Rate

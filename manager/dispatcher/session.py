@@ -15,7 +15,7 @@ import msgspec
 from manager.dispatcher.assignments import CHANGES_MAX, assignment_changes, complete_assignments
 from manager.dispatcher.events import Registration, SessionID
 from manager.dispatcher.files import KnownFiles, file_update
-from manager.dispatcher.networks import KnownNetworks, NetworkDirectory
+from manager.dispatcher.networking.networks import KnownNetworks, NetworkDirectory
 from manager.dispatcher.overload.stretch import SessionStretch
 from manager.dispatcher.proxy_drains import Confirmation
 from manager.store.tables import View

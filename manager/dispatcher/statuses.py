@@ -11,7 +11,7 @@ from collections.abc import Iterable
 import msgspec
 
 from manager.store.transaction import Transaction
-from manager.store.volume_places import note_volume_use
+from manager.store.volumes.locations import note_volume_use
 from nodeport.access.log_throttle import KEYS_MAX, Throttle
 from nodeport.access.validation import checked_status
 from proto.errors import InvalidError

@@ -10,15 +10,6 @@ import msgspec
 
 from manager.allocator.attachments import attach_containers
 from manager.allocator.targets import allocate_targets
-from manager.dispatcher.absences import (
-    announce,
-    hold_outdated,
-    mark_heard,
-    mark_held,
-    mark_outdated,
-    mark_silent,
-    store_delay,
-)
 from manager.dispatcher.descriptions import redescription, registration
 from manager.dispatcher.draining import LateNodes
 from manager.dispatcher.events import (
@@ -38,7 +29,16 @@ from manager.dispatcher.events import (
     UnconfirmedStops,
     Write,
 )
-from manager.dispatcher.returning import keep_tasks
+from manager.dispatcher.liveness.absences import (
+    announce,
+    hold_outdated,
+    mark_heard,
+    mark_held,
+    mark_outdated,
+    mark_silent,
+    store_delay,
+)
+from manager.dispatcher.liveness.returning import keep_tasks
 from manager.dispatcher.statuses import orphan, write_status
 from manager.store.transaction import Transaction
 from proto.ids import NodeID

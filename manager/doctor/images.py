@@ -6,9 +6,9 @@ from collections.abc import Iterable
 
 from manager.doctor.cluster import names_of
 from manager.store import View
-from manager.store.bucket import location_of, progress_of, storage_of
-from manager.store.imagecopies import copies_of, is_available, managers_of
-from manager.store.imagehistory import is_only_in_history
+from manager.store.images.bucket import location_of, progress_of, storage_of
+from manager.store.images.copies import copies_of, is_available, managers_of
+from manager.store.images.history import is_only_in_history
 from proto.monitoring.checks import Check, or_else_ok, some_of
 from proto.objects import CachedImage, ClusterImage, StorageSettings
 

@@ -13,7 +13,7 @@ import msgspec
 from gotext.durations import human_duration
 from manager.doctor.cluster import names_of
 from manager.store import Transaction, View
-from manager.store.backups import get_target
+from manager.store.backup_sets import get_target
 from pki.chain import load_certificates
 from proto.monitoring.checks import Check, some_of
 from proto.objects import NANOSECONDS, BackupStatus, Node, NodeState

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from manager.store import View
-from manager.store.replicated import list_local_names
 from manager.store.volumes import rows
-from manager.store.volumes.kept import list_sources_on
+from manager.store.volumes.first_join import list_sources_on
 from manager.store.volumes.missing import is_awaited
+from manager.store.volumes.replicated.rows import list_local_names
 from manager.store.volumes.resolve import ServiceVolumes
 from manager.store.volumes.sharing import list_nodes, list_shared_data
 from manager.store.volumes.usage import describe_anonymous_data, list_losses

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.doctor.cluster import names_of
 from manager.store import View
-from manager.store.replicated import list_data_names
+from manager.store.volumes.replicated.rows import list_data_names
 from proto.ids import NodeID
 from proto.monitoring.checks import Check, some_of
 from proto.objects import NodeRole, Ownership, ReplicatedMode, Service, TaskSpec

@@ -12,7 +12,7 @@ from manager.control.admission import note_use
 from manager.control.proxy import DOMAINS_MAX
 from manager.proxy.domains import assignment_of
 from manager.store import Transaction
-from manager.store.sources import list_previews
+from manager.store.git_sources import list_previews
 from proto.access.collections import ROOT, parent_of, parse_collection
 from proto.access.subjects import COLLECTIONS_MAX, GRANTS_MAX
 from proto.ids import new_id

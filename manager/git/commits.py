@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import msgspec
 
+from manager.control.deployments.request import Deployment, refuse
 from manager.control.stacks.projects import judge_project
-from manager.control.stacks.request import Deployment, refuse
 from manager.git.accounts import assign_free_hosts
 from manager.git.confinement import find_preview_problems
 from manager.git.results import add_changes
 from manager.store import Transaction, View
-from manager.store.backups import awaits_takeover
-from manager.store.sources import get_source
+from manager.store.backup_sets import awaits_takeover
+from manager.store.git_sources import get_source
 from proto.deployments.gitwire import DEPLOYED, FORCE, REDEPLOY, RUNNING, CommitResult
 from proto.errors import DeniedError, PreconditionError
 from proto.objects import (
@@ -33,7 +33,7 @@ replace = msgspec.structs.replace
 
 
 class CommitSteps:
-    """A `manager.control.stacks.request.Steps` for the deployment with a row's ID."""
+    """A `manager.control.deployments.request.Steps` for the deployment with a row's ID."""
 
     def __init__(self, row_id: str, result: CommitResult) -> None:
         """Take what the deploying process has found."""

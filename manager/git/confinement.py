@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from manager.control.stacks.request import Deployment
+from manager.control.deployments.request import Deployment
 from proto.access.collections import API_ACCOUNT_LABEL
 from proto.objects import ServiceSpec
 from proto.routing.routes import read_routes

@@ -13,7 +13,7 @@ import msgspec
 
 from manager.git.results import shorten_list
 from manager.store import Transaction, View
-from manager.store.sources import (
+from manager.store.git_sources import (
     add_deployment,
     cancel_deployment,
     get_source,

@@ -6,13 +6,13 @@ from typing import NamedTuple
 
 from manager.access.actions import HOST_ACCESS
 from manager.access.resolve import checked_account, rights_of_account
-from manager.control.stacks.state import decode_state
 from manager.control.stacks.variables import get_variables
 from manager.git.previews import has_compose_meaning, list_hosts
 from manager.git.specs import format_ref
 from manager.store import View
-from manager.store.revisions import revisions_of
-from manager.store.sources import get_source
+from manager.store.git_sources import get_source
+from manager.store.stacks.revisions import revisions_of
+from manager.store.stacks.state import decode_state
 from proto.deployments.gitwire import CommitJob, CommitResult
 from proto.deployments.projects import name_repository
 from proto.errors import DeniedError, PreconditionError

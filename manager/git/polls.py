@@ -12,8 +12,8 @@ from manager.git import previews
 from manager.git.deployments import start_if_due
 from manager.git.specs import BRANCHES, format_ref
 from manager.store import Transaction
-from manager.store.backups import awaits_takeover
-from manager.store.sources import get_source
+from manager.store.backup_sets import awaits_takeover
+from manager.store.git_sources import get_source
 from proto.deployments.gitwire import FORCE, REDEPLOY
 from proto.objects import StackSource
 

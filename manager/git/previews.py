@@ -26,7 +26,7 @@ from manager.control.stacks.variables import STACKS_COLLECTION, get_variables, s
 from manager.git import accounts
 from manager.git.deployments import SOURCES_MAX, delete_source, start_if_due, wake
 from manager.store import Transaction, View
-from manager.store.sources import cancel_deployment, get_source, list_deployments, list_previews
+from manager.store.git_sources import cancel_deployment, get_source, list_deployments, list_previews
 from proto.access.collections import ROOT
 from proto.deployments.gitwire import FOLLOW, RUNNING
 from proto.errors import NameConflictError, PreconditionError, SwarmError

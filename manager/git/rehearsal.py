@@ -17,7 +17,7 @@ from manager.control.stacks.projects import describe_project
 from manager.control.stacks.variables import change_variables
 from manager.git import jobs, settings
 from manager.store import Transaction, View
-from manager.store.sources import add_deployment, get_source
+from manager.store.git_sources import add_deployment, get_source
 from proto.deployments.gitwire import FOLLOW, CommitJob, ReviewFacts, ReviewRequest, VariablesChange
 from proto.objects import StackSource
 from proto.world import SecureRandom

@@ -19,7 +19,7 @@ from manager.git import accounts, previews, statuses
 from manager.git.deployments import SOURCES_MAX, delete_source, wake
 from manager.git.specs import apply_change, find_ssh_host, list_fingerprints
 from manager.store import Transaction, View
-from manager.store.sources import (
+from manager.store.git_sources import (
     cancel_deployment,
     create_unfollowed_error,
     get_source,

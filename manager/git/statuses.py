@@ -14,7 +14,7 @@ from manager.git.forges import State, Status
 from manager.git.previews import list_hosts
 from manager.proxy.table import proxy_settings
 from manager.store import Transaction, View
-from manager.store.sources import get_source, list_deployments, list_previews
+from manager.store.git_sources import get_source, list_deployments, list_previews
 from proto.access.signin import UI_PATH
 from proto.deployments.outcomes import DeploymentOutcome
 from proto.objects import GitDeployment, NodeRole, StackSource

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from manager.store import Transaction, View
-from manager.store.backups import awaits_takeover
+from manager.store.backup_sets import awaits_takeover
 from proto.images.imagestore import stored_digest
 from proto.images.references import parse_reference
 from proto.objects import PolledTag, Service

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from manager.orchestrator.large.kept import KeptSlots
 from manager.orchestrator.large.quiet import (
     Partition,
     Versions,
@@ -25,13 +24,14 @@ from manager.orchestrator.large.quiet import (
     partition,
     partition_of_job,
 )
+from manager.orchestrator.large.slot_cache import KeptSlots
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import ServicePlan, ServiceState, is_over
 from manager.orchestrator.rules import ModeRules
 from manager.orchestrator.times import Times
-from manager.store.replicated import VolumePin
-from manager.store.stops import stop_task
-from manager.store.taskslots import NO_NODE, Slot, is_wanted, number_of, slot_of
+from manager.store.tasks.slots import NO_NODE, Slot, is_wanted, number_of, slot_of
+from manager.store.tasks.stops import stop_task
+from manager.store.volumes.replicated.rows import VolumePin
 from proto.errors import InvariantViolationError
 from proto.ids import NodeID, TaskID, new_id
 from proto.objects import (

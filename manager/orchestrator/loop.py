@@ -27,13 +27,12 @@ from manager.allocator.addresses import AddressAllocator
 from manager.allocator.endpoints import allocate_places
 from manager.allocator.growth import grow
 from manager.orchestrator.jobs.scheduled import has_due_run, next_run, write_runs
-from manager.orchestrator.large.kept import KeptSlots
+from manager.orchestrator.large.slot_cache import KeptSlots
 from manager.orchestrator.large.standby import COUNTED_MAX, Standby, count_usage
 from manager.orchestrator.latencies import TaskLatencies
 from manager.orchestrator.modes import mode_of
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.passes import step
-from manager.orchestrator.placement.pins import list_affected
 from manager.orchestrator.plan import ServicePlan
 from manager.orchestrator.recovery.pacing import Pacer
 from manager.orchestrator.recovery.returns import ReturnWatch, Window, is_away
@@ -46,6 +45,7 @@ from manager.orchestrator.storing import (
 )
 from manager.orchestrator.times import ClockWatch, Times
 from manager.orchestrator.updates.former import has_former_contents, renew_former
+from manager.orchestrator.volumes.replicated import list_affected
 from manager.orchestrator.waits.dependencies import (
     Dependents,
     HeardNodes,
@@ -54,11 +54,11 @@ from manager.orchestrator.waits.dependencies import (
     join_names,
 )
 from manager.proxy.reports import read_outcome
-from manager.store.history import unused_specs
-from manager.store.occupancy import most_important_first, priority_in, residents_in
-from manager.store.replicated import find_pin
 from manager.store.store import Store
 from manager.store.tables import View
+from manager.store.tasks.occupancy import most_important_first, priority_in, residents_in
+from manager.store.tasks.spec_versions import unused_specs
+from manager.store.volumes.replicated.rows import find_pin
 from manager.store.watch import Change, Event, Resync, Watch
 from proto.clock import Clock
 from proto.errors import InvalidError, NotFoundError, PreconditionError, SwarmError

@@ -9,23 +9,23 @@ from functools import partial
 from msgspec.structs import replace
 
 from manager.orchestrator.draft import Context, Draft, Waits
-from manager.orchestrator.large.kept import KeptSlots
+from manager.orchestrator.large.slot_cache import KeptSlots
 from manager.orchestrator.modes import mode_of
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.placement.homes import await_former_writers
-from manager.orchestrator.placement.pins import find_former_pins
 from manager.orchestrator.placement.scheduling import AddressSource, no_addresses, place_tasks
 from manager.orchestrator.plan import ServicePlan, ServiceState
 from manager.orchestrator.reconcile import reconcile
 from manager.orchestrator.recovery.returns import Window
 from manager.orchestrator.replacing.moving import move
 from manager.orchestrator.times import Times
+from manager.orchestrator.volumes.affinity import await_former_writers
+from manager.orchestrator.volumes.replicated import find_former_pins
 from manager.orchestrator.waits.dependencies import HEARD_SECONDS
 from manager.orchestrator.waits.gates import find_gate
 from manager.store import View
-from manager.store.replicated import VolumePin
-from manager.store.taskslots import is_wanted
-from manager.store.volume_places import has_volumes
+from manager.store.tasks.slots import is_wanted
+from manager.store.volumes.locations import has_volumes
+from manager.store.volumes.replicated.rows import VolumePin
 from proto.ids import TaskID
 from proto.objects import RetiringService
 from proto.routing.outcomes import Outcome
@@ -119,10 +119,10 @@ def decide(draft: Draft, usage: Usage, waits: Waits, history_limit: int) -> None
     _add_waits(draft, waits, usage)
     locate = None
     if view is not None and _follows_bindings(draft, view):
-        from manager.orchestrator.placement import volumes  # noqa: PLC0415 -- only with volumes
+        from manager.orchestrator.volumes import local  # noqa: PLC0415 -- only with volumes
 
-        volumes.read_volumes(draft, view)
-        locate = partial(volumes.locate_tasks, view=view)
+        local.read_volumes(draft, view)
+        locate = partial(local.locate_tasks, view=view)
     mode = None if service is None else mode_of(service.spec.mode)
     reconcile(draft, mode, history_limit=history_limit)
     move(draft, usage)
@@ -137,7 +137,7 @@ def _add_waits(draft: Draft, waits: Waits, usage: Usage) -> None:
     context, draft.waits = draft.context, waits
     waits.gate = find_gate(draft, waits.update)
     if context.view is not None and context.retiring is not None:
-        from manager.orchestrator.waits.retiring import hold_stops  # noqa: PLC0415 -- only then
+        from manager.orchestrator.replacing.removed_services import hold_stops  # noqa: PLC0415 -- only then
 
         hold_stops(draft, context.view, context.retiring, usage)
     pin, former = context.pin, context.former_pins

@@ -18,14 +18,14 @@ other code for the start of a leader.
 from __future__ import annotations
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.jobs.oneoff import run_one_off
 from manager.orchestrator.modes import Mode
+from manager.orchestrator.modes.oneoff import run_one_off
+from manager.orchestrator.reaper import reap
 from manager.orchestrator.replacing.handover import (
     hand_over,
     mark_failed_attempts,
     review_tentative,
 )
-from manager.orchestrator.replacing.reaper import reap
 from manager.orchestrator.replacing.retire import orphan, retire
 from manager.orchestrator.replacing.slots import release
 from manager.orchestrator.replacing.sparing import spare_last_tasks

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from manager.orchestrator.draft import Draft
-from manager.store.overlap import starts_first
+from manager.store.services.overlap import starts_first
 from proto.objects import NANOSECONDS, Service, Task, UpdateConfig
 from proto.routing.routes import route_labels
 from proto.services.choices import MAX_ERROR_RISE, has_canary

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from manager.orchestrator.nodes import Nodes
-from manager.store.taskslots import Slot
+from manager.store.tasks.slots import Slot
 from proto.objects import Node, Task, TaskSpec
 from scheduler import Decision, TaskGroup, Usage
 

@@ -29,21 +29,21 @@ from manager.allocator.growth import grow
 from manager.orchestrator.jobs.scheduled import has_due_run, write_runs
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.passes import step
-from manager.orchestrator.placement.pins import foresee_pin
 from manager.orchestrator.plan import ServicePlan
 from manager.orchestrator.replacing.serving import is_preflight
 from manager.orchestrator.storing import history_limit_of, split, state_of, write
+from manager.orchestrator.volumes.replicated import foresee_pin
 from manager.orchestrator.waits.dependencies import (
     Dependents,
     find_start_wait,
     find_update_wait,
     join_names,
 )
-from manager.store.occupancy import most_important_first, needs_in, residents_in
 from manager.store.tables import View
-from manager.store.taskslots import is_wanted, slot_of
+from manager.store.tasks.occupancy import most_important_first, needs_in, residents_in
+from manager.store.tasks.slots import is_wanted, slot_of
 from manager.store.transaction import Transaction
-from manager.store.volume_places import note_volume_use
+from manager.store.volumes.locations import note_volume_use
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects import NANOSECONDS, Node, NodeState, Task, TaskStatus, is_job, spec_version_id
 from proto.states import TaskState

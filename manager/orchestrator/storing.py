@@ -16,11 +16,11 @@ import msgspec
 from manager.allocator.endpoints import allocate_endpoint
 from manager.orchestrator.plan import ServicePlan, ServiceState
 from manager.orchestrator.updates.status import rollback_refused
-from manager.store.history import is_in_use, present_version, unused_specs
-from manager.store.missing_images import refuse_missing_image
-from manager.store.privileges import refuse_disallowed
-from manager.store.retiring import end_conflicting, forget_retired
+from manager.store.images.missing import refuse_missing_image
+from manager.store.services.privileges import refuse_disallowed
+from manager.store.services.retiring import end_conflicting, forget_retired
 from manager.store.tables import View
+from manager.store.tasks.spec_versions import is_in_use, present_version, unused_specs
 from manager.store.transaction import Transaction
 from proto.errors import (
     ConflictError,

@@ -1,8 +1,8 @@
 """Decides which routes in the services' labels the proxies serve. Pure.
 
-Requests are checked by the same rules (`manager.control.routes`), but the state can change after
-that, and labels can be older than the rules. So the table judges every route again, and a route
-that it rejects affects no other.
+Requests are checked by the same rules (`manager.control.specs.routes`), but the state can change
+after that, and labels can be older than the rules. So the table judges every route again, and a
+route that it rejects affects no other.
 """
 
 from __future__ import annotations

@@ -12,12 +12,12 @@ from msgspec.structs import replace
 
 from gotext.durations import human_duration
 from manager.access.rights import Rights
-from manager.control import replicated
+from manager.control.services import replicated_volumes
 from manager.replication import filling, operations, requests
 from manager.replication.placement import is_awaited
 from manager.store import Transaction, View
-from manager.store.backups import move_backup_set
-from manager.store.replicated import find_volume
+from manager.store.backup_sets import move_backup_set
+from manager.store.volumes.replicated.rows import find_volume
 from manager.store.volumes.unconfirmed import forget_converted
 from proto.access.collections import ROOT
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError
@@ -96,9 +96,9 @@ def request_adoption(
         move_backup_set(tx, name, copy.created_at, vacant.owner, node.id)
         operations.mark_removed(tx, vacant)
     elif not forget_converted(tx, name, copy.created_at, node.id):
-        replicated.refuse_local_name(tx, name)
+        replicated_volumes.refuse_local_name(tx, name)
     ownership = (vacant and vacant.ownership) or requests.describe_ownership(rights, collection)
-    row = replicated.create_volume(
+    row = replicated_volumes.create_volume(
         tx,
         name,
         settings,

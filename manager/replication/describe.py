@@ -14,7 +14,7 @@ from manager.store import View
 from manager.store.interruptions.lifecycle import (
     describe_outcome,
 )
-from manager.store.replicated import is_up, list_users
+from manager.store.volumes.replicated.rows import is_up, list_users
 from proto.ids import NodeID
 from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import DONE, RUNNING, TAKEN

@@ -19,7 +19,7 @@ from manager.store.interruptions.lifecycle import (
 from manager.store.interruptions.successors import (
     list_running,
 )
-from manager.store.replicated import is_up, list_users, store_volume
+from manager.store.volumes.replicated.rows import is_up, list_users, store_volume
 from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import FILL
 from proto.volumes.replication.reports import NO_SPACE

@@ -8,16 +8,16 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from manager.control.replicated import derive_id
-from manager.control.service_changes import rolled_back
-from manager.control.services import write_update
+from manager.control.services.control import write_update
+from manager.control.services.replicated_volumes import derive_id
+from manager.control.specs.service_changes import rolled_back
 from manager.orchestrator.waits.dependencies import find_update_wait
 from manager.replication.groups import name_node
 from manager.replication.local import begin_migration
 from manager.store import Transaction, View
-from manager.store.replicated import MOVE_RETRY_SECONDS
-from manager.store.volume_homes import is_excluded
+from manager.store.volumes.affinity import is_excluded
 from manager.store.volumes.following import Cargo, list_due, plan_move
+from manager.store.volumes.replicated.rows import MOVE_RETRY_SECONDS
 from manager.store.volumes.resolve import ServiceVolumes
 from proto.errors import SwarmError
 from proto.ids import ServiceID

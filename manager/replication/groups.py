@@ -14,11 +14,11 @@ from manager.store.interruptions.successors import (
     list_needed,
     list_templates,
 )
-from manager.store.replicated import (
+from manager.store.volumes.locations import homes_of
+from manager.store.volumes.replicated.groups import find_linked
+from manager.store.volumes.replicated.rows import (
     list_data_names,
 )
-from manager.store.volume_groups import find_linked
-from manager.store.volume_places import homes_of
 from proto.ids import NodeID
 from proto.objects import Node, ReplicatedVolume, Service, Task, TaskSpec
 from proto.objects.replication import NO_NODE

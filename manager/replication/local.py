@@ -11,12 +11,12 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from manager.access.rights import Rights
-from manager.control import replicated
+from manager.control.services import replicated_volumes
 from manager.replication import filling, requests
 from manager.replication.groups import name_node
 from manager.replication.operations import list_unchecked
 from manager.store import Transaction, View
-from manager.store.backups import move_backup_set
+from manager.store.backup_sets import move_backup_set
 from manager.store.interruptions.lifecycle import (
     begin_interruption,
 )
@@ -27,10 +27,10 @@ from manager.store.interruptions.successors import (
     list_templates,
     require_restart,
 )
-from manager.store.replicated import find_volume, list_users
-from manager.store.volume_places import homes_of, move_homes
 from manager.store.volumes.bindings import record_content
+from manager.store.volumes.locations import homes_of, move_homes
 from manager.store.volumes.missing import MOVED
+from manager.store.volumes.replicated.rows import find_volume, list_users
 from manager.store.volumes.rows import get_volume, list_named, list_volume_users
 from manager.store.volumes.slots import list_bound_users, list_current_users
 from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
@@ -319,9 +319,11 @@ def request_conversion(
     if row is None:
         ownership = requests.describe_ownership(rights, facts.collection)
         settings = parse_settings(change.options)
-        row = replicated.create_volume(tx, facts.name, settings, labels={}, ownership=ownership)
+        row = replicated_volumes.create_volume(
+            tx, facts.name, settings, labels={}, ownership=ownership
+        )
     elif (row.origin, row.owner, row.collection) == (VolumeOrigin(), node.id, facts.collection):
-        replicated.change_settings(
+        replicated_volumes.change_settings(
             tx, row, settings := parse_settings(change.options, row.settings)
         )
         row = replace(row, settings=settings)
@@ -330,7 +332,7 @@ def request_conversion(
     row = replace(
         row,
         owner=node.id,
-        origin=VolumeOrigin(former_name=replicated.name_converted(facts.name, tx.now)),
+        origin=VolumeOrigin(former_name=replicated_volumes.name_converted(facts.name, tx.now)),
         labels={**facts.labels, **row.labels},
         volume_created_at=facts.created_at,
     )
@@ -340,7 +342,7 @@ def request_conversion(
 def _check_conversion(view: View, service: Service, node: Node, name: str) -> None:
     mounts = [mount for mount in service.spec.task.container.mounts if mount.type == "volume"]
     for mount in [m for m in mounts if m.source == name] or mounts:
-        replicated.check_service(service, mount)
+        replicated_volumes.check_service(service, mount)
     homes = {home for home in homes_of(view, service).values() if home in view.nodes}
     if others := sorted(homes - {node.id}):
         raise PreconditionError(

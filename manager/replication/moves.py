@@ -22,7 +22,7 @@ from manager.store.interruptions.successors import (
     list_needed,
     list_running,
 )
-from manager.store.replicated import is_up, store_volume
+from manager.store.volumes.replicated.rows import is_up, store_volume
 from proto.ids import NodeID
 from proto.objects import Departure, ReplicatedVolume, Task, VolumeOperation
 from proto.objects.replication import MOVE, REMOVED

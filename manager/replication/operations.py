@@ -8,14 +8,14 @@ from typing import Any
 from msgspec.structs import replace
 
 from manager.store import Transaction, View
-from manager.store.backups import move_backup_set
+from manager.store.backup_sets import move_backup_set
 from manager.store.interruptions.lifecycle import (
     is_awaited,
 )
 from manager.store.interruptions.successors import (
     find_next_version,
 )
-from manager.store.replicated import store_volume
+from manager.store.volumes.replicated.rows import store_volume
 from proto.ids import NodeID
 from proto.objects import ReplicatedVolume, Task, VolumeOperation, VolumeStandby, spec_version_id
 from proto.objects.replication import DONE, FAILED, NO_NODE, REMOVED, RUNNING, WANTED

@@ -10,8 +10,8 @@ from manager.replication.observations import Observations
 from manager.replication.operations import add_standby, drop_standby
 from manager.replication.promotions import list_candidates
 from manager.store import View
-from manager.store.replicated import is_up
 from manager.store.volumes.candidates import find_hidden_volume
+from manager.store.volumes.replicated.rows import is_up
 from proto.ids import NodeID
 from proto.objects import BackupSet, ReplicatedVolume, VolumeOrigin, VolumeStandby
 from proto.objects.replication import NO_NODE

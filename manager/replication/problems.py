@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from manager.control.failover import list_obstacles
+from manager.control.services.failover import list_obstacles
 from manager.replication import fitness, promotions
 from manager.replication.groups import Group, list_groups, name_node
 from manager.replication.observations import Observations
 from manager.replication.placement import is_awaited
 from manager.replication.takeover import plan_takeover
 from manager.store import View
-from manager.store.replicated import is_up, list_unsent
 from manager.store.volumes.remedies import describe_replicated_remedies, find_backup, suggest_backup
+from manager.store.volumes.replicated.rows import is_up, list_unsent
 from proto.monitoring.checks import Check, some_of
 from proto.objects import NodeRole, ReplicatedVolume, VolumeProblem, VolumeSettings
 from proto.parsing.names import is_volume_name

@@ -25,7 +25,7 @@ from manager.store.interruptions.lifecycle import (
 from manager.store.interruptions.successors import (
     list_needed,
 )
-from manager.store.replicated import FENCING, is_up
+from manager.store.volumes.replicated.rows import FENCING, is_up
 from proto.ids import NodeID
 from proto.objects import ReplicatedVolume, VolumeOperation
 from proto.objects.replication import PROMOTE

@@ -6,15 +6,15 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from manager.control.replicated import begin_restore, derive_id
+from manager.control.services.replicated_volumes import begin_restore, derive_id
 from manager.replication import facts, filling, fitness, moves, operations, placement, promotions
 from manager.replication.groups import Group, choose_node
 from manager.replication.observations import Observations
 from manager.replication.problems import find_problems
 from manager.store import Transaction, View
-from manager.store.backups import move_backup_set
+from manager.store.backup_sets import move_backup_set
 from manager.store.interruptions.successors import find_unrestartable
-from manager.store.replicated import MOVE_RETRY_SECONDS, is_up, store_volume
+from manager.store.volumes.replicated.rows import MOVE_RETRY_SECONDS, is_up, store_volume
 from proto.ids import NodeID
 from proto.objects import NodeAvailability, ReplicatedVolume, Task, VolumeOperation
 from proto.objects.replication import FILL, MOVE, NO_NODE, PROMOTE, RESTORE, RUNNING

@@ -10,16 +10,16 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from manager.access.rights import Rights
-from manager.control import replicated
+from manager.control.services import replicated_volumes
 from manager.replication import operations, requests
 from manager.replication.groups import name_node
 from manager.replication.observations import Observations
 from manager.store import Transaction, View
-from manager.store.backups import move_backup_set
-from manager.store.replicated import is_up
-from manager.store.volume_places import move_homes
+from manager.store.backup_sets import move_backup_set
 from manager.store.volumes import missing, rows
 from manager.store.volumes.bindings import record_content
+from manager.store.volumes.locations import move_homes
+from manager.store.volumes.replicated.rows import is_up
 from manager.store.volumes.slots import list_bound_users
 from proto.errors import ConflictError, InvalidError, NotFoundError, PreconditionError
 from proto.objects import BackupSet, LocalVolume, Node, Ownership, ReplicatedVolume
@@ -127,4 +127,4 @@ def restart_replicated(tx: Transaction, rights: Rights, name: str, seen: Observa
         raise ConflictError(f"volume {name} is busy: see swarm volume inspect {name}")
     operations.mark_removed(tx, replace(row, is_trashed=True))
     ownership = replace(row.ownership or Ownership(), collection=row.collection)
-    replicated.create_volume(tx, name, row.settings, labels=row.labels, ownership=ownership)
+    replicated_volumes.create_volume(tx, name, row.settings, labels=row.labels, ownership=ownership)

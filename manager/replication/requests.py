@@ -15,25 +15,25 @@ from manager.access.actions import SCHEDULE
 from manager.access.backupcommands import require_backup_commands
 from manager.access.quotas import check_volumes
 from manager.access.rights import Rights, denial
-from manager.control import replicated
+from manager.control.services import replicated_volumes
 from manager.replication import filling, moves, operations, promotions
 from manager.replication.groups import find_group, name_node
 from manager.replication.observations import Observations
 from manager.replication.takeover import Takeover, plan_takeover
 from manager.store import Transaction, View
+from manager.store.git_sources import find_preview_in
 from manager.store.interruptions.successors import (
     find_unrestartable,
     list_running,
     require_restart,
 )
-from manager.store.replicated import (
+from manager.store.volumes.replicated.rows import (
     find_volume,
     is_up,
     list_mounted,
     list_users,
     store_volume,
 )
-from manager.store.sources import find_preview_in
 from manager.store.volumes.trash import get_trash_seconds
 from proto.errors import ConflictError, InUseError, InvalidError, NotFoundError, PreconditionError
 from proto.ids import NodeID
@@ -104,7 +104,9 @@ def update_options(
     sizes = (row.settings.size_bytes if report is None else report.size_bytes for report in reports)
     is_known = not row.owner or any(report and report.size_bytes for report in reports)
     reached = max(sizes, default=0) if is_known else row.settings.size_bytes
-    replicated.change_settings(tx, row, parse_settings(change.options, row.settings), reached)
+    replicated_volumes.change_settings(
+        tx, row, parse_settings(change.options, row.settings), reached
+    )
 
 
 def change_collection(tx: Transaction, rights: Rights, name: str, collection: str) -> None:
@@ -148,7 +150,7 @@ def request_move(
     rows = [row for row in group.read_rows(tx) if row.owner == first.owner]
     for row in rows:
         rights.require("volume.migrate", row.collection, "a volume of the same service")
-        replicated.require_idle(row)
+        replicated_volumes.require_idle(row)
     if first.owner == node.id:
         message = f"it is on {node.name} already"
         return VolumeOperation(id="", names=(name,), state=DONE, message=message)
@@ -184,7 +186,7 @@ def request_promotion(
         )
     for row in rows:
         rights.require("volume.promote", row.collection, "a volume of the same service")
-        replicated.require_idle(row)
+        replicated_volumes.require_idle(row)
     if (takeover := plan_takeover(tx, first, group, seen)) is None:
         raise PreconditionError(f"no node that responds has a complete copy of {first.name}")
     if takeover.obstacles and not change.ignore_obstacles:
@@ -250,7 +252,7 @@ def create_snapshot(
     row = require_volume(tx, rights, change.name, "volume.snapshot")
     for snapshot in (found for found in row.snapshots if found.id.endswith(f".{nonce}")):
         return snapshot
-    replicated.require_idle(row)
+    replicated_volumes.require_idle(row)
     if not is_up(tx, row.owner):
         raise PreconditionError(f"the owner of volume {row.name} is down")
     kept = [snapshot for snapshot in row.snapshots if snapshot.state != REMOVED]
@@ -300,7 +302,7 @@ def request_restore(
         raise ConflictError(f"snapshot {snapshot.name} is not taken yet")
     require_restartable(tx, find_group(tx, row).services)
     require_restart(tx, list_running(tx, list_users(tx, row.name)))
-    return replicated.begin_restore(tx, [(row, snapshot.id)], operation_id)
+    return replicated_volumes.begin_restore(tx, [(row, snapshot.id)], operation_id)
 
 
 def request_clone(
@@ -314,11 +316,11 @@ def request_clone(
         origin = replace(origin, snapshot=_require_snapshot(source, change.snapshot).id)
         owner = next(iter(list_holders(source, origin.snapshot, seen)), owner)
     else:
-        replicated.require_idle(source)
+        replicated_volumes.require_idle(source)
     if not is_up(tx, owner):
         raise PreconditionError(f"node {name_node(tx, owner)}, which has the data, is down")
-    replicated.refuse_local_name(tx, change.to)
-    row = replicated.create_volume(
+    replicated_volumes.refuse_local_name(tx, change.to)
+    row = replicated_volumes.create_volume(
         *(tx, change.to, parse_settings(change.options, source.settings)),
         labels={},
         ownership=describe_ownership(rights, source.collection),

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from manager.control.replicated import derive_id
+from manager.control.services.replicated_volumes import derive_id
 from manager.replication import moves
 from manager.replication.groups import find_group, name_node
 from manager.store import Transaction, View
 from manager.store.interruptions.lifecycle import advance_interruption
 from manager.store.interruptions.successors import find_misfit, ignore_drain
-from manager.store.replicated import is_up, list_mounted
+from manager.store.volumes.replicated.rows import is_up, list_mounted
 from proto.objects import Node, ReplicatedVolume, Task, VolumeOperation
 from proto.objects.backups import Interruption
 from proto.objects.replication import DONE, MIGRATE, MOVE

@@ -5,11 +5,11 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from manager.access.rights import Rights
-from manager.control import replicated
+from manager.control.services import replicated_volumes
 from manager.replication import filling, operations, requests
 from manager.store import Transaction, View
-from manager.store.backups import move_backup_set
-from manager.store.replicated import find_volume
+from manager.store.backup_sets import move_backup_set
+from manager.store.volumes.replicated.rows import find_volume
 from manager.store.volumes.rows import get_volume
 from proto.errors import ConflictError
 from proto.ids import NodeID
@@ -39,10 +39,12 @@ def request_restore(
     local = get_volume(tx, node_id, name)
     if find_volume(tx, name) or (local.version and local.content is not VolumeContent.MISSING):
         raise create_taken_error(name, entry.id)
-    replicated.refuse_local_name(tx, name)
+    replicated_volumes.refuse_local_name(tx, name)
     ownership = requests.describe_ownership(rights, entry.collection)
     settings = parse_settings(copy.options)
-    row = replicated.create_volume(tx, name, settings, labels=copy.labels, ownership=ownership)
+    row = replicated_volumes.create_volume(
+        tx, name, settings, labels=copy.labels, ownership=ownership
+    )
     row = replace(
         row,
         owner=node_id,

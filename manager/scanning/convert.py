@@ -9,7 +9,7 @@ from gotext.timestamps import elapsed_seconds, rfc3339
 from manager.scanning.state import DEFAULT_URLS, database_of, next_update_at
 from manager.scanning.verdict import applicable
 from manager.store import View
-from manager.store.repositories import split_name
+from manager.store.images.repositories import split_name
 from proto.errors import InvalidError
 from proto.images.references import parse_reference
 from proto.images.scanning import DatabaseStatus, WireDismissal

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from manager.store import View
-from manager.store.repositories import subject_of_tag
+from manager.store.images.repositories import subject_of_tag
 from proto.images.imagestore import stored_digest
 from proto.images.platform import architecture_of, os_of
 from proto.objects import ClusterImage, Service, Task, spec_version_id

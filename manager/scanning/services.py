@@ -11,7 +11,7 @@ from manager.scanning.convert import dismissals_for, repository_of
 from manager.scanning.running import Running
 from manager.scanning.subjects import Subject
 from manager.store import View
-from manager.store.repositories import collections_with, find_manifest, split_name
+from manager.store.images.repositories import collections_with, find_manifest, split_name
 
 
 def stored_image(view: View, rights: Rights, name: str) -> tuple[str, set[str]] | None:

@@ -19,7 +19,7 @@ import msgspec
 from manager.scanning.sources import RemoteImage, Source, StoredImage
 from manager.scanning.verdict import Verdict
 from manager.store import View
-from manager.store.repositories import split_name
+from manager.store.images.repositories import split_name
 from manager.trust.policies import key_names, place_of, policies_for, shortened
 from manager.trust.queries import (
     Answer,

@@ -25,10 +25,10 @@ from manager.authority.authority import CertificateAuthority, Issued
 from manager.authority.rotation import RootRotator
 from manager.control import Control
 from manager.control.levels import raise_level
-from manager.control.newcomers import NewcomerLoop
-from manager.control.nodes import demote_others, with_removed
-from manager.control.opennodes import mark_open_nodes
-from manager.control.validation import ELECTION_TICKS_MAX
+from manager.control.nodes.control import demote_others, with_removed
+from manager.control.nodes.open_nodes import mark_open_nodes
+from manager.control.services.auto_rebalance import NewcomerLoop
+from manager.control.specs.validation import ELECTION_TICKS_MAX
 from manager.controllers.supervisor import Supervisor
 from manager.dispatcher.loop import Dispatcher
 from manager.dispatcher.switch import DispatcherSwitch
@@ -43,7 +43,7 @@ from manager.orchestrator.updates.errorwatch import watch_error_rates
 from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import IDLE, Result
 from manager.store import Transaction
-from manager.store.imagecopies import awaited_images, staying_managers
+from manager.store.images.copies import awaited_images, staying_managers
 from node.managers.membership import ManagerMembership
 from node.managers.roles import RoleManager
 from node.managers.upgradecopy import expire_copies

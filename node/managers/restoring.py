@@ -15,10 +15,10 @@ import msgspec
 
 from engine.interfaces.backend import RestoreRequest
 from manager.authority.authority import CertificateAuthority
-from manager.control.nodes import demote_others, forget_states
+from manager.control.nodes.control import demote_others, forget_states
 from manager.orchestrator.jobs.runs import without_overdue
 from manager.store import Store
-from manager.store.backup import load_state
+from manager.store.backup_file import load_state
 from node.stored.copies import certificate_at
 from pki.contexts import unverified_context
 from pki.identity import Credentials, read_identity

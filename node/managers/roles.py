@@ -13,11 +13,11 @@ from collections.abc import Collection, Iterable, Sequence
 import msgspec
 import structlog
 
-from manager.control.nodes import write_role
+from manager.control.nodes.control import write_role
 from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import IDLE, Result
 from manager.store import Store, Transaction, View
-from manager.store.imagecopies import awaited_images, staying_managers
+from manager.store.images.copies import awaited_images, staying_managers
 from nodeport.access.revocation import check_candidate
 from proto.clock import Clock
 from proto.errors import ConflictError, NotLeaderError, SwarmError

@@ -359,7 +359,7 @@ def cluster(view: View) -> list[Family]:
 
 
 def _services(view: View) -> Iterable[Family]:
-    from manager.control.service_changes import statuses_of  # noqa: PLC0415 -- managers only
+    from manager.control.specs.service_changes import statuses_of  # noqa: PLC0415 -- managers only
 
     found = [(one.spec.name, status) for one, status in statuses_of(view)]
     return (

@@ -48,7 +48,7 @@ class StackRevision(Stored, frozen=True):
         summary: the changes from the state before it, in a few words.
         service_count: how many services it has.
         file_versions: the IDs of the `FileVersion`s that it uses, which are therefore kept.
-        data: the specs and compose files, compressed by `manager.control.stacks.state`. It has no
+        data: the specs and compose files, compressed by `manager.store.stacks.state`. It has no
             contents of secrets or configs.
         has_failed: whether one of its updates, migrations or new services has failed.
         images: the digests of its images in the cluster's store, which are therefore kept.

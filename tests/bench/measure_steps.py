@@ -22,7 +22,7 @@ import msgspec
 import structlog
 
 from manager.orchestrator import loop as loop_module
-from manager.orchestrator.large.kept import KeptSlots
+from manager.orchestrator.large.slot_cache import KeptSlots
 from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.passes import step

@@ -17,7 +17,7 @@ from engine.convert.task import task_to_json
 from gotext.timestamps import rfc3339_fixed
 from manager.allocator.attachments import attach_containers
 from manager.dispatcher.descriptions import accepted
-from manager.dispatcher.networks import KnownNetworks, NetworkDirectory
+from manager.dispatcher.networking.networks import KnownNetworks, NetworkDirectory
 from manager.dispatcher.statuses import write_status
 from manager.store.tables import View
 from manager.store.transaction import Transaction

@@ -15,7 +15,7 @@ from manager.dispatcher.assignments import (
     touched_nodes,
 )
 from manager.dispatcher.events import Registration
-from manager.dispatcher.liveness import (
+from manager.dispatcher.liveness.heartbeats import (
     BUCKET_SECONDS,
     GRACE_SECONDS_MAX,
     REGISTRATIONS_BURST,
@@ -23,7 +23,7 @@ from manager.dispatcher.liveness import (
     HeartbeatSettings,
     Timeouts,
 )
-from manager.dispatcher.networks import NetworkDirectory
+from manager.dispatcher.networking.networks import NetworkDirectory
 from manager.dispatcher.session import Session
 from manager.store.tables import View
 from manager.store.transaction import Transaction

@@ -7,7 +7,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from manager.dispatcher.assignments import complete_assignments
-from manager.dispatcher.detector import ORPHAN_SECONDS
 from manager.dispatcher.events import (
     DescriptionReport,
     LogSubscribed,
@@ -15,6 +14,7 @@ from manager.dispatcher.events import (
     StatusReport,
     StoreChanged,
 )
+from manager.dispatcher.liveness.detector import ORPHAN_SECONDS
 from manager.store.watch import Resync
 from proto.errors import NotFoundError
 from proto.objects import Node, NodeDescription, NodeState, NodeStatus, Task, TaskStatus

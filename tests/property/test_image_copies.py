@@ -4,7 +4,7 @@ import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 
-from manager.store.imagecopies import REPORTED_MAX, plan_replica
+from manager.store.images.copies import REPORTED_MAX, plan_replica
 from proto.objects import ClusterImage, ImageBlob
 from worker.images.blobs.fetched import UNUSED_MAX, UNUSED_SECONDS_MAX, UNUSED_SECONDS_MIN, expired
 

@@ -9,8 +9,8 @@ import msgspec
 from hypothesis import given
 from hypothesis import strategies as st
 
-from manager.dispatcher import versioned_map as module
-from manager.dispatcher.networks import KnownNetworks, NetworkDirectory
+from manager.dispatcher.networking import versioned_map as module
+from manager.dispatcher.networking.networks import KnownNetworks, NetworkDirectory
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from proto.ids import NetworkID, NodeID, ServiceID, TaskID

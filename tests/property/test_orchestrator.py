@@ -15,7 +15,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from manager.control.update_orders import UpdateOrder, ordered
+from manager.control.services.update_commands import UpdateOrder, ordered
 from manager.orchestrator import draft as draft_module
 from manager.orchestrator.modes import replicated as replicated_module
 from manager.orchestrator.nodes import Nodes

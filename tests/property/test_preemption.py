@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from manager.control.placement import explain_service as explain
+from manager.control.services.placement import explain_service as explain
 from manager.orchestrator.placement.preemption import CLAIMS_MAX
 from manager.orchestrator.simulation import Simulation
 from manager.store import Transaction, View

@@ -4,9 +4,9 @@ import asyncio
 import os
 from functools import partial
 
-from manager.backups.requestfilter import Access
+from manager.backups.targets.requestfilter import Access
 from manager.controllers.backups.probe import probe_target
-from manager.controllers.backups.rclone import Storage
+from manager.controllers.backups.target import Storage
 from proto.objects import BackupTarget
 from tests.support.sshd import HOME, USER
 from worker.backups.restic import Restic

@@ -33,8 +33,8 @@ OWN_LOOPS = {
         "images/service:_obtain",
         "replication/checks:_find_error",
         "replication/migrations:copy",
-        "storage/arrivals:arriving_pieces",
-        "storage/cacheclient:ask",
+        "images/arrivals:arriving_pieces",
+        "images/cacheclient:ask",
     ],
 }
 """The functions of `manager/controllers` that wait in a loop, by their reason."""

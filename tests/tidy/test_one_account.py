@@ -22,7 +22,7 @@ _STATUS_TEXT = r"(?:update_status|task\.status|\bstatus)\.(?:message|err)\b"
         (
             r"desired_state=(?:TaskState\.(?:SHUTDOWN|REMOVE)|desired\b)",
             {
-                "manager/store/stops.py",
+                "manager/store/tasks/stops.py",
                 "manager/orchestrator/draft.py",  # new tasks
                 "manager/orchestrator/replacing/handover.py",  # only counted, never stored
                 "worker/task/shutdown.py",  # the host's own shutdown

@@ -12,7 +12,7 @@ OUTSIDE = {
         engine/build/contexts.py engine/build/events.py engine/build/handover.py
         engine/build/job.py engine/build/main.py worker/build/
         manager/controllers/certificates/acmeclient.py manager/controllers/certificates/dns01.py
-        manager/controllers/certificates/program.py manager/controllers/storage/s3child.py
+        manager/controllers/certificates/program.py manager/controllers/s3/child.py
         node/install/ node/process/shutdown.py node/standin/program.py
         worker/backups/pump.py
     """,

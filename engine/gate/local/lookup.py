@@ -52,7 +52,7 @@ def refuse_replicated_mounts(request: web.Request, spec: StandaloneSpec) -> None
     view = state_of(request)
     if view is None or not len(view.table(ReplicatedVolume)):
         return
-    from manager.store.replicated import find_mounted  # noqa: PLC0415 -- only with such volumes
+    from manager.store.volumes.replicated.rows import find_mounted  # noqa: PLC0415 -- only with such volumes
 
     for row in filter(None, (find_mounted(view, mount) for mount in mounts_of(spec))):
         if not rights_of(request).knows("volume", row.collection):

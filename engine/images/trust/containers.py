@@ -24,7 +24,7 @@ from engine.images.trust.reading import Found
 from engine.interfaces.backend import Backend
 from manager.scanning.sources import LocalImage, RemoteImage, Source, StoredImage
 from manager.store import View
-from manager.store.repositories import is_own_registry
+from manager.store.images.repositories import is_own_registry
 from manager.trust.policies import policies_for
 from manager.trust.queries import Answer, Query, SignatureQuery, Signers, unreadable
 from manager.trust.review import Review, is_signed_in_store

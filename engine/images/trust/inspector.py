@@ -15,7 +15,7 @@ from engine.interfaces.scanner import Scanner
 from engine.interfaces.storedblobs import StoredBlobs
 from manager.scanning.sources import RemoteImage, StoredImage
 from manager.store import View
-from manager.store.repositories import split_name
+from manager.store.images.repositories import split_name
 from manager.trust.queries import (
     Answer,
     DigestQuery,

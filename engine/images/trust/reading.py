@@ -10,7 +10,7 @@ from typing import NamedTuple, Protocol
 from engine.interfaces.storedblobs import StoredBlobs
 from manager.scanning.sources import RemoteImage
 from manager.store import View
-from manager.store.repositories import find_manifest, referrers
+from manager.store.images.repositories import find_manifest, referrers
 from manager.trust.queries import unreadable
 from proto.errors import InvalidError, SwarmError
 from proto.images.oci import Descriptor

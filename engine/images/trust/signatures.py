@@ -23,10 +23,10 @@ from engine.images.trust import reading
 from engine.images.trust.reading import REGISTRY_SECONDS_MAX, StoredRepository
 from manager.access.rights import denial
 from manager.control.images.access import USE
-from manager.control.images.pinning import find_image
+from manager.control.specs.image_pinning import find_image
 from manager.scanning.sources import RemoteImage
 from manager.store import View
-from manager.store.repositories import collections_with, find_manifest, split_name
+from manager.store.images.repositories import collections_with, find_manifest, split_name
 from proto.errors import InvalidError, NotFoundError, SwarmError, UnavailableError, with_message
 from proto.images.oci import OCI_INDEX, OCI_MANIFEST, Descriptor
 from proto.images.references import has_host, is_digest, parse_tagged

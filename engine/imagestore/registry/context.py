@@ -19,7 +19,7 @@ from manager.control.registry.access import (
     readable_collections,
 )
 from manager.store import View
-from manager.store.repositories import find_manifest, images_with_blob, repository_name
+from manager.store.images.repositories import find_manifest, images_with_blob, repository_name
 from proto.errors import InvalidError
 from proto.images.references import is_digest
 from proto.images.registry import Destination, check_repository_name

@@ -21,8 +21,8 @@ from engine.imagestore.registry.errors import error_response
 from engine.imagestore.registry.passwords import Passwords
 from engine.internode.tls import HEAD_SECONDS_MAX
 from gotext.timestamps import rfc3339
-from manager.control.signin.tokens import is_token, token_for
-from manager.store.repositories import repository_name
+from manager.control.access.tokens import is_token, token_for
+from manager.store.images.repositories import repository_name
 from proto.errors import PreconditionError, UnauthorizedError, UnavailableError
 from proto.objects import ApiToken
 

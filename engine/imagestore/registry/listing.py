@@ -27,7 +27,7 @@ from engine.imagestore.registry.context import (
 from engine.imagestore.registry.errors import coded
 from engine.imagestore.registry.manifests import Descriptor, referrer_of
 from manager.control.registry.access import readable_collections
-from manager.store.repositories import referrers
+from manager.store.images.repositories import referrers
 from proto.errors import InvalidError
 from proto.images.oci import OCI_INDEX, apply_schema
 from worker.images.blobs.verify import MANIFEST_BYTES_MAX

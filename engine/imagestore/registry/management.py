@@ -18,7 +18,6 @@ from engine.imagestore.registry.context import view_in
 from engine.listing.lists import list_response
 from gotext.timestamps import rfc3339
 from manager.access.places import collection_of_service
-from manager.control.images.pinning import images_in
 from manager.control.registry import repositories
 from manager.control.registry.access import (
     find_repository,
@@ -28,8 +27,9 @@ from manager.control.registry.access import (
 from manager.control.registry.contents import blobs_in, is_immutable
 from manager.control.registry.releases import is_deployed, is_untagged
 from manager.control.registry.retention import pushed_at
+from manager.control.specs.image_pinning import images_in
 from manager.store import Transaction, View
-from manager.store.repositories import members
+from manager.store.images.repositories import members
 from proto.access.collections import COLLECTION_PARAMETER, parse_collection
 from proto.errors import ConflictError, InvalidError, NotFoundError, SwarmError
 from proto.ids import new_id

@@ -33,7 +33,7 @@ from manager.control.registry.access import DELETE, no_such_repository, readable
 from manager.control.registry.contents import check_manifest
 from manager.control.registry.deletion import delete_manifest, delete_tag
 from manager.store import Transaction
-from manager.store.repositories import collections_with
+from manager.store.images.repositories import collections_with
 from proto.access.collections import ROOT
 from proto.errors import InvalidError, NotFoundError
 from proto.images.oci import Manifest

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 import msgspec
 
 from manager.store import View
-from manager.store.repositories import repository_name
+from manager.store.images.repositories import repository_name
 from proto.objects import ApiToken
 
 TOKEN_SECONDS = 900

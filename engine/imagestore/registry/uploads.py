@@ -23,7 +23,7 @@ from engine.imagestore.registry.ranges import chunk_range
 from engine.imagestore.registry.sessions import Upload, Uploads
 from engine.nodes.forwarding.forward import FORWARDED_BY, FORWARDER
 from manager.control.registry.contents import check_quota, quota_error
-from manager.store.repositories import repository_name
+from manager.store.images.repositories import repository_name
 from proto.errors import InvalidError, NotFoundError, SwarmError, UnavailableError, reason_of
 from proto.images.references import is_digest
 from proto.images.registry import Destination, RecordBlob

@@ -23,7 +23,7 @@ from manager.scanning.services import service_subjects, stored_image
 from manager.scanning.sources import LocalImage, RemoteImage, Source, StoredImage, TaskImage
 from manager.scanning.subjects import Selection, Subject
 from manager.store import View
-from manager.store.repositories import split_name
+from manager.store.images.repositories import split_name
 from proto.errors import InvalidError, NotFoundError, SwarmError, with_message
 from proto.images.references import has_host
 from proto.images.scanning import SEVERITIES, UNKNOWN

@@ -9,7 +9,7 @@ from manager.scanning.convert import dismissals_for
 from manager.scanning.running import is_scannable
 from manager.scanning.subjects import Subject
 from manager.store import View
-from manager.store.repositories import subject_of_tag
+from manager.store.images.repositories import subject_of_tag
 
 LIST = "vuln.list"
 

@@ -23,8 +23,8 @@ from engine.http.requests import (
 from engine.routes.images.imagestore import calling_manager
 from manager.control.storage import bucket as changes
 from manager.store import View
-from manager.store.bucket import pending_images, progress_of, storage_of
-from manager.store.imagecopies import is_available, managers_of
+from manager.store.images.bucket import pending_images, progress_of, storage_of
+from manager.store.images.copies import is_available, managers_of
 from manager.store.levels import check_storable
 from proto.errors import InvalidError
 from proto.images.bucket import BucketChange, BucketReport

@@ -13,7 +13,7 @@ from engine.http.requests import backend_of, volume_backend_of
 from engine.nodes.resources.inventory import ASKED_NODES_MAX
 from manager.access.actions import HOST_ACCESS
 from manager.access.caller import rights_in
-from manager.control.stacks.request import Deployment
+from manager.control.deployments.request import Deployment
 from manager.control.stacks.variables import find_collection
 from manager.controllers.volumes.inventory import REFRESH_SECONDS_MAX, can_report
 from proto.channel.messages import Failed

@@ -9,9 +9,9 @@ from aiohttp import web
 from engine.http.requests import backend_of, volume_backend_of
 from manager.controllers.volumes.inventory import update_volumes
 from manager.store import View
-from manager.store.replicated import find_volume, list_kept_names
 from manager.store.volumes import rows
 from manager.store.volumes.anonymous import list_own
+from manager.store.volumes.replicated.rows import find_volume, list_kept_names
 from proto.ids import NodeID, ServiceID
 from proto.objects import ReplicatedMode, Service, ServiceSpec, VolumeContent, is_global
 from proto.services.choices import KEEP_VOLUMES

@@ -20,8 +20,8 @@ from engine.nodes.resources.sending import NODES_AT_ONCE_MAX, fetched, gathered
 from manager.access.actions import HOST_ACCESS
 from manager.access.caller import caller_of
 from manager.access.rights import ADMINISTRATOR, Rights
-from manager.control.authoring import volume_names
-from manager.store.volume_places import list_data_nodes
+from manager.control.specs.authorization import volume_names
+from manager.store.volumes.locations import list_data_nodes
 from proto.access.collections import ROOT, is_within_any
 from proto.errors import SwarmError
 from proto.ids import NodeID

@@ -19,7 +19,7 @@ from engine.listing.filters import (
     select_volumes,
 )
 from manager.store import View
-from manager.store.replicated import find_volume
+from manager.store.volumes.replicated.rows import find_volume
 from manager.store.volumes.rows import get_volume, list_volume_users
 from manager.store.volumes.usage import (
     LEFT_BEHIND,

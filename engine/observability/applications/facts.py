@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from manager.alerts.messages import summarize_alert
-from manager.control.service_changes import is_up_to_date, status_of
+from manager.control.specs.service_changes import is_up_to_date, status_of
 from manager.store import View
 from proto.objects import Alert, ReplicatedMode, Service, Task, is_job
 from proto.objects.alerts import CRITICAL, ERRORS_RULE

@@ -26,9 +26,9 @@ from engine.routes.services.waits import read_shown_reason
 from manager.access.places import collection_of_service
 from manager.alerts.messages import format_time
 from manager.control.admission import knows_stack
-from manager.orchestrator.waits.listing import list_waits
+from manager.orchestrator.wait_listing import list_waits
 from manager.proxy.table import proxy_settings
-from manager.store.taskslots import is_wanted
+from manager.store.tasks.slots import is_wanted
 from proto.ids import NodeID
 from proto.objects import Alert, BackupSet, ReplicatedMode, Service, StackSource, WaitKind
 from proto.parsing.names import NAMESPACE_LABEL

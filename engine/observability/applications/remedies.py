@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterator
 from manager.access.places import collection_of_service
 from manager.orchestrator.waits.dependencies import list_migrations
 from manager.store import View
-from manager.store.completion import find_final_failure
-from manager.store.replicated import find_volume
+from manager.store.tasks.completion import find_final_failure
 from manager.store.volumes import missing, rows
+from manager.store.volumes.replicated.rows import find_volume
 from manager.store.volumes.trash import list_trashed
 from proto.ids import NodeID
 from proto.objects import Service, UpdateCause, UpdateState, VolumeContent

@@ -12,8 +12,8 @@ from manager.backups.retention import find_last_good
 from manager.backups.sets import find_schedule
 from manager.control.stacks.outcomes import decide_outcome, find_live, find_rollout
 from manager.store import View
-from manager.store.backups import get_target
-from manager.store.sources import get_source, list_all_deployments
+from manager.store.backup_sets import get_target
+from manager.store.git_sources import get_source, list_all_deployments
 from proto.deployments.outcomes import DeploymentOutcome, RolloutCause
 from proto.objects import BackupSet, GitDeployment, Service
 from proto.services.applicationwire import WireApplicationBackup

@@ -137,7 +137,7 @@ async def inspect_settings(request: web.Request) -> web.StreamResponse:
 
 async def update_settings(request: web.Request) -> web.StreamResponse:
     """Change the settings that the request has."""
-    from manager.control.evictions import check_evictions, settle_nodes
+    from manager.control.nodes.evictions import check_evictions, settle_nodes
 
     asked = await _settings_in(request)
     values = {

@@ -80,7 +80,7 @@ def _key_of(request: web.Request) -> bytes:
 
 async def create(request: web.Request) -> web.StreamResponse:
     """Return the cluster's state, encrypted with the key in the header `Swarm-Backup-Key`."""
-    from manager.store.backup import Backup, seal_backup  # noqa: PLC0415 -- only managers
+    from manager.store.backup_file import Backup, seal_backup  # noqa: PLC0415 -- only managers
 
     backend, key = backend_of(request), _key_of(request)
     may_be_stale = request.query.get("consistency") == "stale"
@@ -136,7 +136,7 @@ async def _streamed(request: web.Request, pieces: AsyncGenerator[bytes]) -> web.
 
 async def restore(request: web.Request) -> web.StreamResponse:
     """Make this node the only manager of the cluster whose encrypted state is in the body."""
-    from manager.store.backup import open_backup  # noqa: PLC0415 -- only managers
+    from manager.store.backup_file import open_backup  # noqa: PLC0415 -- only managers
 
     key = _key_of(request)
     given = {name: request.query[name] for name in _OF_THE_NODE if name in request.query}

@@ -35,8 +35,8 @@ from engine.http.requests import (
 from engine.listing.lists import list_response
 from engine.nodes.forwarding.access import CLIENTS_PATH
 from gotext.timestamps import rfc3339
+from manager.control.access.token_creators import Creator
 from manager.control.clients import EXPIRY_SECONDS_DEFAULT, is_trusted
-from manager.control.signin.creators import Creator
 from proto.access.csr import new_key_and_csr
 from proto.errors import NotFoundError
 from proto.ids import new_id

@@ -28,9 +28,9 @@ from engine.http.requests import (
 )
 from engine.images.imageaccess import images_with, reading_access
 from manager.control.images.access import USE
-from manager.control.images.pinning import find_image, images_in
-from manager.store.imagecopies import cached_registries
-from manager.store.repositories import split_name
+from manager.control.specs.image_pinning import find_image, images_in
+from manager.store.images.copies import cached_registries
+from manager.store.images.repositories import split_name
 from proto.access.imageaccess import ImageAccess
 from proto.errors import NotFoundError, SwarmError, UnavailableError, reason_of
 from proto.images.imagecache import CacheRequest

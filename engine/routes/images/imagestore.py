@@ -38,7 +38,7 @@ from engine.images.imageaccess import access_in, images_with, reading_access
 from engine.interfaces.storedblobs import SENDS, SENDS_MAX
 from engine.listing.lists import list_response
 from manager.access.actions import SCHEDULE
-from manager.store.repositories import blob_in
+from manager.store.images.repositories import blob_in
 from proto.access.collections import COLLECTION_PARAMETER, ROOT, collection_of_node
 from proto.access.imageaccess import ImageAccess
 from proto.errors import (

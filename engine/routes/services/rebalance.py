@@ -25,7 +25,7 @@ from proto.objects import Node
 from proto.text import quoted, whole_number
 
 if TYPE_CHECKING:
-    from manager.control.balance import PlannedMove
+    from manager.control.services.rebalance import PlannedMove
 
 MOVES_MAX = 1000
 

@@ -79,7 +79,7 @@ def _audit_details(_request: web.Request, asked: _WireRunRequest) -> dict[str, s
 
 async def create(request: web.Request) -> web.StreamResponse:
     """Create the job of a run; its process starts with `attach`."""
-    from manager.control.runs import RunRequest, create_run  # noqa: PLC0415 -- not on workers
+    from manager.control.services.runs import RunRequest, create_run  # noqa: PLC0415 -- not on workers
 
     body, control = await _run_in(request), backend_of(request).control()
     check_fields(_FIELDS, body)
@@ -113,7 +113,7 @@ async def attach(request: web.Request) -> web.StreamResponse:
 
 async def remove(request: web.Request) -> web.StreamResponse:
     """Remove the job of a run."""
-    from manager.control.runs import remove_run  # noqa: PLC0415 -- not on workers
+    from manager.control.services.runs import remove_run  # noqa: PLC0415 -- not on workers
 
     run_id = request.match_info["id"]
     await backend_of(request).control().transact(lambda tx: remove_run(tx, run_id))

@@ -54,7 +54,13 @@ from engine.routes.services.volume_refresh import check_image_volumes, refresh_v
 from gotext.timestamps import rfc3339
 from manager.access.places import collection_of_service
 from manager.control import AuthSource, UpdateOrder
-from manager.control.submission import Creation, Rollback, ServiceResult, Submission, Update
+from manager.control.services.submission import (
+    Creation,
+    Rollback,
+    ServiceResult,
+    Submission,
+    Update,
+)
 from proto.errors import InvalidError, NotFoundError
 from proto.ids import NodeID
 from proto.objects import (

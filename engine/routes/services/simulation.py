@@ -67,7 +67,7 @@ class _WireForecast(msgspec.Struct, frozen=True, rename="pascal"):
 
 async def simulate(request: web.Request) -> web.StreamResponse:
     """Say what `kill`, `drain`, `scale` (web=5) and `image` (web=web:2) would lead to."""
-    from manager.control.supposing import Supposition  # noqa: PLC0415 -- managers only
+    from manager.control.hypothetical_changes import Supposition  # noqa: PLC0415 -- managers only
 
     control = backend_of(request).control()
     query = request.query

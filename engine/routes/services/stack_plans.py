@@ -20,12 +20,12 @@ from engine.http.requests import registry_auth_in
 from engine.schema.write import to_json
 from gotext.timestamps import rfc3339
 from manager.control import AuthSource
+from manager.control.deployments.request import Deployment, WantedService, refuse
 from manager.control.stacks.apply import service_named
 from manager.control.stacks.control import Outcome
-from manager.control.stacks.request import Deployment, WantedService, refuse
-from manager.control.stacks.state import ObjectChange, StackState, changes_between
 from manager.control.stacks.verdicts import is_settled
 from manager.store import View
+from manager.store.stacks.state import ObjectChange, StackState, changes_between
 from proto.deployments.projects import MOUNTS_MAX, WireProject
 from proto.deployments.stacks import STACK_OBJECTS_MAX
 from proto.errors import InvalidError, SwarmError

@@ -37,7 +37,7 @@ from engine.images.trust.hooks import with_review
 from engine.routes.services.volume_refresh import check_image_volumes, refresh_volumes
 from engine.schema.write import to_json
 from gotext.timestamps import rfc3339
-from manager.store.sources import CREDENTIAL_KIND, get_source
+from manager.store.git_sources import CREDENTIAL_KIND, get_source
 from proto.deployments.gitwire import CommitResult
 from proto.deployments.outcomes import OnFailure
 from proto.deployments.projects import WireStoredProject
@@ -49,8 +49,8 @@ from proto.parsing.names import NAMESPACE_LABEL
 from proto.text import printable, whole_number
 
 if TYPE_CHECKING:
+    from manager.control.deployments.request import Deployment
     from manager.control.stacks.control import Outcome
-    from manager.control.stacks.request import Deployment
     from manager.control.stacks.revisions import Origin
 
 # ruff: noqa: PLC0415 -- A cluster without stacks loads none of their code.

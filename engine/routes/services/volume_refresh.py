@@ -18,7 +18,7 @@ async def refresh_volumes(
     mounts = (mount for spec in specs for mount in spec.task.container.mounts)
     if not changed and not any(mount.type == "volume" for mount in mounts):
         return
-    from manager.store.volume_places import has_volumes  # noqa: PLC0415 -- only on a manager
+    from manager.store.volumes.locations import has_volumes  # noqa: PLC0415 -- only on a manager
 
     view = backend_of(request).control().view()
     keeps = any(KEEP_VOLUMES in spec.task.container.labels for spec in specs)

@@ -19,7 +19,7 @@ from engine.gate.visibility import Visibility, visibility_of
 from engine.http.requests import CLOCK, backend_of, json_response
 from engine.routes.services.services import SERVICE
 from gotext.timestamps import rfc3339
-from manager.store.replicated import find_volume
+from manager.store.volumes.replicated.rows import find_volume
 from proto.objects import Service, WaitKind, ownership_of
 from proto.parsing.names import task_name
 from proto.services.waits import Awaited, Blocks, Wait
@@ -83,7 +83,7 @@ def read_shown_reason(
 
 async def list_all(request: web.Request) -> web.StreamResponse:
     """List all waits of a service, without the tasks and objects that the caller may not see."""
-    from manager.orchestrator.waits.listing import list_waits  # noqa: PLC0415 -- rarely used
+    from manager.orchestrator.wait_listing import list_waits  # noqa: PLC0415 -- rarely used
 
     control, visibility = backend_of(request).control(), visibility_of(request)
     service, view = control.services.get(request.match_info["id"]), control.view()

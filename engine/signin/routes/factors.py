@@ -13,8 +13,8 @@ from engine.gate.credentials.passwords import check_password, hash_password
 from engine.gate.policy import Resource
 from engine.http.requests import backend_of, body_decoder, json_response
 from engine.signin.routes.proofs import attempt, code_attempt, proved
+from manager.control.access.token_creators import account_named
 from manager.control.signin import logins, totp
-from manager.control.signin.creators import account_named
 from proto.errors import PreconditionError, UnauthorizedError
 from proto.objects import Account
 from proto.world import get_world

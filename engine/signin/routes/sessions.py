@@ -36,11 +36,11 @@ from engine.signin.routes.proofs import (
 )
 from gotext.timestamps import rfc3339
 from manager.certificates.webport import web_anchor_pem
+from manager.control.access.tokens import NewToken, remove_token
 from manager.control.signin import logins
 from manager.control.signin.external import ExternalUser, sign_in_external
 from manager.control.signin.providers import find_provider, is_https_url, is_loopback_url
 from manager.control.signin.setup import check_setup, complete_setup, has_administrator
-from manager.control.signin.tokens import NewToken, remove_token
 from manager.control.signin.web import operator_anchor_pem
 from manager.store import Transaction, View
 from proto.access.signin import UI_CALLBACK_PATH

@@ -11,7 +11,7 @@ from engine.gate.visibility import visibility_of
 from engine.http.requests import RNG, attempt_of, backend_of, body_decoder, json_response
 from engine.routes.cluster.clients import creator_of
 from gotext.timestamps import rfc3339
-from manager.control.signin import tokens
+from manager.control.access import tokens
 from manager.store import View
 from proto.errors import NotFoundError
 from proto.ids import new_id

@@ -7,7 +7,7 @@ from manager.backups.damage import find_condition, find_verified_at
 from manager.backups.problems import find_set_problems
 from manager.backups.sets import find_schedule, read_policy
 from manager.store import View
-from manager.store.backups import awaits_takeover
+from manager.store.backup_sets import awaits_takeover
 from manager.store.interruptions.lifecycle import (
     describe_outcome,
     is_awaited,

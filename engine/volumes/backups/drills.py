@@ -12,13 +12,13 @@ from aiohttp import web
 from engine.http.requests import RNG, backend_of, backup_backend_of, body_decoder, json_response
 from engine.volumes.backups.convert import convert_job
 from manager.backups import coverage
-from manager.backups.drills.requests import request_drill, select_sets
+from manager.backups.drill_requests import request_drill, select_sets
 from manager.backups.jobs import require_target
 from manager.controllers.backups.inventory import update_all_sets
-from manager.controllers.backups.rclone import Storage
 from manager.controllers.backups.recovery import fetch_records
+from manager.controllers.backups.target import Storage
 from manager.store import Transaction
-from manager.store.backups import get_keys, get_target
+from manager.store.backup_sets import get_keys, get_target
 from proto.errors import InvalidError
 from proto.objects import BackupSet
 from proto.objects.backups import DRILL

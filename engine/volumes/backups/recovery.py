@@ -23,7 +23,6 @@ from engine.http.requests import (
 from engine.interfaces.backend import InitRequest, RestoreRequest
 from manager.backups.recovery import choose_state, note_image_damage, plan_recovery
 from manager.backups.states import rank_states
-from manager.controllers.backups.rclone import Storage
 from manager.controllers.backups.recovery import (
     fetch_records,
     list_wrapped_keys,
@@ -31,9 +30,10 @@ from manager.controllers.backups.recovery import (
 )
 from manager.controllers.backups.setup import complete_target
 from manager.controllers.backups.statereader import load_first_state, load_images
+from manager.controllers.backups.target import Storage
 from manager.controllers.backups.unrecorded import find_unrecorded
 from manager.controllers.images.backup import receive_blobs
-from manager.store.backups import get_keys, is_isolated
+from manager.store.backup_sets import get_keys, is_isolated
 from proto.errors import ConflictError, InvalidError, SwarmError, with_message
 from proto.objects import BackupEntry, BackupSet, BackupTarget
 from proto.volumes.backupwire import RecoveryKeys, RecoveryPlan, RecoverySpec, TargetAccess

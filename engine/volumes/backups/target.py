@@ -20,13 +20,13 @@ from manager.backups import coverage, settings
 from manager.backups.formertargets import list_former
 from manager.backups.jobs import require_target
 from manager.backups.requests import cancel_by_id, request_for_set
-from manager.backups.targets import list_fingerprints
+from manager.backups.targets.validation import list_fingerprints
 from manager.backups.waits import get_stall_seconds
 from manager.controllers.backups import setup
 from manager.controllers.backups.inventory import update_all_sets
 from manager.controllers.volumes.inventory import update_anonymous
 from manager.store import Transaction
-from manager.store.backups import awaits_takeover, get_target
+from manager.store.backup_sets import awaits_takeover, get_target
 from proto.errors import NotFoundError
 from proto.objects import BackupSet
 from proto.objects.backups import BACKUP, CLUSTER_SET_ID, VERIFY

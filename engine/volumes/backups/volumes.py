@@ -30,7 +30,7 @@ from manager.backups.jobs import require_target
 from manager.backups.waits import explain_waits
 from manager.controllers.backups.inventory import update_all_sets, update_sets
 from manager.store import Transaction
-from manager.store.backups import awaits_takeover, get_target, is_isolated
+from manager.store.backup_sets import awaits_takeover, get_target, is_isolated
 from proto.errors import ConflictError, NotFoundError, PreconditionError
 from proto.ids import new_id
 from proto.objects import BackupJob, Node

@@ -17,7 +17,7 @@ from manager.controllers.backups.inventory import NODE_SECONDS_MAX, NODES_AT_ONC
 from manager.controllers.replication.nodes import DECODER
 from manager.replication import adoption
 from manager.store import Transaction
-from manager.store.replicated import is_up
+from manager.store.volumes.replicated.rows import is_up
 from proto.access.collections import parse_collection
 from proto.channel.sockets import Channel
 from proto.errors import SwarmError, reason_of

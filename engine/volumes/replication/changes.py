@@ -21,7 +21,7 @@ from engine.volumes.replication.reading import get_observations
 from manager.replication import requests
 from manager.replication.describe import describe_operation
 from manager.store import Store, Transaction
-from manager.store.replicated import find_volume
+from manager.store.volumes.replicated.rows import find_volume
 from proto.errors import NotFoundError, RuntimeFailedError
 from proto.ids import new_id
 from proto.objects import ReplicatedVolume, VolumeOperation

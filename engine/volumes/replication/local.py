@@ -16,7 +16,7 @@ from manager.controllers.backups.orders import send_order
 from manager.replication import local, requests
 from manager.replication.adoption import list_leftovers
 from manager.store import Transaction
-from manager.store.replicated import find_volume, is_up
+from manager.store.volumes.replicated.rows import find_volume, is_up
 from proto.errors import InvalidError, PreconditionError, SwarmError, reason_of
 from proto.ids import NodeID
 from proto.objects import Node, VolumeOperation

@@ -26,12 +26,12 @@ from engine.nodes.resources.inventory import refresh_names
 from engine.volumes.replication.changes import draw_id, get_store
 from engine.volumes.replication.reading import get_observations
 from manager.access.backupcommands import require_backup_commands
-from manager.control import replicated
+from manager.control.services import replicated_volumes
 from manager.replication import requests
 from manager.replication.describe import describe_volume
 from manager.replication.trash import can_restore
 from manager.store import Transaction, View
-from manager.store.replicated import find_volume, list_users
+from manager.store.volumes.replicated.rows import find_volume, list_users
 from manager.store.volumes.trash import get_trash_seconds
 from proto.errors import ConflictError, NotFoundError
 from proto.ids import ContainerID
@@ -116,9 +116,11 @@ async def create(
     def change(tx: Transaction, name: str) -> None:
         if (row := find_volume(tx, name)) is None:
             settings = parse_settings(wanted.options)
-            replicated.refuse_local_name(tx, name)
+            replicated_volumes.refuse_local_name(tx, name)
             ownership = requests.describe_ownership(rights, wanted.collection)
-            replicated.create_volume(tx, name, settings, labels=wanted.labels, ownership=ownership)
+            replicated_volumes.create_volume(
+                tx, name, settings, labels=wanted.labels, ownership=ownership
+            )
             return
         check(_convert_row(row))
         if wanted.driver not in {"", "local", REPLICATED_DRIVER} or (
@@ -131,7 +133,7 @@ async def create(
             raise ConflictError(f"volume {name} exists with other options: see swarm volume update")
         if backup_labels_in(wanted.labels):
             require_backup_commands(rights, row.collection, wanted.labels, row.labels)
-            replicated.set_backup_labels(tx, name, wanted.labels)
+            replicated_volumes.set_backup_labels(tx, name, wanted.labels)
 
     async def store(request: web.Request) -> web.StreamResponse:
         name = wanted.name or draw_id(request)

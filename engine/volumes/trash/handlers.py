@@ -24,8 +24,8 @@ from engine.volumes.trash.choice import Found
 from engine.volumes.trash.nodes import find_entries, find_kept_seconds, send_order
 from gotext.timestamps import rfc3339
 from manager.store import View
-from manager.store.replicated import find_volume, is_up
 from manager.store.volumes import rows
+from manager.store.volumes.replicated.rows import find_volume, is_up
 from proto.errors import (
     InvalidError,
     RuntimeFailedError,

@@ -18,7 +18,7 @@ from engine.http.requests import BACKEND, backend_of, volume_backend_of
 from engine.nodes.resources.sending import gathered
 from engine.volumes.trash.choice import Found, find_heir
 from manager.store import View
-from manager.store.replicated import is_up
+from manager.store.volumes.replicated.rows import is_up
 from manager.store.volumes.trash import get_trash_seconds
 from proto.channel.sockets import Channel
 from proto.errors import (

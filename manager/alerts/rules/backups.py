@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from manager.alerts.conditions import PLANNED_SECONDS, Condition, Cover
 from manager.alerts.situation import Situation
 from manager.backups import problems
-from manager.store.backups import awaits_takeover, is_isolated
+from manager.store.backup_sets import awaits_takeover, is_isolated
 from proto.objects import NodeState
 from proto.objects.alerts import CRITICAL, TAKEOVER_RULE, WARNING
 

@@ -10,7 +10,7 @@ from manager.alerts.situation import Situation
 from manager.control.stacks.outcomes import find_rollout
 from manager.git.tags import find_polled_tag
 from manager.store import View
-from manager.store.sources import list_deployments
+from manager.store.git_sources import list_deployments
 from proto.deployments.gitwire import CANCELLED, FAILED, RETRY, RUNNING
 from proto.objects import PolledTag, StackSource
 from proto.text import printable

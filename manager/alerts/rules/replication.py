@@ -10,7 +10,7 @@ from manager.alerts.health import is_away, is_in_maintenance
 from manager.alerts.situation import Situation
 from manager.replication import problems
 from manager.store import View
-from manager.store.replicated import list_mounted
+from manager.store.volumes.replicated.rows import list_mounted
 from proto.monitoring.checks import some_of
 from proto.objects import Alert, Node, ReplicatedVolume, Service, VolumeOperation, VolumeProblem
 from proto.objects.alerts import CRITICAL, WARNING

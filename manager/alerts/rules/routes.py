@@ -16,8 +16,8 @@ from manager.alerts.health import (
 from manager.alerts.rules.problems import Kind, Problem
 from manager.alerts.rules.related import list_related
 from manager.alerts.situation import Situation
-from manager.control.service_changes import is_paused_by_failure
-from manager.orchestrator.replacing.reaper import list_failure_series
+from manager.control.specs.service_changes import is_paused_by_failure
+from manager.orchestrator.reaper import list_failure_series
 from manager.proxy.table import route_table
 from manager.store import View
 from proto.ids import ServiceID

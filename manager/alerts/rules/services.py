@@ -13,10 +13,10 @@ from manager.alerts.rules import routes
 from manager.alerts.rules.problems import Incident, Kind, Problem
 from manager.alerts.situation import Situation
 from manager.orchestrator.jobs.runs import windows_of
-from manager.orchestrator.replacing.reaper import list_failure_series
+from manager.orchestrator.reaper import list_failure_series
 from manager.store import View
-from manager.store.completion import find_final_failure, is_awaited
-from manager.store.taskslots import is_wanted
+from manager.store.tasks.completion import find_final_failure, is_awaited
+from manager.store.tasks.slots import is_wanted
 from proto.objects import (
     NANOSECONDS,
     Alert,

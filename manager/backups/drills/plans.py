@@ -11,7 +11,7 @@ from manager.backups.runners import find_replay_path, find_runner
 from manager.backups.sets import list_services
 from manager.store import View
 from manager.store.interruptions.successors import list_templates
-from manager.store.replicated import is_up
+from manager.store.volumes.replicated.rows import is_up
 from proto.errors import PreconditionError
 from proto.objects import (
     BackupEntry,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from manager.store import Transaction, View
-from manager.store.backups import get_target
+from manager.store.backup_sets import get_target
 from proto.objects import BackupSet
 from proto.system.storedtimes import discard_future, has_elapsed
 from proto.volumes.backuplabels import parse_schedule

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.backups.moments import choose_recovery_backup
 from manager.store import View
-from manager.store.backups import awaits_takeover
+from manager.store.backup_sets import awaits_takeover
 from proto.errors import RuntimeFailedError
 from proto.objects import BackupEntry, BackupSet
 

@@ -16,8 +16,8 @@ from manager.control.access.lookup import (
     refuse_full,
     refuse_taken_name,
 )
+from manager.control.access.tokens import end_sessions, remove_credentials
 from manager.control.admission import note_use
-from manager.control.signin.tokens import end_sessions, remove_credentials
 from manager.store import Transaction
 from proto.access.collections import parse_collection, private_collection
 from proto.access.subjects import (

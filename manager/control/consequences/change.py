@@ -10,7 +10,7 @@ from proto.objects import Service
 from proto.services.consequences import Consent, Consequence
 
 if TYPE_CHECKING:
-    from manager.control.stacks.request import Deployment
+    from manager.control.deployments.request import Deployment
 
 
 class Pair(NamedTuple):

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from manager.control.consequences import exposure, values
 from manager.control.consequences.change import Change, Pair
 from manager.store import Transaction, View
-from manager.store.volume_places import has_volumes
+from manager.store.volumes.locations import has_volumes
 from proto.containers.archives import ARCHIVES_LABEL
 from proto.errors import ConsequencesError
 from proto.ids import ServiceID
@@ -58,13 +58,13 @@ def find_consequences(change: Change) -> Findings:
     if not any(s.spec.task.container.mounts or _has_more(change, s) for s in services):
         return Findings(tuple(dict.fromkeys(found)))
     # A service without data loads none of these.
-    from manager.control.consequences import homes, mounts, passwords, writers  # noqa: PLC0415
+    from manager.control.consequences import constraints, mounts, passwords, writers  # noqa: PLC0415
 
-    plans = [homes.plan_homes(change, old, new) for old, new in change.list_changed()]
+    plans = [constraints.plan_homes(change, old, new) for old, new in change.list_changed()]
     found += (
         *(consequence for plan in plans for consequence in plan.consequences),
-        *homes.find_renamed_away(change),
-        *homes.find_stopped_tasks(change),
+        *constraints.find_renamed_away(change),
+        *constraints.find_stopped_tasks(change),
         *mounts.find_dropped_mounts(change),
         *mounts.find_abandoned_folders(change),
         *mounts.find_anonymous_data(change),

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from manager.control.anonymousvolumes import judge_left_data
 from manager.control.consequences.change import Change
-from manager.control.stacks.drift import FOUND, is_rolled_back
-from manager.control.stacks.state import decode_state
-from manager.control.volumes import list_anonymous_losses
+from manager.control.deployments.drift import FOUND, is_rolled_back
 from manager.store import View
-from manager.store.replicated import find_mounted
-from manager.store.revisions import revisions_of
-from manager.store.volume_homes import is_mount_bound
+from manager.store.stacks.revisions import revisions_of
+from manager.store.stacks.state import decode_state
 from manager.store.volumes import rows
+from manager.store.volumes.affinity import is_mount_bound
 from manager.store.volumes.anonymous import get_origin
+from manager.store.volumes.replicated.rows import find_mounted
 from manager.store.volumes.slots import has_run
+from manager.store.volumes.specs.anonymous_data import judge_left_data
+from manager.store.volumes.specs.deployment import list_anonymous_losses
 from proto.containers.archives import ARCHIVES_LABEL, parse_archives
 from proto.deployments.projects import is_folder_volume
 from proto.objects import Mount, ReplicatedMode, Service, ServiceSpec, VolumeContent

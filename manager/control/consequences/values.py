@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from manager.control.consequences.change import Change
-from manager.store.revisions import revisions_of
+from manager.store.stacks.revisions import revisions_of
 from proto.deployments.stacks import Substitution
 from proto.services.consequences import Consequence, Grade, Harm
 from proto.text import printable

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from manager.control.consequences.change import Change
-from manager.control.volumes import judge_leftover
 from manager.store import View
-from manager.store.overlap import starts_first
-from manager.store.replicated import find_mounted, list_users
+from manager.store.services.overlap import starts_first
 from manager.store.volumes import rows
+from manager.store.volumes.replicated.rows import find_mounted, list_users
+from manager.store.volumes.specs.deployment import judge_leftover
 from proto.objects import (
     Mount,
     ReplicatedMode,

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from manager.access.actions import HOST_ACCESS
 from manager.access.rights import Rights, denial
-from manager.store.repositories import is_public
+from manager.store.images.repositories import is_public
 from manager.store.tables import View
 from proto.access.collections import PRIVATE, ROOT, is_within, outermost
 from proto.access.imageaccess import ImageAccess

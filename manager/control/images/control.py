@@ -11,16 +11,17 @@ import msgspec
 
 from manager.access.caller import caller_of, rights_in
 from manager.control.admission import note_use
-from manager.control.images import limits, references, retention
+from manager.control.images import references, retention
 from manager.control.images.access import collections_of
 from manager.control.images.usage import garbage, is_used, unused_since
 from manager.control.registry import contents
 from manager.control.registry.deletion import delete_tag
 from manager.control.registry.deliveries import update_followers
 from manager.store import Store, Transaction, View
-from manager.store.imagecopies import REPORTED_MAX, copies_of, is_durable, managers_of
-from manager.store.imagehistory import find_by_digest, forget_image
-from manager.store.repositories import members, with_collection
+from manager.store.images import limits
+from manager.store.images.copies import REPORTED_MAX, copies_of, is_durable, managers_of
+from manager.store.images.history import find_by_digest, forget_image
+from manager.store.images.repositories import members, with_collection
 from proto.access.collections import ROOT
 from proto.errors import (
     DeniedError,

@@ -11,10 +11,10 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from manager.control.registry.releases import is_deployed
-from manager.control.stacks.state import decode_state
 from manager.store import View
-from manager.store.imagecopies import is_durable, managers_of
-from manager.store.repositories import members
+from manager.store.images.copies import is_durable, managers_of
+from manager.store.images.repositories import members
+from manager.store.stacks.state import decode_state
 from proto.errors import InvalidError
 from proto.images.imagestore import RemovalCandidate
 from proto.images.references import parse_reference

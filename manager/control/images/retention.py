@@ -14,7 +14,7 @@ from manager.control.registry.releases import is_deployed
 from manager.control.registry.repositories import PATTERNS_MAX, check_limits
 from manager.control.registry.retention import expire_tag, pushed_at, select_expired
 from manager.store import Transaction, View
-from manager.store.repositories import subject_of_tag
+from manager.store.images.repositories import subject_of_tag
 from proto.errors import InvalidError
 from proto.objects import ExpiredName, ImageTag, RetentionRule
 from proto.text import quoted

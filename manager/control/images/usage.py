@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from manager.store.replicated import list_arriving_versions
-from manager.store.repositories import blob_in
+from manager.store.images.repositories import blob_in
 from manager.store.tables import TABLES, View
+from manager.store.volumes.replicated.rows import list_arriving_versions
 from proto.ids import NodeID
 from proto.images.imagestore import stored_digest
 from proto.objects import ClusterImage, ImageTag, spec_version_id

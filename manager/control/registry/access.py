@@ -8,7 +8,7 @@ from __future__ import annotations
 from manager.access.places import checked_collection, own_collection
 from manager.access.resolve import actions_of
 from manager.access.rights import Rights
-from manager.store.repositories import collections_with
+from manager.store.images.repositories import collections_with
 from manager.store.tables import View
 from proto.access.collections import outermost
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError

@@ -9,12 +9,17 @@ from fnmatch import fnmatchcase
 import msgspec
 
 from manager.control.admission import note_use
-from manager.control.images.limits import REPOSITORIES_MAX, check_room_for_name
 from manager.control.registry.access import DELETE, built_collections, no_such_repository
 from manager.control.registry.deliveries import announce
 from manager.control.registry.releases import release
 from manager.store import Transaction, View
-from manager.store.repositories import find_manifest, manifests_of, subject_of_tag, with_collection
+from manager.store.images.limits import REPOSITORIES_MAX, check_room_for_name
+from manager.store.images.repositories import (
+    find_manifest,
+    manifests_of,
+    subject_of_tag,
+    with_collection,
+)
 from proto.access.imageaccess import ImageAccess
 from proto.errors import ConflictError, DeniedError, ResourceExhaustedError
 from proto.ids import NodeID

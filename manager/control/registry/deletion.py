@@ -10,7 +10,7 @@ from manager.control.registry.contents import immutable_error, is_immutable
 from manager.control.registry.deliveries import announce
 from manager.control.registry.releases import release, release_dependents
 from manager.store import Transaction, View
-from manager.store.repositories import subject_of_tag, tags_of
+from manager.store.images.repositories import subject_of_tag, tags_of
 from proto.errors import ConflictError
 from proto.objects import ExpiredName, ImageTag, Repository, RepositoryManifest, content_id
 

@@ -10,7 +10,7 @@ import math
 import msgspec
 
 from manager.store import Transaction, View
-from manager.store.repositories import split_name, subject_of_tag
+from manager.store.images.repositories import split_name, subject_of_tag
 from proto.images.imagestore import stored_digest
 from proto.objects import Delivery, Repository, Service
 from proto.services.choices import UPDATE_ON_PUSH

@@ -8,7 +8,7 @@ from __future__ import annotations
 import msgspec
 
 from manager.store import Transaction, View
-from manager.store.repositories import find_manifest, subject_of_tag, tags_of
+from manager.store.images.repositories import find_manifest, subject_of_tag, tags_of
 from proto.images.references import hex_of
 from proto.objects import RepositoryManifest, content_id
 

@@ -16,7 +16,7 @@ from manager.control.registry.contents import add_repository, immutable_error, i
 from manager.control.registry.retention import pushed_at
 from manager.control.registry.targets import TARGETS_MAX, check_allowed, parse_url
 from manager.store import Transaction
-from manager.store.repositories import manifests_of, with_collection
+from manager.store.images.repositories import manifests_of, with_collection
 from proto.access.subjects import check_description
 from proto.errors import ConflictError, InvalidError, NotFoundError
 from proto.objects import (

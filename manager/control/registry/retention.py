@@ -17,7 +17,7 @@ from manager.control.registry.releases import (
     signs_deployed,
 )
 from manager.store import Transaction, View
-from manager.store.repositories import subject_of_tag, tags_of
+from manager.store.images.repositories import subject_of_tag, tags_of
 from proto.objects import (
     ExpiredName,
     ImageTag,

@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple
 from msgspec.structs import replace
 
 from manager.control.access.subjects import add_account
-from manager.control.signin.tokens import NewToken, open_session, remove_credentials
+from manager.control.access.tokens import NewToken, open_session, remove_credentials
 from manager.store import Transaction, View
 from proto.access.subjects import NAME_PATTERN, SUBJECT_NAME_CHARACTERS_MAX
 from proto.errors import DeniedError, InvalidError, NameConflictError

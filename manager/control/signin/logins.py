@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from manager.control.signin.tokens import NewToken, end_sessions, open_session
+from manager.control.access.tokens import NewToken, end_sessions, open_session
 from manager.control.signin.totp import matching_step
 from manager.store import Transaction, View
 from proto.errors import InvalidError, PreconditionError, UnauthorizedError

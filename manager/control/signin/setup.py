@@ -8,7 +8,7 @@ import hmac
 from msgspec.structs import replace
 
 from manager.control.access.subjects import AccountChange, create_account
-from manager.control.signin.tokens import NewToken, open_session
+from manager.control.access.tokens import NewToken, open_session
 from manager.store import Transaction, View
 from proto.errors import PreconditionError, UnauthorizedError
 from proto.objects import ApiToken, WebSettings

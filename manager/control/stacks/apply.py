@@ -16,11 +16,9 @@ import msgspec
 from manager.allocator.endpoints import allocate_endpoint
 from manager.allocator.growth import check_capacity
 from manager.allocator.networks import create_network
-from manager.control import oneoffs, service_changes
 from manager.control.admission import placed, require_on_named, with_spec
-from manager.control.advice import warn_of_kept_ports, warn_of_spec
-from manager.control.authoring import authored, shown_network
-from manager.control.contents import (
+from manager.control.deployments.request import Deployment, WantedService, refuse
+from manager.control.files.contents import (
     content_of,
     give_contents,
     is_borrowed,
@@ -28,27 +26,29 @@ from manager.control.contents import (
     keep_content,
     set_content,
 )
-from manager.control.files import KINDS, check_file_spec
-from manager.control.images.pinning import pinned, source_notes
+from manager.control.files.control import KINDS, check_file_spec
 from manager.control.networks import check_network_spec, note_on
-from manager.control.registry_auth import AuthSource
-from manager.control.routes import refuse_conflicts, refuse_new_errors
-from manager.control.services import (
+from manager.control.services.control import (
     delete_service,
     warn_of_no_failover,
     write_creation,
     write_update,
 )
+from manager.control.specs import oneoffs, service_changes
+from manager.control.specs.advice import warn_of_kept_ports, warn_of_spec
+from manager.control.specs.authorization import authored, shown_network
+from manager.control.specs.image_pinning import pinned, source_notes
+from manager.control.specs.registry_auth import AuthSource
+from manager.control.specs.routes import refuse_conflicts, refuse_new_errors
 from manager.control.stacks import defaults, obstacles
 from manager.control.stacks.projects import find_stranded_volumes, judge_project
-from manager.control.stacks.request import Deployment, WantedService, refuse
 from manager.control.stacks.specs import SpecChecks, merged_spec, with_files
 from manager.store import Transaction, View
-from manager.store.completion import find_final_failure, find_one_offs, is_server
-from manager.store.privileges import refuse_disallowed
-from manager.store.replicated import find_volume
-from manager.store.retiring import find_revivable, retire_service
-from manager.store.volume_places import has_volumes
+from manager.store.services.privileges import refuse_disallowed
+from manager.store.services.retiring import find_revivable, retire_service
+from manager.store.tasks.completion import find_final_failure, find_one_offs, is_server
+from manager.store.volumes.locations import has_volumes
+from manager.store.volumes.replicated.rows import find_volume
 from proto.errors import (
     DeniedError,
     InvalidError,
@@ -213,10 +213,12 @@ class _Application:
         present = sorted(tx.services.find("stack", self._stack), key=lambda row: row.spec.name)
         if not any(has_volumes(tx, service.spec) for service in (*present, *pruned)):
             return []
-        from manager.control import volumes  # noqa: PLC0415 -- only then
+        from manager.store.volumes.specs import deployment as deployed_volumes  # noqa: PLC0415 -- only then
 
-        changed = (row for row in present if volumes.changes_volumes(tx, row, former.get(row.id)))
-        return volumes.warn_of_splits(tx, changed)
+        changed = (
+            row for row in present if deployed_volumes.changes_volumes(tx, row, former.get(row.id))
+        )
+        return deployed_volumes.warn_of_splits(tx, changed)
 
     def _attempt(self, noun: str, name: str, step: Callable[..., str], *arguments: object) -> None:
         """Run a step for one object, which returns its problem or raises it."""
@@ -393,13 +395,13 @@ class _Application:
         specs = (spec, service.spec) if service else (spec,)
         if not any(keeps_volumes(row.task.container) for row in specs):
             return spec
-        from manager.control import anonymousvolumes  # noqa: PLC0415 -- only then
+        from manager.store.volumes.specs import anonymous_data  # noqa: PLC0415 -- only then
 
         tx, is_rollback = self._tx, bool(self._deployment.restores)
         deployed = {wanted.spec.name: wanted.spec for wanted in self._deployment.services}
-        spec = anonymousvolumes.name_volumes(tx, spec, deployed)
+        spec = anonymous_data.name_volumes(tx, spec, deployed)
         if service is not None and not is_rollback:
-            anonymousvolumes.check_switch(tx, service, spec)
+            anonymous_data.check_switch(tx, service, spec)
         return spec
 
     def _create_service(self, spec: ServiceSpec, wanted: WantedService) -> None:

@@ -17,17 +17,17 @@ from manager.control.admission import (
 )
 from manager.control.consequences.change import Change, Pair
 from manager.control.consequences.check import admit_change
+from manager.control.deployments.drift import history_of, was_reverted
+from manager.control.deployments.request import Deployment, Steps, check_deployment
 from manager.control.networks import NetworkControl
 from manager.control.stacks import defaults
 from manager.control.stacks.apply import apply_deployment, service_named
-from manager.control.stacks.drift import history_of, was_reverted
 from manager.control.stacks.projects import (
     describe_project,
     find_project,
     list_left_places,
     remove_unused_parts,
 )
-from manager.control.stacks.request import Deployment, Steps, check_deployment
 from manager.control.stacks.revisions import (
     Origin,
     record,
@@ -38,12 +38,12 @@ from manager.control.stacks.revisions import (
 )
 from manager.control.stacks.rollouts import begin_rollout, check_on_failure
 from manager.control.stacks.specs import SpecChecks
-from manager.control.stacks.state import StackState, decode_state, state_of
 from manager.control.stacks.variables import fill_secrets
 from manager.store import Store, Transaction, View
-from manager.store.replicated import list_stack_volumes, list_users
-from manager.store.revisions import has_objects, revisions_of
-from manager.store.sources import cancel_deployment, get_source, list_all_deployments
+from manager.store.git_sources import cancel_deployment, get_source, list_all_deployments
+from manager.store.stacks.revisions import has_objects, revisions_of
+from manager.store.stacks.state import StackState, decode_state, state_of
+from manager.store.volumes.replicated.rows import list_stack_volumes, list_users
 from proto.deployments.projects import WireStoredProject
 from proto.errors import InvalidError, PreconditionError
 from proto.ids import NodeID, ServiceID
@@ -309,7 +309,7 @@ def _deploy(
     if new != old or was_reverted(view, stack):
         record_found(tx, stack, old, view)
     if new != old and len(view.table(ReplicatedVolume)):
-        from manager.control.replicated import snapshot_stack  # noqa: PLC0415 -- only then
+        from manager.control.services.replicated_volumes import snapshot_stack  # noqa: PLC0415 -- only then
 
         snapshot_stack(tx, view, stack)
     number = record(tx, replace(deployment, project=applied.project), old, new, origin)
@@ -361,7 +361,7 @@ def _describe_change(before: View, after: View, deployment: Deployment) -> Chang
 
 
 def _restore_volumes(tx: Transaction, deployment: Deployment) -> list[str]:
-    from manager.control.replicated import restore_stack_volumes  # noqa: PLC0415 -- only then
+    from manager.control.services.replicated_volumes import restore_stack_volumes  # noqa: PLC0415 -- only then
 
     return restore_stack_volumes(tx, deployment.stack, deployment.restores)
 

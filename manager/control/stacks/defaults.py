@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from manager.control.stacks.request import Deployment, WantedService
+from manager.control.deployments.request import Deployment, WantedService
 from manager.store import View
-from manager.store.completion import has_completed
+from manager.store.tasks.completion import has_completed
 from proto.deployments.stacks import IMAGE_LABEL
 from proto.images.imagestore import stored_digest
 from proto.monitoring.checks import some_of

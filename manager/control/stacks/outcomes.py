@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from manager.control.stacks.drift import has_failed
+from manager.control.deployments.drift import has_failed
 from manager.store import View
-from manager.store.revisions import revisions_of
-from manager.store.sources import get_source, list_all_deployments
+from manager.store.git_sources import get_source, list_all_deployments
+from manager.store.stacks.revisions import revisions_of
 from proto.deployments import gitwire
 from proto.deployments.outcomes import DeploymentOutcome
 from proto.objects import GitDeployment, Rollout, StackRevision

@@ -8,13 +8,13 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from manager.access.caller import rights_in
-from manager.control.files import delete_file, list_file_users
-from manager.control.stacks.request import Deployment
-from manager.control.stacks.state import decode_state
+from manager.control.deployments.request import Deployment
+from manager.control.files.control import delete_file, list_file_users
 from manager.store import Transaction, View
-from manager.store.replicated import find_volume
-from manager.store.revisions import revisions_of
+from manager.store.stacks.revisions import revisions_of
+from manager.store.stacks.state import decode_state
 from manager.store.volumes.missing import is_awaited
+from manager.store.volumes.replicated.rows import find_volume
 from manager.store.volumes.rows import belongs_to, expand_for_slot, list_bindings, list_named
 from proto.deployments.projects import (
     FILES,
@@ -184,7 +184,7 @@ def _find_left_data(view: View, deployment: Deployment) -> Iterator[str]:
         binds = _list_binds(view, service)
         for mount in service.spec.task.container.mounts:
             if name in wanted and ORIGIN_LABEL in mount.volume_labels:
-                continue  # `manager.control.anonymousvolumes` carries it over.
+                continue  # `manager.store.volumes.specs.anonymous_data` carries it over.
             is_volume = mount.type == "volume" and mount.source not in {"", *empty}
             if mount.source not in places and (is_volume or mount.target in binds):
                 yield (

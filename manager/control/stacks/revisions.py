@@ -10,20 +10,26 @@ from typing import NamedTuple
 
 import msgspec
 
-from manager.control.contents import content_of, prune_contents
-from manager.control.files import KINDS
-from manager.control.registry_auth import AuthSource
-from manager.control.stacks.drift import FOUND, has_failed, history_of, was_changed, was_reverted
-from manager.control.stacks.request import Deployment, WantedService, refuse
-from manager.control.stacks.state import (
+from manager.control.deployments.drift import (
+    FOUND,
+    has_failed,
+    history_of,
+    was_changed,
+    was_reverted,
+)
+from manager.control.deployments.request import Deployment, WantedService, refuse
+from manager.control.files.contents import content_of, prune_contents
+from manager.control.files.control import KINDS
+from manager.control.specs.registry_auth import AuthSource
+from manager.store import Transaction, View
+from manager.store.stacks.revisions import revisions_of
+from manager.store.stacks.state import (
     ObjectChange,
     StackState,
     changes_between,
     decode_state,
     encode_state,
 )
-from manager.store import Transaction, View
-from manager.store.revisions import revisions_of
 from proto.deployments.outcomes import OnFailure
 from proto.deployments.stacks import REVISIONS_KEPT
 from proto.errors import PreconditionError

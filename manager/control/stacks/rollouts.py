@@ -6,18 +6,18 @@ from msgspec.structs import replace
 
 from manager.access.caller import rights_in
 from manager.control.admission import require_on_stack
+from manager.control.deployments.request import Deployment
 from manager.control.stacks.outcomes import find_commit, iterate_good_revisions
-from manager.control.stacks.request import Deployment
 from manager.control.stacks.revisions import Origin
 from manager.control.stacks.verdicts import is_settled
 from manager.store import Transaction, View
-from manager.store.revisions import has_objects, revisions_of
-from manager.store.sources import (
+from manager.store.git_sources import (
     add_deployment,
     end_rollouts,
     forget_deployments,
     list_all_deployments,
 )
+from manager.store.stacks.revisions import has_objects, revisions_of
 from proto.deployments.gitwire import DEPLOYED, FAILED
 from proto.deployments.outcomes import DEPLOY, ROLLBACK, DeploymentOutcome, OnFailure
 from proto.errors import PreconditionError
@@ -148,7 +148,7 @@ def find_good_revision(view: View, row: GitDeployment) -> int:
 
 
 class ReturnSteps:
-    """A `manager.control.stacks.request.Steps` for the rollback after a failed rollout."""
+    """A `manager.control.deployments.request.Steps` for the rollback after a failed rollout."""
 
     def __init__(self, row_id: str) -> None:
         """Take the ID of the failed deployment."""

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 
 import msgspec
 
-from manager.control.stacks.request import WantedService
-from manager.control.support import refuse_unsupported
-from manager.control.validation import check_service_spec
+from manager.control.deployments.request import WantedService
+from manager.control.specs.unsupported import refuse_unsupported
+from manager.control.specs.validation import check_service_spec
 from manager.store import View
 from proto.deployments.stacks import IMAGE_LABEL
 from proto.errors import InvalidError, SwarmError

@@ -13,10 +13,10 @@ from dataclasses import dataclass, field
 from msgspec.structs import replace
 
 from manager.access.caller import rights_in
-from manager.control.stacks.request import Deployment
+from manager.control.deployments.request import Deployment
 from manager.store import View
-from manager.store.replicated import list_data_names, list_mounted
-from manager.store.volume_places import list_data_nodes
+from manager.store.volumes.locations import list_data_nodes
+from manager.store.volumes.replicated.rows import list_data_names, list_mounted
 from manager.store.volumes.rows import list_named
 from manager.store.volumes.slots import has_run
 from proto.errors import InvalidError

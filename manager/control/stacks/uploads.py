@@ -12,11 +12,11 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from manager.access.caller import rights_in
-from manager.control.stacks.request import Deployment, refuse
+from manager.control.deployments.request import Deployment, refuse
 from manager.store import View
-from manager.store.occupancy import needs_in
-from manager.store.replicated import list_mounted
+from manager.store.tasks.occupancy import needs_in
 from manager.store.volumes import rows
+from manager.store.volumes.replicated.rows import list_mounted
 from manager.store.volumes.sharing import list_linked, list_nodes
 from proto.ids import NodeID, TaskID
 from proto.monitoring.checks import some_of

@@ -19,11 +19,11 @@ from manager.control.admission import (
     note_use,
     require_on_stack,
 )
+from manager.control.deployments.request import Deployment, refuse
 from manager.control.stacks.holders import require_service_rights, require_source_rights
-from manager.control.stacks.request import Deployment, refuse
 from manager.store import Transaction, View
-from manager.store.revisions import revisions_of
-from manager.store.sources import get_source, list_previews
+from manager.store.git_sources import get_source, list_previews
+from manager.store.stacks.revisions import revisions_of
 from proto.access.collections import ROOT, parse_collection
 from proto.deployments.gitwire import VariablesChange
 from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError

@@ -8,11 +8,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from manager.control.service_changes import is_up_to_date
+from manager.control.specs.service_changes import is_up_to_date
 from manager.store import View
-from manager.store.completion import find_final_failure, has_completed, is_global_run_due
-from manager.store.history import has_served
-from manager.store.taskslots import is_wanted, slot_of
+from manager.store.tasks.completion import find_final_failure, has_completed, is_global_run_due
+from manager.store.tasks.slots import is_wanted, slot_of
+from manager.store.tasks.spec_versions import has_served
 from proto.deployments.outcomes import FAILURES_MAX, DeploymentOutcome, RolloutCause
 from proto.objects import (
     NANOSECONDS,

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 import msgspec
 
 from manager.store import Transaction, View
-from manager.store.bucket import (
+from manager.store.images.bucket import (
     STORAGE_ID,
     StoredObject,
     active_storage,
@@ -20,7 +20,7 @@ from manager.store.bucket import (
     objects_of,
     storage_of,
 )
-from manager.store.imagecopies import is_durable, managers_of
+from manager.store.images.copies import is_durable, managers_of
 from proto.errors import ConflictError, InvalidError, PreconditionError
 from proto.images.bucket import (
     CACHE_BYTES_DEFAULT,

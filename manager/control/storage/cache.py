@@ -12,10 +12,10 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 import msgspec
 
 from manager.store import Transaction, View
-from manager.store.bucket import images_with
-from manager.store.imagecopies import is_available, managers_of
-from manager.store.replicated import list_arriving_versions
-from manager.store.repositories import is_own_registry
+from manager.store.images.bucket import images_with
+from manager.store.images.copies import is_available, managers_of
+from manager.store.images.repositories import is_own_registry
+from manager.store.volumes.replicated.rows import list_arriving_versions
 from proto.access.imageaccess import ImageAccess
 from proto.errors import InvalidError, NotFoundError, PreconditionError, ResourceExhaustedError
 from proto.ids import NodeID

@@ -14,7 +14,7 @@ from manager.controllers.alerts.sending import group_notices, send_notices
 from manager.reconciler.loop import Retry, WorkQueue
 from manager.reconciler.schedule import DONE, RETRY, Result
 from manager.store import View
-from manager.store.backups import awaits_takeover, is_isolated
+from manager.store.backup_sets import awaits_takeover, is_isolated
 from proto.clock import Clock
 from proto.errors import SwarmError
 from proto.objects import Alert, AlertChannel, AlertSilence

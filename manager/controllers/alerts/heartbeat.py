@@ -12,7 +12,7 @@ from manager.controllers.webhook import call_url
 from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import RETRY, Result
 from manager.store import Store, Transaction
-from manager.store.backups import awaits_takeover
+from manager.store.backup_sets import awaits_takeover
 from proto.errors import SwarmError
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()

@@ -14,15 +14,14 @@ from manager.backups.drills import plans
 from manager.backups.drills.schedule import record_restore
 from manager.backups.drills.sources import Source, choose_source
 from manager.backups.recovery import choose_state, plan_recovery
-from manager.backups.requestfilter import Access
 from manager.backups.runners import (
     Runner,
     find_runner,
     list_mounts,
     list_subpaths,
 )
+from manager.backups.targets.requestfilter import Access
 from manager.controllers.backups.orders import TEXT_CHARACTERS_MAX, Assistance, send_order
-from manager.controllers.backups.rclone import Storage
 from manager.controllers.backups.recovery import (
     fetch_records,
     fetch_set_records,
@@ -31,10 +30,11 @@ from manager.controllers.backups.recovery import (
 )
 from manager.controllers.backups.repository import Repository
 from manager.controllers.backups.statereader import load_state
+from manager.controllers.backups.target import Storage
 from manager.controllers.backups.work import Work
 from manager.store import Transaction, View
-from manager.store.backups import get_target
-from manager.store.replicated import is_up
+from manager.store.backup_sets import get_target
+from manager.store.volumes.replicated.rows import is_up
 from proto.channel.messages import Progress
 from proto.errors import (
     NotLeaderError,

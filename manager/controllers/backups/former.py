@@ -10,9 +10,9 @@ from typing import NamedTuple
 from manager.backups import settings
 from manager.backups.formertargets import derive_owner, list_former
 from manager.backups.states import rank_states
-from manager.controllers.backups.rclone import RECORDS, Storage
 from manager.controllers.backups.recovery import fetch_records, open_records
 from manager.controllers.backups.statereader import load_first_state
+from manager.controllers.backups.target import RECORDS, Storage
 from manager.store import View
 from proto.errors import ConflictError, InvalidError
 from proto.ids import new_id

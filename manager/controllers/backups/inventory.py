@@ -12,7 +12,7 @@ from manager.backups.binds import collect_binds
 from manager.backups.sets import list_sets_on, mark_missing, record_volume
 from manager.controllers.backups.orders import send_order
 from manager.store import Store, Transaction
-from manager.store.backups import get_target
+from manager.store.backup_sets import get_target
 from proto.channel.messages import Text
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.objects import BackupJob, Node

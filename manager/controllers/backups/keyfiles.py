@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 
-from manager.controllers.backups.rclone import REPOSITORIES, Storage
+from manager.controllers.backups.target import REPOSITORIES, Storage
 from proto.objects import BackupSet
 
 _FILE_BYTES_MAX = 4096

@@ -23,8 +23,8 @@ from manager.controllers.context import Context
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import DONE, Result
 from manager.store import Transaction, View
-from manager.store.backups import get_target
-from manager.store.replicated import list_kept_names
+from manager.store.backup_sets import get_target
+from manager.store.volumes.replicated.rows import list_kept_names
 from proto.errors import ConflictError, NotLeaderError, ProviderError, SwarmError, reason_of
 from proto.ids import NodeID
 from proto.objects import BackupJob, BackupKeys, BackupSet, BackupTarget, NodeState

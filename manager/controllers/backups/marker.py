@@ -7,9 +7,9 @@ import structlog
 
 from manager.backups import settings
 from manager.controllers.backups.layout import SPARE_RECORDS, STATES
-from manager.controllers.backups.rclone import RECORDS, REPOSITORIES, Storage
+from manager.controllers.backups.target import RECORDS, REPOSITORIES, Storage
 from manager.store import Store, View
-from manager.store.backups import get_keys
+from manager.store.backup_sets import get_keys
 from proto.errors import ConflictError, InvalidError
 from proto.objects import BackupKeys, BackupSet
 from proto.volumes.backuprecords import open_record

@@ -8,8 +8,8 @@ import tempfile
 from functools import partial
 from pathlib import Path
 
-from manager.backups.requestfilter import Access
-from manager.controllers.backups.rclone import Storage
+from manager.backups.targets.requestfilter import Access
+from manager.controllers.backups.target import Storage
 from proto.errors import ProviderError, RuntimeFailedError
 from proto.world import draw_name, draw_secret
 from worker.backups.restic import Restic

@@ -9,9 +9,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from functools import partial
 from pathlib import Path
 
-from manager.backups.requestfilter import Access
+from manager.backups.targets.requestfilter import Access
 from manager.controllers.backups.layout import SPARE_RECORDS
-from manager.controllers.backups.rclone import RECORDS, Storage
+from manager.controllers.backups.target import RECORDS, Storage
 from proto.errors import InvalidError
 from proto.objects import BackupEntry, BackupSet
 from proto.volumes.backuprecords import open_record, read_wrapped_key

@@ -17,8 +17,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from manager.backups.packs import IV_BYTES, Blob, MasterKey, salvage_pack
-from manager.backups.requestfilter import Access
+from manager.backups.targets.packs import IV_BYTES, Blob, MasterKey, salvage_pack
+from manager.backups.targets.requestfilter import Access
 from manager.controllers.backups.keyfiles import list_intact_keys
 from manager.controllers.backups.queries import read_json
 from manager.controllers.backups.repository import Repository

@@ -12,18 +12,18 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from manager.backups import room
 from manager.backups.damage import list_damaged
-from manager.backups.requestfilter import Access
 from manager.backups.settings import parse_record_number
+from manager.backups.targets import space
+from manager.backups.targets.requestfilter import Access
 from manager.controllers.backups.keyfiles import find_lost_key_files, read_key_files
 from manager.controllers.backups.layout import SPARE_RECORDS, STATES
 from manager.controllers.backups.marker import confirm_owner
-from manager.controllers.backups.rclone import RECORDS, REPOSITORIES, Storage
 from manager.controllers.backups.reserve import fill_reserve, release_reserve, run_with_reserve
+from manager.controllers.backups.target import RECORDS, REPOSITORIES, Storage
 from manager.controllers.context import Context
 from manager.store import Transaction, View
-from manager.store.backups import get_keys, get_target
+from manager.store.backup_sets import get_keys, get_target
 from proto.errors import ConflictError, ProviderError, RuntimeFailedError
 from proto.ids import new_id
 from proto.objects import BackupSet
@@ -251,7 +251,7 @@ class Repository:
             lambda row: replace(row, is_dirty=is_postponed, needs_prune=False, prune_error="")
         )
         sizes = await self.storage.list_sizes(self.path)
-        await fill_reserve(self.storage, room.count_reserve_files(sizes))
+        await fill_reserve(self.storage, space.count_reserve_files(sizes))
 
     async def _run_prune(self, *options: str) -> None:
         await self.remove_leftovers()
@@ -276,12 +276,12 @@ class Repository:
         capacity = await self.measure_size() + await release_reserve(self.storage)
         await run_with_reserve(self.storage, delete_packs)
         size = await self.measure_size()
-        for _ in range(room.TIGHT_PRUNES_MAX):
-            if not await self._fits("--max-repack-size", str(room.limit_repack(capacity - size))):
+        for _ in range(space.TIGHT_PRUNES_MAX):
+            if not await self._fits("--max-repack-size", str(space.limit_repack(capacity - size))):
                 await run_with_reserve(self.storage, delete_packs)
                 return
             former, size = size, await self.measure_size()
-            if former - size < room.RESERVE_FILE_BYTES:
+            if former - size < space.RESERVE_FILE_BYTES:
                 return
 
     async def delete_all(self) -> None:

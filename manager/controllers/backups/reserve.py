@@ -8,9 +8,9 @@ from collections.abc import Awaitable, Callable
 
 import structlog
 
-from manager.backups import room
+from manager.backups.targets import space
 from manager.controllers.backups.layout import RESERVE
-from manager.controllers.backups.rclone import Storage
+from manager.controllers.backups.target import Storage
 from proto.errors import ProviderError, RuntimeFailedError, TargetAwayError
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -21,7 +21,7 @@ _RELEASES_MAX = 3
 
 def _build_content(name: str) -> bytes:
     """Return bytes that no file system compresses or deduplicates."""
-    return hashlib.shake_128(name.encode()).digest(room.RESERVE_FILE_BYTES)
+    return hashlib.shake_128(name.encode()).digest(space.RESERVE_FILE_BYTES)
 
 
 async def fill_reserve(storage: Storage, files: int = 1) -> None:

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from disk import jobthread
 from manager.backups import settings
 from manager.backups.drills.schedule import choose_drill_schedule
-from manager.backups.sshlogin import build_login
-from manager.backups.targets import DIRECTORY, S3, SFTP, build_target, parse_location
+from manager.backups.targets.sshlogin import build_login
+from manager.backups.targets.validation import DIRECTORY, S3, SFTP, build_target, parse_location
 from manager.backups.waits import choose_stall_seconds
 from manager.controllers.backups.backends.ssh import learn_host_key
 from manager.controllers.backups.former import parse_key, recognise_former
@@ -29,11 +29,11 @@ from manager.controllers.backups.marker import (
 )
 from manager.controllers.backups.orders import send_order
 from manager.controllers.backups.probe import probe_target, try_backup
-from manager.controllers.backups.rclone import Storage
 from manager.controllers.backups.recovery import fetch_set_records, open_records
 from manager.controllers.backups.reserve import run_with_reserve
+from manager.controllers.backups.target import Storage
 from manager.store import Store, Transaction
-from manager.store.backups import get_keys, get_target
+from manager.store.backup_sets import get_keys, get_target
 from proto.channel.messages import Text
 from proto.errors import InvalidError, PreconditionError, ProviderError, SwarmError
 from proto.ids import new_id

@@ -11,12 +11,12 @@ from collections.abc import AsyncGenerator, Callable
 
 from msgspec.structs import replace
 
-from manager.backups.requestfilter import Access
+from manager.backups.targets.requestfilter import Access
 from manager.controllers.backups.layout import STATES
 from manager.controllers.backups.repository import Repository
 from manager.controllers.context import Context
 from manager.controllers.images.backup import frame_state
-from manager.store.backup import Backup, seal_backup
+from manager.store.backup_file import Backup, seal_backup
 from proto.channel.messages import Progress
 from proto.errors import SwarmError
 from proto.world import get_world

@@ -14,11 +14,11 @@ from manager.backups.damage import describe_entry
 from manager.backups.states import describe_states, list_image_sources, list_missing_images
 from manager.controllers.backups.layout import STATES
 from manager.controllers.backups.queries import read_json, read_output
-from manager.controllers.backups.rclone import Storage
 from manager.controllers.backups.recovery import open_reader, read_state
+from manager.controllers.backups.target import Storage
 from manager.controllers.images.backup import BackupReader, ReceivedBlobs, read_framed_state
 from manager.store import View
-from manager.store.backup import Backup, open_backup
+from manager.store.backup_file import Backup, open_backup
 from proto.errors import InvalidError, ProviderError, RuntimeFailedError
 from proto.monitoring.checks import some_of
 from proto.objects import BackupEntry, BackupSet

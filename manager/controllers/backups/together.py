@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from manager.backups import jobs
-from manager.backups.requestfilter import Access
-from manager.backups.room import FULL_ADVICE
+from manager.backups.targets.requestfilter import Access
+from manager.backups.targets.space import FULL_ADVICE
 from manager.controllers.backups.orders import TEXT_CHARACTERS_MAX, send_order
 from manager.controllers.backups.repository import Repository, require_set
 from manager.controllers.backups.work import Work

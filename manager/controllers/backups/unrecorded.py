@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from manager.backups.damage import describe_entry
 from manager.controllers.backups.queries import read_json
-from manager.controllers.backups.rclone import REPOSITORIES, Storage
 from manager.controllers.backups.recovery import open_reader
+from manager.controllers.backups.target import REPOSITORIES, Storage
 from manager.store import View
 from proto.errors import RuntimeFailedError
 from proto.objects import BackupEntry, BackupSet

@@ -11,7 +11,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from manager.backups import damage
-from manager.backups.requestfilter import Access
+from manager.backups.targets.requestfilter import Access
 from manager.controllers.backups.keyfiles import find_lost_key_files
 from manager.controllers.backups.layout import STATES
 from manager.controllers.backups.repair import Findings, Repair

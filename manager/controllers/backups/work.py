@@ -14,11 +14,11 @@ from manager.backups.drills.schedule import record_restore
 from manager.backups.moments import describe_others, find_shared_backup
 from manager.backups.namesakes import describe_unused
 from manager.backups.placement import adopt_volume
-from manager.backups.requestfilter import Access
 from manager.backups.retention import apply_retention, reapply_retention
-from manager.backups.room import FULL_ADVICE, NO_RESERVE_ADVICE
 from manager.backups.runners import find_replay_path, list_subpaths
 from manager.backups.sets import read_policy
+from manager.backups.targets.requestfilter import Access
+from manager.backups.targets.space import FULL_ADVICE, NO_RESERVE_ADVICE
 from manager.controllers.backups.inventory import update_sets
 from manager.controllers.backups.orders import TEXT_CHARACTERS_MAX, Assistance, send_order
 from manager.controllers.backups.repository import Repository, require_set
@@ -27,7 +27,7 @@ from manager.controllers.backups.state import save_state
 from manager.controllers.backups.verification import Verification
 from manager.controllers.context import Context
 from manager.store import Transaction
-from manager.store.replicated import find_volume
+from manager.store.volumes.replicated.rows import find_volume
 from proto.access.collections import is_within_any
 from proto.channel.messages import Progress, Text
 from proto.errors import (

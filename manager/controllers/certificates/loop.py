@@ -25,7 +25,7 @@ from manager.proxy import table
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import DONE, Result
 from manager.store import Store
-from manager.store.backups import is_isolated
+from manager.store.backup_sets import is_isolated
 from manager.store.watch import Event, Resync
 from proto.clock import Clock
 from proto.objects import Cluster, WebSettings

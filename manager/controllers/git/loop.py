@@ -9,8 +9,8 @@ from manager.controllers.git import work
 from manager.git.deployments import choose_turns
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import DONE, IDLE, Result
-from manager.store.backups import awaits_takeover
-from manager.store.sources import get_source
+from manager.store.backup_sets import awaits_takeover
+from manager.store.git_sources import get_source
 from proto.objects import BackupKeys, GitDeployment, StackSource
 from proto.system.waiting import until_first
 from worker.files import tree

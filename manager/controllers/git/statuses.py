@@ -11,8 +11,8 @@ from manager.git.forges import Endpoint, Status, Verdict
 from manager.git.jobs import Remote, find_remote
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import IDLE, Result
-from manager.store.backups import awaits_takeover
-from manager.store.sources import get_source
+from manager.store.backup_sets import awaits_takeover
+from manager.store.git_sources import get_source
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.objects import BackupKeys, GitDeployment, StackSource
 from proto.system.waiting import until_first

@@ -18,7 +18,7 @@ from manager.git.logs import Log
 from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import DONE, Result
 from manager.store import Store, Transaction
-from manager.store.sources import CREDENTIAL_KIND, get_source
+from manager.store.git_sources import CREDENTIAL_KIND, get_source
 from proto.deployments.gitwire import FORCE, RUNNING, CommitJob, JobOutcome
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.objects import GitDeployment, StackSource

@@ -1,7 +1,7 @@
 """A backup with images, as a stream of frames. Each frame is its length in 8 bytes, and its data.
 
-The first frame is the encrypted state (`manager/store/backup.py`). Each further one is a nonce and
-an AES-256-GCM message, which is bound to the first frame and to its own position:
+The first frame is the encrypted state (`manager/store/backup_file.py`). Each further one is a nonce
+and an AES-256-GCM message, which is bound to the first frame and to its own position:
 
     B, size, digest     a blob begins
     D, data             a piece of it
@@ -26,7 +26,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from manager.controllers.images.copies import Copies
 from manager.store import View
-from manager.store.bucket import images_with, storage_of
+from manager.store.images.bucket import images_with, storage_of
 from proto.errors import InvalidError, SwarmError, UnavailableError, with_message
 from proto.images.references import is_digest
 from proto.objects import ClusterImage, ImageBlob

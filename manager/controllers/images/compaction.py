@@ -15,7 +15,7 @@ from manager.controllers.images.copies import Copies
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import DONE, Result
 from manager.store import Store, View
-from manager.store.bucket import images_with, storage_of
+from manager.store.images.bucket import images_with, storage_of
 from proto.objects import ImageBlob
 from proto.system.waiting import until_first
 from worker.build.cache.archives import replace_archives

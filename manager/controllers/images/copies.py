@@ -14,8 +14,8 @@ import structlog
 
 from manager.control.images.usage import nodes_with_tasks
 from manager.controllers.images.peers import Peers
-from manager.store.bucket import generation_of, storage_of
-from manager.store.imagecopies import managers_of
+from manager.store.images.bucket import generation_of, storage_of
+from manager.store.images.copies import managers_of
 from proto.errors import CorruptError, InvalidError, RuntimeFailedError, UnavailableError
 from proto.objects import ClusterImage, ImageBlob, NodeState
 from proto.system.paths import path_exists
@@ -28,7 +28,7 @@ from worker.images.content import Content
 
 if TYPE_CHECKING:
     from manager.controllers.host import Manager
-    from manager.controllers.storage.bucket import BucketBlobs
+    from manager.controllers.images.bucket import BucketBlobs
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -95,7 +95,7 @@ class Copies:
     def bucket(self) -> BucketBlobs:
         """The store's bucket; its code is loaded at the first use."""
         if self._bucket is None:
-            from manager.controllers.storage.bucket import BucketBlobs  # noqa: PLC0415 -- see above
+            from manager.controllers.images.bucket import BucketBlobs  # noqa: PLC0415 -- see above
 
             self._bucket = BucketBlobs(self, self._peers)
         return self._bucket

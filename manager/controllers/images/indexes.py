@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from manager.control.images.pinning import find_image
+from manager.control.specs.image_pinning import find_image
 from manager.store.tables import View
 from proto.access.imageaccess import ImageAccess
 from proto.errors import InvalidError, NotFoundError

@@ -22,8 +22,8 @@ from manager.control.images.control import LEASE_SECONDS
 from manager.controllers.images.copies import Copies
 from manager.controllers.images.peers import NO_QUORUM, Peers
 from manager.store import View
-from manager.store.bucket import active_storage
-from manager.store.imagecopies import copies_of, is_durable, is_hopeless, managers_of
+from manager.store.images.bucket import active_storage
+from manager.store.images.copies import copies_of, is_durable, is_hopeless, managers_of
 from proto.access.collections import ROOT
 from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.errors import (

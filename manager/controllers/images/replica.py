@@ -15,8 +15,8 @@ from manager.controllers.images.copies import Copies
 from manager.controllers.images.peers import Peers
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import DONE, IDLE, RETRY, Result
-from manager.store.bucket import active_storage, images_with
-from manager.store.imagecopies import ReplicaPlan, cached_blobs, evicted, plan_replica
+from manager.store.images.bucket import active_storage, images_with
+from manager.store.images.copies import ReplicaPlan, cached_blobs, evicted, plan_replica
 from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError
 from proto.objects import ClusterImage, StorageSettings

@@ -13,7 +13,7 @@ from weakref import WeakValueDictionary
 
 import structlog
 
-from manager.control.images.pinning import find_image
+from manager.control.specs.image_pinning import find_image
 from manager.controllers.images.copies import Copies, Downloads
 from manager.controllers.images.peers import NO_QUORUM, Peers
 from manager.controllers.images.sending import find_pieces
@@ -21,8 +21,8 @@ from manager.controllers.supervisor import Supervisor
 from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import Result
 from manager.store import View
-from manager.store.bucket import generation_of, images_with
-from manager.store.repositories import blob_in
+from manager.store.images.bucket import generation_of, images_with
+from manager.store.images.repositories import blob_in
 from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.clock import Clock
 from proto.errors import (
@@ -56,9 +56,9 @@ from worker.images.transfer.pull_through import CachedFiles
 if TYPE_CHECKING:
     from manager.controllers.host import Manager, NodeParts
     from manager.controllers.images.backup import BackupReader
+    from manager.controllers.images.cache import ImageCache
+    from manager.controllers.images.cacheclient import AskHere, CacheClient
     from manager.controllers.images.files import StoredFiles
-    from manager.controllers.storage.cache import ImageCache
-    from manager.controllers.storage.cacheclient import AskHere, CacheClient
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -344,20 +344,20 @@ class ClusterImages:
 
     async def note_bucket(self, report: BucketReport) -> None:
         """Store another manager's report about the bucket, on the leader."""
-        from manager.controllers.storage.bucket import apply_report  # noqa: PLC0415 -- only with a bucket
+        from manager.controllers.images.bucket import apply_report  # noqa: PLC0415 -- only with a bucket
 
         await apply_report(self._running_manager().store, report)
 
     @cached_property
     def cache(self) -> ImageCache:
         """The leader's part of the pull-through cache."""
-        from manager.controllers.storage.cache import ImageCache  # noqa: PLC0415 -- only with the cache
+        from manager.controllers.images.cache import ImageCache  # noqa: PLC0415 -- only with the cache
 
         return ImageCache(self.files, self._clock)
 
     @cached_property
     def _cache_client(self) -> CacheClient:
-        from manager.controllers.storage.cacheclient import CacheClient  # noqa: PLC0415 -- only with the cache
+        from manager.controllers.images.cacheclient import CacheClient  # noqa: PLC0415 -- only with the cache
 
         return CacheClient(self._peers, self.leading_cache)
 
@@ -449,7 +449,7 @@ class ClusterImages:
         view = None if manager is None else manager.store.view()
         if manager is None or view is None or not generation_of(view, digest):
             return None
-        from manager.controllers.storage.arrivals import arrive, arriving_pieces  # noqa: PLC0415 -- with a bucket
+        from manager.controllers.images.arrivals import arrive, arriving_pieces  # noqa: PLC0415 -- with a bucket
 
         image = next(images_with(view, digest))
         blob = next(blob for blob in image.blobs if blob.digest == digest)

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 import msgspec
 import structlog
 
-from manager.control.images.pinning import find_image
 from manager.control.registry.deliveries import followed_tag
+from manager.control.specs.image_pinning import find_image
 from proto.access.imageaccess import ImageAccess
 from proto.errors import DeniedError
 from proto.images.imagestore import stored_digest

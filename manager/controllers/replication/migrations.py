@@ -17,7 +17,7 @@ from manager.reconciler.schedule import Result, Signal
 from manager.replication.groups import name_node
 from manager.replication.local import end_migration, name_suffix
 from manager.store import Transaction
-from manager.store.replicated import find_address, is_up
+from manager.store.volumes.replicated.rows import find_address, is_up
 from proto.channel.messages import Failed, Progress, Text
 from proto.channel.sockets import Channel
 from proto.errors import RuntimeFailedError, SwarmError, UnavailableError, reason_of

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from manager.controllers.context import Context
 from manager.replication.observations import Observations, needs_extension
 from manager.store import Transaction, View
-from manager.store.replicated import find_address, store_volume
+from manager.store.volumes.replicated.rows import find_address, store_volume
 from proto.channel.sockets import Channel
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.ids import NodeID

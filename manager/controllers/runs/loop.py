@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import structlog
 
-from manager.control.runs import list_idle_runs, remove_run
+from manager.control.services.runs import list_idle_runs, remove_run
 from manager.controllers.context import Context
 from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import IDLE, Result

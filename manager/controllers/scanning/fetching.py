@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from manager.control.images.pinning import images_in
+from manager.control.specs.image_pinning import images_in
 from manager.controllers.images.files import StoredFiles
 from manager.scanning.inventory import TEXT_CHARACTERS_MAX, ImageInventory, Layer, replace
 from manager.scanning.sources import RemoteImage

@@ -6,7 +6,7 @@ import asyncio
 
 import structlog
 
-from manager.control import spreading
+from manager.control.services import spreading
 from manager.controllers.context import Context
 from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import IDLE, Result

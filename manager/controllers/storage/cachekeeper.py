@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 import structlog
 
 from manager.control.storage import cache as rules
+from manager.controllers.images.cache import ImageCache
 from manager.controllers.images.copies import Copies
-from manager.controllers.storage.cache import ImageCache
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import DONE, RETRY, Result
 from manager.store import View

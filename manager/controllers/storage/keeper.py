@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, TypeVar
 import structlog
 
 from manager.control.storage import bucket as changes
+from manager.controllers.images.bucket import owner_key
 from manager.controllers.images.copies import Copies
-from manager.controllers.storage import s3calls as calls
-from manager.controllers.storage.bucket import owner_key
+from manager.controllers.s3 import calls
 from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import IDLE, Result
-from manager.store.bucket import (
+from manager.store.images.bucket import (
     StoredObject,
     active_storage,
     generation_of,

@@ -9,7 +9,7 @@ from manager.controllers.volumes.inventory import NODES_AT_ONCE_MAX, can_report,
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import DONE, IDLE, RETRY, Result
 from manager.store import Store, View
-from manager.store.sources import find_preview_in
+from manager.store.git_sources import find_preview_in
 from manager.store.volumes.missing import list_unmarked, mark_awaited
 from manager.store.volumes.reports import forget_orphan
 from manager.store.volumes.rows import list_volume_users

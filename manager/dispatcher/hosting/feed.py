@@ -8,7 +8,7 @@ import msgspec
 
 from manager.dispatcher.assignments import complete_assignments, is_visible
 from manager.dispatcher.events import Registration
-from manager.dispatcher.networks import NetworkDirectory
+from manager.dispatcher.networking.networks import NetworkDirectory
 from manager.dispatcher.session import Session
 from manager.store.tables import View
 from proto.errors import RemovedError

@@ -18,7 +18,7 @@ from manager.dispatcher.hosting.link import HostLink
 from manager.dispatcher.hosting.rejoins import Rejoins
 from manager.dispatcher.hosting.session import HostedSession
 from manager.dispatcher.hosting.standing import Standing, ping_seconds
-from manager.dispatcher.liveness import HeartbeatSettings
+from manager.dispatcher.liveness.heartbeats import HeartbeatSettings
 from manager.dispatcher.loop import (
     WATCHED_KINDS,
     Dispatcher,
@@ -27,7 +27,7 @@ from manager.dispatcher.loop import (
     read_networks,
     tune_collector,
 )
-from manager.dispatcher.networks import NetworkDirectory
+from manager.dispatcher.networking.networks import NetworkDirectory
 from manager.dispatcher.overload.timer import TimerDelays
 from manager.store import Store, View
 from manager.store.watch import Change, Event, Watch

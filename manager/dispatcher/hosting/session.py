@@ -11,7 +11,7 @@ import msgspec
 
 from manager.dispatcher.events import Registration
 from manager.dispatcher.hosting.feed import Feed
-from manager.dispatcher.liveness import HeartbeatSettings
+from manager.dispatcher.liveness.heartbeats import HeartbeatSettings
 from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError
 from proto.ids import TaskID

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from manager.dispatcher.liveness import HeartbeatSettings
+from manager.dispatcher.liveness.heartbeats import HeartbeatSettings
 from proto.monitoring.checks import Check
 from proto.objects import ClusterSpec
 

@@ -20,7 +20,7 @@ import msgspec
 
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import is_over
-from manager.store.taskslots import NO_NODE, Slot, is_wanted, number_of, slot_of
+from manager.store.tasks.slots import NO_NODE, Slot, is_wanted, number_of, slot_of
 from proto.objects import (
     JobRun,
     JobSchedule,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from manager.orchestrator.jobs.runs import follow_schedule, next_due
 from manager.orchestrator.nodes import Nodes
-from manager.store.history import present_version
 from manager.store.tables import View
+from manager.store.tasks.spec_versions import present_version
 from manager.store.transaction import Transaction
 from proto.ids import ServiceID
 from proto.objects import Service, is_job

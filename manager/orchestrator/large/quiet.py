@@ -23,7 +23,7 @@ from manager.orchestrator.jobs.runs import windows_of
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.plan import ServiceState, has_had_node, is_over
 from manager.orchestrator.rules import ModeRules
-from manager.store.taskslots import NO_NODE, Slot, slot_of
+from manager.store.tasks.slots import NO_NODE, Slot, slot_of
 from proto.ids import NodeID
 from proto.objects import Task
 from proto.states import TaskState
@@ -45,7 +45,7 @@ class Partition(msgspec.Struct):
         starting: the quiet and stale slots whose task does not run yet.
         stale_since: no task in `stale` has begun to run after this time.
         unplaced: the quiet slots whose task waits for a node.
-        deferred: open slots that are left to other passes, and only counted (`kept.py`).
+        deferred: open slots that are left to other passes, and only counted (`slot_cache.py`).
         finished: the slots of a job that have completed.
     """
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 
-from manager.store.occupancy import needs_in
 from manager.store.store import Store
+from manager.store.tasks.occupancy import needs_in
 from manager.store.watch import Event, Resync, Watch
 from proto.objects import Task
 from scheduler import Usage

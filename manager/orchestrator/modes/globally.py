@@ -16,7 +16,7 @@ from manager.orchestrator.draft import Draft
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.replacing.serving import choose_first_version
 from manager.orchestrator.replacing.slots import sort_slots, succeed
-from manager.store.taskslots import Slot
+from manager.store.tasks.slots import Slot
 from proto.objects import StopReason, Task
 from proto.services.choices import is_stopped
 from proto.states import TaskState

@@ -17,12 +17,12 @@ from collections.abc import Collection, Sequence
 from typing_extensions import override
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.jobs.migrations import end_run
 from manager.orchestrator.jobs.runs import Window, windows_of
 from manager.orchestrator.modes.globally import Global
+from manager.orchestrator.modes.migrations import end_run
 from manager.orchestrator.modes.replicated import Replicated
 from manager.orchestrator.replacing.slots import sort_slots, succeed
-from manager.store.taskslots import NO_NODE, Slot, is_wanted, slot_of
+from manager.store.tasks.slots import NO_NODE, Slot, is_wanted, slot_of
 from proto.objects import StopReason, Task
 from proto.states import TaskState
 

@@ -15,7 +15,7 @@ from manager.orchestrator.draft import REMOVED_MAX, Draft
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.replacing.serving import choose_first_version
 from manager.orchestrator.replacing.slots import Slots, sort_slots, succeed
-from manager.store.taskslots import NO_NODE, Slot, is_wanted
+from manager.store.tasks.slots import NO_NODE, Slot, is_wanted
 from proto.ids import NodeID
 from proto.networking.fixed_addresses import has_fixed_address
 from proto.objects import StopReason, Task

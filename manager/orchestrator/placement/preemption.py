@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from manager.orchestrator.draft import Draft
-from manager.store.taskslots import is_wanted, slot_of
+from manager.store.tasks.slots import is_wanted, slot_of
 from proto.ids import NodeID
 from proto.objects import Node, Task, WaitKind, ownership_of
 from proto.parsing.names import task_name

@@ -17,8 +17,6 @@ import msgspec
 
 from manager.orchestrator.draft import PLACED_MAX, Draft
 from manager.orchestrator.nodes import Nodes
-from manager.orchestrator.placement.homes import home_of, stay
-from manager.orchestrator.placement.pins import avoid_closed_node, follow_owner
 from manager.orchestrator.placement.preemption import is_waiting_for_others, preempt
 from manager.orchestrator.plan import is_over
 from manager.orchestrator.recovery.returns import Window, await_returns, select_waiting
@@ -30,10 +28,12 @@ from manager.orchestrator.replacing.handover import (
     stop_predecessor,
 )
 from manager.orchestrator.replacing.serving import find_predecessor, is_preflight
+from manager.orchestrator.volumes.affinity import home_of, stay
+from manager.orchestrator.volumes.replicated import avoid_closed_node, follow_owner
 from manager.orchestrator.waits.gates import find_task_wait, holds_placement
-from manager.store.replicated import PLUGIN
-from manager.store.taskslots import is_wanted, slot_of
-from manager.store.volume_homes import is_bound
+from manager.store.tasks.slots import is_wanted, slot_of
+from manager.store.volumes.affinity import is_bound
+from manager.store.volumes.replicated.rows import PLUGIN
 from proto.errors import ConflictError, InvalidError, NotFoundError, ResourceExhaustedError
 from proto.ids import NodeID, ServiceID
 from proto.objects import (
@@ -354,7 +354,7 @@ def _group_of(draft: Draft, spec_version: int, tasks: list[Task], usage: Usage) 
     )
     if draft.volumes is None or not tasks or tasks[0].home:
         return group
-    from manager.orchestrator.placement.volumes import count_drawbacks  # noqa: PLC0415 -- only with volumes
+    from manager.orchestrator.volumes.local import count_drawbacks  # noqa: PLC0415 -- only with volumes
 
     drawbacks = count_drawbacks(draft, group, tasks, usage)
     return msgspec.structs.replace(group, rejections=rejections + drawbacks)

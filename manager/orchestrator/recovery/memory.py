@@ -14,7 +14,7 @@ import msgspec
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import is_over
 from manager.store import View
-from manager.store.taskslots import is_wanted
+from manager.store.tasks.slots import is_wanted
 from proto.ids import NodeID, ServiceID
 from proto.objects import Task
 from scheduler import Decision, NodeChoice, TaskGroup, Usage, place

@@ -6,9 +6,9 @@ from collections import Counter
 
 from manager.orchestrator.nodes import Nodes
 from manager.store import View
-from manager.store.occupancy import priority_in
-from manager.store.taskslots import is_wanted
-from manager.store.volume_homes import is_bound
+from manager.store.tasks.occupancy import priority_in
+from manager.store.tasks.slots import is_wanted
+from manager.store.volumes.affinity import is_bound
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects import Task, spec_version_id
 from scheduler import Usage

@@ -10,7 +10,7 @@ import msgspec
 
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.nodes import Nodes
-from manager.store.taskslots import slot_of
+from manager.store.tasks.slots import slot_of
 from proto.ids import NodeID, ServiceID
 from proto.objects import (
     Node,

@@ -7,8 +7,8 @@ from manager.orchestrator.replacing.moving import is_movable
 from manager.orchestrator.replacing.procedure import find_later_attempt, replace_task
 from manager.orchestrator.replacing.table import Method, Phase
 from manager.orchestrator.rollout import is_dirty, is_rollback
-from manager.store.overlap import may_evict_first
-from manager.store.taskslots import is_wanted, slot_of
+from manager.store.services.overlap import may_evict_first
+from manager.store.tasks.slots import is_wanted, slot_of
 from proto.objects import Task
 
 

@@ -16,8 +16,8 @@ import msgspec
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.replacing.serving import is_preflight
 from manager.orchestrator.rollout import overlaps_only_with_room
-from manager.store.taskslots import is_wanted, slot_of
-from manager.store.volume_homes import is_bound
+from manager.store.tasks.slots import is_wanted, slot_of
+from manager.store.volumes.affinity import is_bound
 from proto.objects import StopReason, Task
 from proto.states import TaskState
 from scheduler import NodeChoice, TaskGroup, Usage, confirm, needs_of

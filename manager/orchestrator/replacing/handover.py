@@ -25,8 +25,8 @@ from manager.orchestrator.rollout import (
     is_dirty,
     is_paused,
 )
-from manager.store.replicated import has_only_own_drivers
-from manager.store.taskslots import is_wanted, number_of, slot_of
+from manager.store.tasks.slots import is_wanted, number_of, slot_of
+from manager.store.volumes.replicated.rows import has_only_own_drivers
 from proto.objects import (
     NODE_NETWORKS,
     NetworkAddresses,

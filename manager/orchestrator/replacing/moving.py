@@ -33,8 +33,8 @@ from manager.orchestrator.replacing.procedure import (
 )
 from manager.orchestrator.replacing.table import Method, Phase
 from manager.orchestrator.rollout import config_of, is_active, is_dirty, is_paused
-from manager.store.overlap import has_exclusive_volume, may_move_first, may_serve_on
-from manager.store.taskslots import Slot, is_wanted, slot_of
+from manager.store.services.overlap import has_exclusive_volume, may_move_first, may_serve_on
+from manager.store.tasks.slots import Slot, is_wanted, slot_of
 from proto.objects import (
     NANOSECONDS,
     Rebalance,

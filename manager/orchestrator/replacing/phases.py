@@ -40,7 +40,7 @@ from manager.orchestrator.rollout import (
     is_unanswered,
     keeps_versions,
 )
-from manager.store.taskslots import NO_NODE, is_wanted, slot_of
+from manager.store.tasks.slots import NO_NODE, is_wanted, slot_of
 from proto.ids import NodeID
 from proto.objects import Task
 from proto.services.causes import read_update_report

@@ -20,7 +20,7 @@ from manager.orchestrator.replacing.table import TRANSITIONS, Action, Method, Ph
 from manager.orchestrator.rollout import (
     is_active,
 )
-from manager.store.taskslots import NO_NODE, number_of, slot_of
+from manager.store.tasks.slots import NO_NODE, number_of, slot_of
 from proto.ids import NodeID
 from proto.objects import StopReason, Task, WaitKind
 from proto.services.waits import Blocks, await_task, make_wait

@@ -18,14 +18,14 @@ are
 from __future__ import annotations
 
 from manager.orchestrator.draft import Draft
-from manager.orchestrator.placement.pins import awaits_volume, must_leave
 from manager.orchestrator.replacing.evicting import await_successor
 from manager.orchestrator.replacing.moving import may_leave_late
 from manager.orchestrator.replacing.procedure import (
     choose_eviction_reason,
 )
 from manager.orchestrator.rollout import is_dirty
-from manager.store.taskslots import is_wanted, number_of, slot_of
+from manager.orchestrator.volumes.replicated import awaits_volume, must_leave
+from manager.store.tasks.slots import is_wanted, number_of, slot_of
 from proto.objects import (
     Node,
     NodeAvailability,

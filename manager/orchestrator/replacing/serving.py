@@ -14,9 +14,9 @@ from collections.abc import Sequence
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.rollout import is_dirty, keeps_versions, runs_once
 from manager.orchestrator.waits.dependencies import is_paused_by_gate
-from manager.store.history import has_served
-from manager.store.overlap import starts_first
-from manager.store.taskslots import is_wanted, slot_of
+from manager.store.services.overlap import starts_first
+from manager.store.tasks.slots import is_wanted, slot_of
+from manager.store.tasks.spec_versions import has_served
 from proto.objects import Task, UpdateState
 from proto.services.causes import read_update_report
 from proto.services.restarts import has_crashed_again, is_ended_by_itself, is_replaced

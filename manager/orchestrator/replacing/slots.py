@@ -27,8 +27,8 @@ from manager.orchestrator.rollout import (
     runs_once,
 )
 from manager.orchestrator.waits.gates import holds_start
-from manager.store.overlap import has_exclusive_volume
-from manager.store.taskslots import Slot, is_wanted, slot_of
+from manager.store.services.overlap import has_exclusive_volume
+from manager.store.tasks.slots import Slot, is_wanted, slot_of
 from proto.objects import Task
 from proto.services.restarts import is_replaced
 from proto.services.waits import Blocks

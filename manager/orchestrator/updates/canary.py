@@ -19,7 +19,7 @@ from manager.orchestrator.updates.status import (
     put_status,
     read_report,
 )
-from manager.store.taskslots import Slot
+from manager.store.tasks.slots import Slot
 from proto.objects import (
     Task,
     UpdateCause,

@@ -14,8 +14,8 @@ from __future__ import annotations
 
 import msgspec
 
-from manager.store.history import lasting_contents
 from manager.store.tables import View
+from manager.store.tasks.spec_versions import lasting_contents
 from manager.store.transaction import Transaction
 from proto.ids import ServiceID
 from proto.objects import (

@@ -19,7 +19,7 @@ from math import inf
 
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.replacing.serving import is_preflight
-from manager.store.taskslots import Slot, is_wanted, slot_of
+from manager.store.tasks.slots import Slot, is_wanted, slot_of
 from proto.objects import NANOSECONDS, Task, WaitKind
 from proto.services.choices import DRAIN_TIMEOUT, UPDATE_TIMEOUT
 from proto.services.waits import Blocks, await_task, make_wait

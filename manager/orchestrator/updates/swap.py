@@ -11,7 +11,7 @@ wait for the contents of that one.
 from __future__ import annotations
 
 from manager.orchestrator.draft import Draft
-from manager.store.taskslots import is_wanted, slot_of
+from manager.store.tasks.slots import is_wanted, slot_of
 from proto.objects import Task
 from proto.states import TaskState
 from scheduler import Difference

@@ -67,7 +67,7 @@ from manager.orchestrator.updates.status import (
 )
 from manager.orchestrator.updates.verdict import list_failures, stop_if_failed
 from manager.orchestrator.waits.dependencies import is_paused_by_gate
-from manager.store.taskslots import Slot, is_wanted, slot_of
+from manager.store.tasks.slots import Slot, is_wanted, slot_of
 from proto.objects import (
     NANOSECONDS,
     Task,

@@ -19,8 +19,8 @@ from manager.orchestrator.rollout import (
     is_unanswered,
 )
 from manager.orchestrator.updates.status import get_status, set_state
-from manager.store.history import has_served, is_revertible
-from manager.store.taskslots import slot_of
+from manager.store.tasks.slots import slot_of
+from manager.store.tasks.spec_versions import has_served, is_revertible
 from proto.objects import RestartCondition, Task, UpdateCause, UpdateState
 from proto.services.choices import UPDATE_TIMEOUT
 from proto.states import TaskState

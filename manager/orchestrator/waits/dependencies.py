@@ -36,16 +36,16 @@ import msgspec
 
 from manager.orchestrator.plan import has_had_node, is_over
 from manager.store import View
-from manager.store.backups import find_awaited_volume, find_restored_nodes, is_isolated
-from manager.store.completion import (
+from manager.store.backup_sets import find_awaited_volume, find_restored_nodes, is_isolated
+from manager.store.tasks.completion import (
     find_final_failure,
     has_completed,
     is_awaited,
     is_global_run_due,
     list_present_versions,
 )
-from manager.store.replicated import has_only_own_drivers, is_up
-from manager.store.taskslots import is_wanted
+from manager.store.tasks.slots import is_wanted
+from manager.store.volumes.replicated.rows import has_only_own_drivers, is_up
 from proto.access.collections import ROOT
 from proto.ids import NodeID, ServiceID
 from proto.objects import (
@@ -144,7 +144,7 @@ def find_start_wait(
 
 
 def _find_trial_wait(view: View, service: Service, now: float) -> Wait | None:
-    from manager.store.trials import find_way_out  # noqa: PLC0415 -- only in a trial
+    from manager.store.services.trial_isolation import find_way_out  # noqa: PLC0415 -- only in a trial
 
     if reason := find_way_out(view, service.spec.task):
         wait = make_wait(WaitKind.TRIAL, _TASKS, detail=reason)
@@ -153,7 +153,7 @@ def _find_trial_wait(view: View, service: Service, now: float) -> Wait | None:
 
 
 def _find_run_wait(view: View, service: Service, now: float) -> Wait | None:
-    from manager.store.runs import find_held_mount  # noqa: PLC0415 -- only during `swarm run`
+    from manager.store.volumes.single_writer import find_held_mount  # noqa: PLC0415 -- only during `swarm run`
 
     if service.spec.task.container.mounts and (source := find_held_mount(view, service)):
         wait = make_wait(WaitKind.RUN, _TASKS, detail=source)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.plan import has_had_node, is_over
 from manager.orchestrator.rollout import is_dirty, is_rollback
-from manager.store.taskslots import slot_of
+from manager.store.tasks.slots import slot_of
 from proto.objects import Task, UpdateCause, WaitKind
 from proto.services.causes import read_update_cause
 from proto.services.dependencies import Condition, dependencies_of

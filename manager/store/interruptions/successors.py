@@ -7,8 +7,8 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from manager.store.occupancy import needs_in, priority_in, residents_in
 from manager.store.tables import View
+from manager.store.tasks.occupancy import needs_in, priority_in, residents_in
 from proto.errors import ConflictError
 from proto.objects import (
     Node,

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from manager.store.tables import View
 from manager.store.transaction import Transaction
-from manager.store.volume_homes import rank_use
 from manager.store.volumes import rows
+from manager.store.volumes.affinity import rank_use
 from manager.store.volumes.bindings import bind_slot, note_status, put_volume
 from manager.store.volumes.slots import has_run, list_implied, list_task_volumes
 from proto.ids import NodeID, TaskID

@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from manager.store.transaction import TRANSACTION_CHANGES_MAX, Transaction
-from manager.store.volume_homes import homing_for
 from manager.store.volumes import missing, rows, unwritten
+from manager.store.volumes.affinity import homing_for
 from manager.store.volumes.slots import BoundVolume, has_run, list_implied, list_task_volumes
 from proto.ids import NodeID
 from proto.objects import (

@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from manager.store.replicated import is_up, list_users
 from manager.store.tables import View
-from manager.store.volume_homes import is_mount_bound
 from manager.store.volumes import rows
+from manager.store.volumes.affinity import is_mount_bound
+from manager.store.volumes.replicated.rows import is_up, list_users
 from proto.access.collections import SYSTEM, collection_of_node
 from proto.ids import NodeID, ServiceID
 from proto.objects import (

@@ -9,11 +9,11 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from manager.store.interruptions.successors import find_misfit, find_unrestartable, list_needed
-from manager.store.replicated import is_up, list_migrations, list_mounted
 from manager.store.tables import View
-from manager.store.volume_homes import is_excluded
 from manager.store.volumes import rows
+from manager.store.volumes.affinity import is_excluded
 from manager.store.volumes.missing import is_awaited
+from manager.store.volumes.replicated.rows import is_up, list_migrations, list_mounted
 from manager.store.volumes.resolve import ServiceVolumes, name_usable_node
 from manager.store.volumes.slots import BoundVolume, list_implied
 from proto.ids import NodeID

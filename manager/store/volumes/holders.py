@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from manager.store.replicated import is_up
 from manager.store.tables import View
 from manager.store.volumes import rows
+from manager.store.volumes.replicated.rows import is_up
 from proto.access.collections import is_within_any
 from proto.objects import RetiringService, Service, ServiceSpec, Task, ownership_of
 from proto.states import TaskState

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from manager.store.history import present_version
-from manager.store.stops import stop_task
+from manager.store.tasks.spec_versions import present_version
+from manager.store.tasks.stops import stop_task
 from manager.store.transaction import Transaction
 from manager.store.volumes import anonymous, rows, unwritten
 from proto.access.collections import is_within_any

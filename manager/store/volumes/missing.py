@@ -11,12 +11,12 @@ from collections.abc import Callable, Iterator
 from msgspec.structs import replace
 
 from gotext.timestamps import rfc3339
-from manager.store.replicated import find_volume
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volumes import rows
 from manager.store.volumes.candidates import list_unfinished_copies
 from manager.store.volumes.remedies import Remedy, find_backup, join_remedies, suggest_backup
+from manager.store.volumes.replicated.rows import find_volume
 from manager.store.volumes.trash import is_trashed, list_trashed
 from proto.ids import NodeID
 from proto.objects import (

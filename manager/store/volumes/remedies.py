@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Literal, NamedTuple
 
 from gotext.timestamps import rfc3339
-from manager.store.backups import get_target
+from manager.store.backup_sets import get_target
 from manager.store.tables import View
 from proto.ids import NodeID
 from proto.objects import BackupEntry, BackupSet, LocalVolume, ReplicatedVolume

@@ -12,11 +12,11 @@ from functools import cached_property, partial
 from itertools import count, islice
 from typing import NamedTuple
 
-from manager.store.replicated import is_up, list_local_names, list_migrations
 from manager.store.tables import View
-from manager.store.volume_homes import follow_constraints, homing_for, is_excluded, is_released
 from manager.store.volumes import missing, rows
+from manager.store.volumes.affinity import follow_constraints, homing_for, is_excluded, is_released
 from manager.store.volumes.candidates import Candidate, is_starting_or_running, rank_candidates
+from manager.store.volumes.replicated.rows import is_up, list_local_names, list_migrations
 from manager.store.volumes.slots import BoundVolume, list_bound_nodes, list_task_volumes, read_bound
 from proto.ids import NodeID
 from proto.networking.fixed_addresses import has_fixed_address

@@ -9,9 +9,9 @@ from typing_extensions import override
 
 from gotext import template
 from gotext.placeholders import task_fields
-from manager.store.replicated import find_mounted
 from manager.store.tables import View
-from manager.store.volume_homes import is_mount_bound
+from manager.store.volumes.affinity import is_mount_bound
+from manager.store.volumes.replicated.rows import find_mounted
 from proto.access.volumeaccess import VolumeAccess
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects import (

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from manager.store.replicated import list_data_names, list_local_names
 from manager.store.tables import View
 from manager.store.volumes import rows
 from manager.store.volumes.candidates import list_sharers
+from manager.store.volumes.replicated.rows import list_data_names, list_local_names
 from manager.store.volumes.resolve import ServiceVolumes
 from proto.ids import NodeID
 from proto.objects import Service, is_global, ownership_of

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from manager.store.replicated import find_volume, list_users
 from manager.store.tables import View
-from manager.store.volume_homes import rank_use
 from manager.store.volumes import rows
+from manager.store.volumes.affinity import rank_use
+from manager.store.volumes.replicated.rows import find_volume, list_users
 from proto.ids import NodeID, TaskID
 from proto.objects import LocalVolume, Service, ServiceSpec, Task, VolumeUser, ownership_of
 from proto.states import TaskState

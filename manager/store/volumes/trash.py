@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 
 from gotext.durations import human_duration
-from manager.store.sources import find_preview_in
+from manager.store.git_sources import find_preview_in
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volumes.rows import list_bindings

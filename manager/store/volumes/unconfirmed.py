@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from manager.store.backups import move_backup_set
+from manager.store.backup_sets import move_backup_set
 from manager.store.transaction import Transaction
-from manager.store.volume_places import move_homes
 from manager.store.volumes import rows
+from manager.store.volumes.locations import move_homes
 from manager.store.volumes.slots import list_bound_users
 from proto.ids import NodeID
 from proto.objects import LocalVolume, VolumeContent

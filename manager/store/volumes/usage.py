@@ -8,9 +8,9 @@ from typing import NamedTuple
 import msgspec
 
 from gotext.timestamps import rfc3339
-from manager.store.replicated import list_users
 from manager.store.tables import View
 from manager.store.volumes import missing, rows
+from manager.store.volumes.replicated.rows import list_users
 from proto.monitoring.checks import some_of
 from proto.objects import LocalVolume, ReplicatedVolume, Service, VolumeContent, ownership_of
 from proto.system.storedtimes import has_elapsed

@@ -27,9 +27,9 @@ from engine.convert.node import node_to_json
 from engine.convert.service import service_spec_to_json, service_to_json
 from engine.convert.swarm import swarm_to_json
 from engine.convert.task import task_to_json
-from manager.control.stacks.state import decode_state, state_of
 from manager.store import View
-from manager.store.backups import get_keys
+from manager.store.backup_sets import get_keys
+from manager.store.stacks.state import decode_state, state_of
 from node.managers.membership import ManagerMembership
 from pki.kek import Kek
 from proto.clock import SystemClock

@@ -8,7 +8,7 @@ import pytest
 from engine.interfaces.backend import RestoreRequest
 from manager.orchestrator.jobs.runs import next_due
 from manager.store import Store
-from manager.store.backup import Backup, open_backup, seal_backup
+from manager.store.backup_file import Backup, open_backup, seal_backup
 from node.managers.restoring import refuse_living, restore
 from pki.identity import read_identity
 from proto.clock import SystemClock

@@ -14,12 +14,12 @@ from h2 import events
 from h2.connection import H2Connection
 from msgspec.structs import replace
 
-from manager.backups.requestfilter import Access
-from manager.backups.targets import list_fingerprints
+from manager.backups.targets.requestfilter import Access
+from manager.backups.targets.validation import list_fingerprints
 from manager.controllers.backups.backends import durability, sftpwire
 from manager.controllers.backups.probe import probe_target
-from manager.controllers.backups.rclone import ERRORS_MAX, Storage
 from manager.controllers.backups.setup import complete_target
+from manager.controllers.backups.target import ERRORS_MAX, Storage
 from proto.errors import DeniedError, ProviderError
 from proto.objects import BackupTarget
 from proto.volumes.backupwire import TargetAccess

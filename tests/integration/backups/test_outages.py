@@ -8,11 +8,11 @@ from functools import partial
 
 import pytest
 
-from manager.backups.requestfilter import Access
+from manager.backups.targets.requestfilter import Access
 from manager.controllers.backups.backends import outages
 from manager.controllers.backups.backends.s3 import S3Backend
 from manager.controllers.backups.probe import try_backup
-from manager.controllers.backups.rclone import Storage
+from manager.controllers.backups.target import Storage
 from proto.errors import ProviderError, TargetAwayError
 from proto.objects import BackupTarget
 from tests.support.providers import DENIED, serve_bucket

@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 
 from cli.files import backupfile
-from manager.store.backup import open_backup
+from manager.store.backup_file import open_backup
 from tests.integration.backups.conftest import list_running, run_cluster, wait_for
 from tests.integration.replication.conftest import OPTIONS, run_in_task, wait_for_copies
 from tests.support import needs

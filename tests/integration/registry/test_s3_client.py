@@ -8,8 +8,8 @@ import threading
 import msgspec
 import pytest
 
-from manager.controllers.storage import s3calls as calls
-from manager.controllers.storage.s3client import S3Client
+from manager.controllers.s3 import calls
+from manager.controllers.s3.client import S3Client
 from proto.errors import UnavailableError
 from proto.objects import ImageBlob
 from proto.objects.storage import Bucket

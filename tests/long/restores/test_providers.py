@@ -11,9 +11,9 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from msgspec.structs import replace
 
-from manager.backups.requestfilter import Access
+from manager.backups.targets.requestfilter import Access
 from manager.controllers.backups.backends import durability
-from manager.controllers.backups.rclone import Storage
+from manager.controllers.backups.target import Storage
 from proto.errors import ProviderError, RuntimeFailedError
 from proto.objects import BackupTarget
 from proto.objects.storage import Bucket

@@ -9,8 +9,8 @@ import socket
 import sys
 from functools import partial
 
-from manager.backups.requestfilter import Access
-from manager.controllers.backups.rclone import Storage
+from manager.backups.targets.requestfilter import Access
+from manager.controllers.backups.target import Storage
 from proto.objects import BackupTarget
 
 

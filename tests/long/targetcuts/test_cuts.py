@@ -14,7 +14,7 @@ from functools import partial
 
 import pytest
 
-from manager.backups.requestfilter import Access, RequestFilter
+from manager.backups.targets.requestfilter import Access, RequestFilter
 from proto.system.waiting import cancel_tasks, until_first
 from tests.long.targetcuts.machine import Machine
 from tests.support import needs

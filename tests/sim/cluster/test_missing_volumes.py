@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from manager.control.consequences.homes import plan_homes
+from manager.control.consequences.constraints import plan_homes
 from manager.store.volumes import missing
 from scheduler.filters import is_only_kept
 from tests.support.planting import plant_mistake

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from manager.store import Store, View
-from manager.store.history import history_of
+from manager.store.tasks.spec_versions import history_of
 from manager.store.watch import Change, Watch
 from proto.ids import ContainerID, NodeID, TaskID, container_id_of
 from proto.objects import (

@@ -16,19 +16,19 @@ from manager.access.rights import ADMINISTRATOR
 from manager.backups import placement, requests, settings
 from manager.backups.namesakes import describe_unused
 from manager.backups.sets import find_set, mark_missing, record_volume
-from manager.control.evictions import check_evictions, settle_nodes
-from manager.control.stacks.request import Deployment, WantedService
+from manager.control.deployments.request import Deployment, WantedService
+from manager.control.nodes.evictions import check_evictions, settle_nodes
+from manager.control.services.submission import Creation
 from manager.control.stacks.revisions import Origin
-from manager.control.submission import Creation
 from manager.dispatcher.statuses import write_status
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.passes import step
-from manager.orchestrator.placement import homes
 from manager.orchestrator.storing import state_of, write
+from manager.orchestrator.volumes import affinity
 from manager.orchestrator.waits.dependencies import find_start_wait
 from manager.replication import checks, local
-from manager.store.replicated import find_pin, is_up
 from manager.store.volumes import holders, resolve
+from manager.store.volumes.replicated.rows import find_pin, is_up
 from manager.store.volumes.reports import forget_orphan, store_absence, store_report
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError, PreconditionError
 from proto.objects import (
@@ -625,7 +625,7 @@ async def test_tasks_stay_with_their_data(seed):
 async def test_the_story_finds_a_task_that_follows_rights(monkeypatch):
     """The planted mistake is that any node that does not fit releases its data."""
     monkeypatch.setattr(
-        homes, "is_released", lambda _, spec, node: not meets_constraints(spec, node)
+        affinity, "is_released", lambda _, spec, node: not meets_constraints(spec, node)
     )
 
     async def play_all():

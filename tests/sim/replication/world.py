@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from manager.access.rights import ADMINISTRATOR
 from manager.replication import requests
 from manager.replication.observations import needs_extension
-from manager.store.replicated import store_volume
+from manager.store.volumes.replicated.rows import store_volume
 from proto.errors import SwarmError
 from proto.objects import NodeState, VolumeOperation
 from proto.objects.replication import MOVE, PROMOTE

@@ -2,8 +2,8 @@
 
 from collections import Counter
 
-from manager.dispatcher.mesh import is_serving
-from manager.dispatcher.networks import is_unheard
+from manager.dispatcher.networking.mesh import is_serving
+from manager.dispatcher.networking.networks import is_unheard
 from proto.objects import NodeState
 from proto.services.choices import DRAIN_TIMEOUT
 from proto.sessions.spread import return_seconds

@@ -9,9 +9,9 @@ import structlog
 
 from manager.dispatcher.hosting.feed import Feed
 from manager.dispatcher.hosting.host import SessionHost
-from manager.dispatcher.hosting.hosts import IMBALANCE, SETTLE_SECONDS
 from manager.dispatcher.hosting.session import HostedSession
 from manager.dispatcher.machine import DispatcherMachine
+from manager.dispatcher.session_hosts import IMBALANCE, SETTLE_SECONDS
 from nodeport.sessions.client import DispatcherClient
 from proto.sessions import resuming
 from proto.sessions.hosting import Report, Ticket

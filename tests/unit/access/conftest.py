@@ -11,7 +11,7 @@ from manager.access.rights import ADMINISTRATOR
 from manager.control import Control
 from manager.control.access import collections, grants, subjects
 from manager.control.access.lookup import find_account
-from manager.control.opennodes import mismarked_nodes
+from manager.control.nodes.open_nodes import mismarked_nodes
 from manager.store import Store
 from proto.ids import new_id
 from proto.levels import FEATURE_LEVEL

@@ -2,9 +2,9 @@
 
 import pytest
 
-from manager.control.nodes import demote_others
-from manager.control.services import write_update
-from manager.control.submission import Creation
+from manager.control.nodes.control import demote_others
+from manager.control.services.control import write_update
+from manager.control.services.submission import Creation
 from proto.errors import DeniedError, PreconditionError
 from proto.images.storenames import BUILT, STORE_LABEL
 from proto.objects import (

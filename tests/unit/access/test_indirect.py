@@ -2,8 +2,8 @@
 
 import pytest
 
+from manager.control.services.submission import Rollback
 from manager.control.stacks.revisions import Origin
-from manager.control.submission import Rollback
 from manager.dispatcher.files import file_update
 from proto.errors import DeniedError, PreconditionError
 from proto.objects import (

@@ -4,7 +4,7 @@ import pytest
 
 from manager.access.quotas import Usage, allowances_of, check_allowances, usage_in, usage_of_tasks
 from manager.control.access.collections import update_collection
-from manager.control.stacks.request import Deployment, WantedService
+from manager.control.deployments.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
 from proto.errors import DeniedError
 from proto.objects import (

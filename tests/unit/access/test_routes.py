@@ -6,9 +6,9 @@ import pytest
 
 from manager.control import proxy
 from manager.control.access import collections
-from manager.control.advice import warnings_about
-from manager.control.contents import set_content
-from manager.control.stacks.request import Deployment, WantedService
+from manager.control.deployments.request import Deployment, WantedService
+from manager.control.files.contents import set_content
+from manager.control.specs.advice import warnings_about
 from manager.orchestrator.updates.update import is_start_first
 from manager.proxy.htpasswd import read_users
 from manager.proxy.table import proxy_settings, route_table

@@ -4,8 +4,8 @@ import pytest
 
 from manager.access.caller import Caller
 from manager.control.access.grants import remove_grant
-from manager.control.services import write_update
-from manager.control.submission import Rollback
+from manager.control.services.control import write_update
+from manager.control.services.submission import Rollback
 from proto.access.collections import COLLECTION_LABEL
 from proto.errors import (
     DeniedError,

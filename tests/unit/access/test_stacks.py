@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.control.stacks.request import Deployment, WantedService
+from manager.control.deployments.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
 from proto.errors import DeniedError, InvalidError, NameConflictError
 from proto.objects import (

@@ -6,7 +6,7 @@ from manager.access.explain import explain
 from manager.control.access import collections, grants, subjects
 from manager.control.access.lookup import find_account, find_group
 from manager.control.images.access import image_access
-from manager.store.backup import Backup, open_backup, seal_backup
+from manager.store.backup_file import Backup, open_backup, seal_backup
 from proto.access.collections import parse_collection
 from proto.errors import (
     ConflictError,

@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from manager.control.stacks.request import Deployment, WantedService
+from manager.control.deployments.request import Deployment, WantedService
+from manager.control.services.submission import Creation, Rollback, Update
 from manager.control.stacks.revisions import Origin
-from manager.control.submission import Creation, Rollback, Update
 from proto.errors import NameConflictError, SequenceConflictError
 from proto.images.imagestore import STORE_LABEL
 from proto.objects import (

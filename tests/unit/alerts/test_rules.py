@@ -3,7 +3,7 @@
 import pytest
 
 from manager.certificates.privateca import create_ca
-from manager.dispatcher.absences import with_absence
+from manager.dispatcher.liveness.absences import with_absence
 from manager.doctor.lapses import DAY_SECONDS, check_lapses
 from pki.chain import load_certificates
 from proto.objects import (

@@ -7,7 +7,7 @@ import pytest
 
 from manager.allocator.attachments import attach_containers
 from manager.allocator.keeper import removable
-from manager.dispatcher.networks import KnownNetworks, NetworkDirectory
+from manager.dispatcher.networking.networks import KnownNetworks, NetworkDirectory
 from manager.store.transaction import Transaction
 from proto.ids import NetworkID, NodeID
 from proto.objects import AttachmentRequest, Node

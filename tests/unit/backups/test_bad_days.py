@@ -5,13 +5,14 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from manager.backups import formertargets, jobs, room, settings
+from manager.backups import formertargets, jobs, settings
 from manager.backups.retention import reapply_retention
-from manager.backups.s3errors import is_s3_outage
-from manager.backups.sshlogin import is_ssh_outage
+from manager.backups.targets import space
+from manager.backups.targets.s3errors import is_s3_outage
+from manager.backups.targets.sshlogin import is_ssh_outage
 from manager.controllers.backups.former import parse_key
 from manager.controllers.backups.layout import is_foreign
-from manager.store.backups import get_keys
+from manager.store.backup_sets import get_keys
 from proto.errors import ConflictError, InvalidError
 from proto.objects import BackupEntry, BackupJob, BackupKeys, BackupSet
 from proto.volumes.backuplabels import parse_policy
@@ -49,7 +50,7 @@ def test_names_of_other_programs_are_foreign_only_in_our_folders():
 def test_reserve_grows_with_the_index_and_only_so_far_with_the_data():
     """Its files have 4 MiB."""
     sizes = ({}, {"data/a": 1000 * MIB}, {"data/a": 1 << 40, "index/a": 100 * MIB})
-    assert [room.count_reserve_files(files) for files in sizes] == [1, 11, 58]
+    assert [space.count_reserve_files(files) for files in sizes] == [1, 11, 58]
 
 
 def test_only_a_lower_label_expires_backups_without_a_new_one():

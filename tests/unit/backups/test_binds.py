@@ -11,8 +11,8 @@ from manager.backups.coverage import find_unlisted, list_excluded, list_expected
 from manager.backups.recovery import plan_recovery
 from manager.backups.sets import find_schedule, record_volume
 from manager.orchestrator.waits.dependencies import find_start_wait
-from manager.store.backups import get_keys
-from manager.store.trials import find_way_out, isolate_spec
+from manager.store.backup_sets import get_keys
+from manager.store.services.trial_isolation import find_way_out, isolate_spec
 from proto.errors import InvalidError, NotFoundError
 from proto.objects import BackupSet, Driver, Mount, Service
 from proto.states import TaskState

@@ -4,8 +4,8 @@ import pytest
 
 from cli.commands.backups.access import read_access
 from cli.parsing.flags import Flags
-from manager.backups.targets import build_target
-from manager.controllers.storage import s3child
+from manager.backups.targets.validation import build_target
+from manager.controllers.s3 import child
 from proto.errors import InvalidError
 from proto.images.bucket import check_bucket
 from proto.objects.storage import Bucket
@@ -64,9 +64,9 @@ def test_host_with_only_ipv6_uses_the_dual_stack_endpoint(
     monkeypatch, is_ipv6_only, endpoint, proxy, host
 ):
     """The request is stopped before it is sent."""
-    monkeypatch.setattr(s3child, "is_ipv6_only", lambda: is_ipv6_only)
+    monkeypatch.setattr(child, "is_ipv6_only", lambda: is_ipv6_only)
     bucket = Bucket(**WORDS | {"endpoint": endpoint, "region": "eu-west-1"})
-    client = s3child._client.__wrapped__(bucket, proxy, 1)
+    client = child._client.__wrapped__(bucket, proxy, 1)
 
     def stop(request, **_):
         raise LookupError(request.url)

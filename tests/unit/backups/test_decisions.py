@@ -12,11 +12,11 @@ from manager.backups.coverage import list_excluded
 from manager.backups.problems import check_backups
 from manager.backups.recovery import plan_recovery
 from manager.backups.sets import mark_missing
-from manager.backups.targets import build_target, parse_location
+from manager.backups.targets.validation import build_target, parse_location
 from manager.controllers.alerts import heartbeat
 from manager.controllers.alerts.delivery import Deliverer
 from manager.orchestrator.waits.dependencies import find_start_wait
-from manager.store.volume_places import homes_of
+from manager.store.volumes.locations import homes_of
 from proto.clock import SystemClock
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError, PreconditionError
 from proto.objects import (

@@ -4,13 +4,13 @@ import pytest
 from msgspec.structs import replace
 
 from manager.backups import jobs
+from manager.backups.drill_requests import request_drill, select_sets
 from manager.backups.drills import plans
-from manager.backups.drills.requests import request_drill, select_sets
 from manager.backups.drills.schedule import list_due_drills
 from manager.backups.drills.sources import choose_source
 from manager.backups.problems import find_problems
 from manager.backups.runners import find_runner
-from manager.store.backups import get_target
+from manager.store.backup_sets import get_target
 from proto.errors import NotFoundError, RuntimeFailedError
 from proto.objects import NodeAvailability
 from proto.services.choices import BACKUP_CHECK_LABEL, backup_commands_in

@@ -3,7 +3,7 @@
 import h2.connection
 import pytest
 
-from manager.backups.requestfilter import Access, RequestFilter
+from manager.backups.targets.requestfilter import Access, RequestFilter
 from proto.errors import DeniedError
 
 FILE = "ab" * 32

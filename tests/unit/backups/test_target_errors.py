@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.backups.targets import explain_error
+from manager.backups.targets.validation import explain_error
 
 REFUSED = "dial tcp 127.0.0.1:9: connect: connection refused"
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from cli.commands.backups.progress import JobFollower
 from manager.backups import jobs, placement, requests, waits
-from manager.backups.requestfilter import Access
+from manager.backups.targets.requestfilter import Access
 from manager.controllers.backups import orders
 from manager.controllers.backups.backends import rest
 from proto.channel.messages import Progress, Text

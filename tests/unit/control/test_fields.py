@@ -6,10 +6,10 @@ from collections.abc import Mapping
 import msgspec
 import pytest
 
-from manager.control import service_changes
-from manager.control.advice import warnings_about
-from manager.control.fields import NETWORK_FIELDS, SERVICE_FIELDS
-from manager.control.validation import check_service_spec
+from manager.control.specs import service_changes
+from manager.control.specs.advice import warnings_about
+from manager.control.specs.fields import NETWORK_FIELDS, SERVICE_FIELDS
+from manager.control.specs.validation import check_service_spec
 from manager.doctor.logshippers import log_shipper_checks
 from proto.errors import InvalidError
 from proto.ids import ServiceID

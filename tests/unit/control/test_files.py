@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from manager.control import Control
-from manager.control.files import CONFIG_BYTES_MAX, SECRET_BYTES_MAX
+from manager.control.files.control import CONFIG_BYTES_MAX, SECRET_BYTES_MAX
 from manager.store import Store, Transaction
 from proto.errors import (
     InvalidError,

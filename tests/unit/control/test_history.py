@@ -8,9 +8,9 @@ import msgspec
 import pytest
 
 from manager.control import Control
-from manager.control.submission import Rollback
+from manager.control.services.submission import Rollback
 from manager.store import Store
-from manager.store.history import unused_specs
+from manager.store.tasks.spec_versions import unused_specs
 from proto.errors import PreconditionError, SequenceConflictError
 from proto.objects import (
     EndpointSpec,

@@ -3,9 +3,9 @@
 import msgspec
 import pytest
 
+from manager.control.deployments.request import Deployment, WantedService
 from manager.control.images.control import LEASE_SECONDS
 from manager.control.images.usage import GRACE_SECONDS, garbage, is_used, may_read, unused_since
-from manager.control.stacks.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
 from manager.doctor.images import image_checks
 from node.managers.roles import Expel, needed_for_images, plan

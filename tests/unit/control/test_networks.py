@@ -11,7 +11,7 @@ from manager.allocator.addresses import AddressAllocator
 from manager.allocator.endpoints import allocate_places
 from manager.control import Control
 from manager.control import networks as module
-from manager.dispatcher.networks import KnownNetworks, NetworkDirectory
+from manager.dispatcher.networking.networks import KnownNetworks, NetworkDirectory
 from manager.store import Store
 from proto.errors import ConflictError, DeniedError, InvalidError, PreconditionError
 from proto.ids import NodeID, ServiceID, TaskID

@@ -8,8 +8,8 @@ from contextlib import suppress
 import msgspec
 import pytest
 
-from manager.control import newcomers as module
-from manager.control.newcomers import SETTLED_SECONDS, NewcomerLoop, newcomers
+from manager.control.services import auto_rebalance as module
+from manager.control.services.auto_rebalance import SETTLED_SECONDS, NewcomerLoop, newcomers
 from manager.reconciler.schedule import IDLE
 from proto.errors import InvalidError
 from proto.ids import NodeID

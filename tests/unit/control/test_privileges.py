@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from manager.control import Control
-from manager.control.submission import Rollback
+from manager.control.services.submission import Rollback
 from proto.containers.hostaccess import (
     DEVICES,
     GPUS,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.control.stacks.request import Deployment
+from manager.control.deployments.request import Deployment
 from manager.control.stacks.revisions import Origin
 from proto.deployments.projects import PART_LABEL
 from proto.deployments.stacks import REVISIONS_KEPT

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.control.stacks.request import Deployment
+from manager.control.deployments.request import Deployment
 from manager.control.stacks.revisions import Origin
-from manager.store.replicated import find_volume, store_volume
+from manager.store.volumes.replicated.rows import find_volume, store_volume
 from proto.errors import PreconditionError
 from proto.levels import FEATURE_LEVEL
 from proto.objects import Driver, Mount, NodeAvailability, ReplicatedVolume, Task, TaskStatus

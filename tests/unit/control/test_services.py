@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from manager.control import AuthSource, Control, ServiceStatus
-from manager.control.service_changes import statuses_of
+from manager.control.specs.service_changes import statuses_of
 from manager.store import Store, Transaction
 from proto.errors import (
     ConflictError,

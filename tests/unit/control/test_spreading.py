@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.control.spreading import begin_spreading, plan_spreading
+from manager.control.services.spreading import begin_spreading, plan_spreading
 from proto.errors import InvalidError
 from proto.objects import Rebalance, ReplicatedMode
 from proto.services.choices import AUTO_REBALANCE

@@ -4,9 +4,9 @@ import msgspec
 import pytest
 
 from engine.routes.services.stack_plans import described, plan_of
-from manager.control.stacks.request import Deployment, WantedService
+from manager.control.deployments.request import Deployment, WantedService
 from manager.control.stacks.revisions import FOUND, FOUND_FIRST, Origin
-from manager.store.history import lasting_contents
+from manager.store.tasks.spec_versions import lasting_contents
 from proto.deployments.stacks import IMAGE_LABEL, REVISIONS_KEPT
 from proto.errors import InvalidError, PreconditionError
 from proto.objects import (

@@ -8,8 +8,8 @@ import pytest
 from manager.control.storage import bucket, cache
 from manager.control.storage.cache import Admission
 from manager.doctor.images import image_checks
-from manager.store.bucket import StoredObject, generation_of, key_of, object_at, storage_of
-from manager.store.imagecopies import awaited_images, cached_blobs, evicted, plan_replica
+from manager.store.images.bucket import StoredObject, generation_of, key_of, object_at, storage_of
+from manager.store.images.copies import awaited_images, cached_blobs, evicted, plan_replica
 from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.errors import ConflictError, InvalidError, PreconditionError
 from proto.images.bucket import BucketChange, ImageStored, ObjectLost

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.control.service_changes import status_of
-from manager.control.task_counts import TaskCounts
+from manager.control.services.task_counts import TaskCounts
+from manager.control.specs.service_changes import status_of
 from manager.store.tables import View
 from manager.store.transaction import Transaction
 from proto.objects import (

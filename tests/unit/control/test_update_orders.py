@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from manager.control.update_orders import UpdateOrder, ordered
+from manager.control.services.update_commands import UpdateOrder, ordered
 from proto.errors import PreconditionError
 from proto.ids import ServiceID
 from proto.objects import ReplicatedMode, Service, ServiceSpec, UpdateState, UpdateStatus

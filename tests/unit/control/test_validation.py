@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from manager.control import Control
-from manager.control.validation import (
+from manager.control.specs.validation import (
     REPLICAS_MAX,
     SPEC_BYTES_MAX,
     check_service_spec,

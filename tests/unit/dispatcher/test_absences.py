@@ -7,7 +7,7 @@ import pytest
 
 from manager.dispatcher.events import StandInReported, TimerExpired
 from manager.dispatcher.machine import DispatcherMachine
-from manager.dispatcher.mesh import is_serving
+from manager.dispatcher.networking.mesh import is_serving
 from manager.doctor.cluster import slowness_checks
 from manager.orchestrator.plan import ServicePlan
 from manager.orchestrator.storing import write

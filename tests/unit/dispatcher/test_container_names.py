@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.dispatcher.container_names import container_names
+from manager.dispatcher.networking.container_names import container_names
 from proto.ids import NodeID, ServiceID, TaskID, container_id_of
 from proto.objects import ContainerSpec, Node, NodeDescription, ServiceSpec, Task, TaskSpec
 

@@ -2,11 +2,11 @@
 
 from msgspec.structs import replace
 
-from manager.dispatcher.mesh import MeshPorts
+from manager.dispatcher.networking.mesh import MeshPorts
 from manager.orchestrator.plan import ServicePlan
 from manager.orchestrator.storing import write
 from manager.store import Transaction
-from manager.store.history import present_version
+from manager.store.tasks.spec_versions import present_version
 from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     Cluster,

@@ -5,13 +5,14 @@ from collections import Counter
 import msgspec
 import pytest
 
+from manager.dispatcher import session_hosts
 from manager.dispatcher.assignments import changed_assignments, complete_assignments
 from manager.dispatcher.events import HostHeard, HostLost, Registration
-from manager.dispatcher.hosting import hosts, standing
+from manager.dispatcher.hosted_session import TicketSession
+from manager.dispatcher.hosting import standing
 from manager.dispatcher.hosting.feed import WAITING_MAX, Feed
-from manager.dispatcher.hosting.tickets import TicketSession
-from manager.dispatcher.liveness import JITTER, HeartbeatSettings
-from manager.dispatcher.networks import NetworkDirectory
+from manager.dispatcher.liveness.heartbeats import JITTER, HeartbeatSettings
+from manager.dispatcher.networking.networks import NetworkDirectory
 from manager.store.transaction import Transaction
 from proto.errors import RemovedError, UnavailableError
 from proto.networking.networks import NetworkUpdate
@@ -250,7 +251,7 @@ def test_a_host_gives_up_only_after_its_nodes_have_had_the_time_to_move():
 
 def hosts_with(now, **counts):
     """Return the leader a with followers that were heard in each second, and their nodes."""
-    known = hosts.Hosts("a")
+    known = session_hosts.Hosts("a")
     for host_id, count in counts.items():
         for second in range(int(now) + 1):
             known.heard(host_id, second, TIMEOUT, is_behind=False)
@@ -266,7 +267,7 @@ def test_a_silent_host_excuses_its_nodes_until_it_has_caught_up():
     assert known.is_excused("b", 2.0, TIMEOUT)
     known.heard("b", 2.5, TIMEOUT, is_behind=False)
     assert known.is_excused("b", 3.0, TIMEOUT)
-    assert not known.is_excused("b", 2.5 + hosts.RECOVERY_SECONDS, TIMEOUT)
+    assert not known.is_excused("b", 2.5 + session_hosts.RECOVERY_SECONDS, TIMEOUT)
     assert known.lost("b", 9.0) == 2.5
     assert not known.is_excused("b", 9.0, TIMEOUT)
 
@@ -285,9 +286,9 @@ def test_the_leader_gives_its_nodes_away_at_a_limited_rate():
     """It waits for the followers to settle, and advises a node only once in a long time."""
     assert hosts_with(1, a=10, b=0).moves(LARGE, 1.0, TIMEOUT) == {}
     assert hosts_with(10, a=10, b=0).moves(5_000, 10.0, TIMEOUT) == {}
-    known = hosts_with(10, a=hosts.MOVES_PER_SECOND + 10, b=0, c=0)
+    known = hosts_with(10, a=session_hosts.MOVES_PER_SECOND + 10, b=0, c=0)
     first, second, third = (known.moves(LARGE, 10.0, TIMEOUT) for _ in range(3))
-    assert Counter(first.values()) == dict.fromkeys("bc", hosts.MOVES_PER_SECOND // 2)
+    assert Counter(first.values()) == dict.fromkeys("bc", session_hosts.MOVES_PER_SECOND // 2)
     assert (len(second), third) == (10, {})
     assert not first.keys() & second.keys()
 

@@ -8,8 +8,8 @@ import pytest
 import structlog
 
 from manager.dispatcher.descriptions import DESCRIPTION_BYTES_MAX
-from manager.dispatcher.detector import ORPHAN_SECONDS
-from manager.dispatcher.liveness import REGISTRATIONS_BURST, HeartbeatSettings
+from manager.dispatcher.liveness.detector import ORPHAN_SECONDS
+from manager.dispatcher.liveness.heartbeats import REGISTRATIONS_BURST, HeartbeatSettings
 from manager.dispatcher.machine import UPDATES_MAX
 from manager.dispatcher.writer import Writer
 from pki.identity import WORKER_ROLE

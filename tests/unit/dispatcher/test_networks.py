@@ -2,7 +2,7 @@
 
 import msgspec
 
-from manager.dispatcher.networks import KnownNetworks, NetworkDirectory
+from manager.dispatcher.networking.networks import KnownNetworks, NetworkDirectory
 from manager.store import Deleted, Updated
 from manager.store.tables import View
 from manager.store.transaction import Transaction

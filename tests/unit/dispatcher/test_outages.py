@@ -3,9 +3,9 @@
 import msgspec
 import pytest
 
-from manager.control.nodes import forget_states
-from manager.dispatcher.mesh import is_serving
-from manager.store.replicated import is_up
+from manager.control.nodes.control import forget_states
+from manager.dispatcher.networking.mesh import is_serving
+from manager.store.volumes.replicated.rows import is_up
 from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     ClusterSpec,

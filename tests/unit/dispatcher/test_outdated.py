@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.control.nodes import forget_states
+from manager.control.nodes.control import forget_states
 from manager.doctor.cluster import version_checks
 from proto.levels import PREVIOUS_LEVEL
 from proto.objects import NodeState

@@ -3,7 +3,7 @@
 import pytest
 
 from manager.allocator.ports import allocate_ports
-from manager.dispatcher.mesh import MeshPorts
+from manager.dispatcher.networking.mesh import MeshPorts
 from proto.errors import PreconditionError
 from proto.objects import (
     EndpointSpec,

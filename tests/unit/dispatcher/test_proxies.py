@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from manager.allocator import targets
 from manager.allocator.ports import allocate_ports, check_proxy_ports
 from manager.certificates import hosts as certificates
-from manager.dispatcher import proxies
 from manager.dispatcher.events import NetworksApplied, Registration, TimerExpired
 from manager.dispatcher.machine import DispatcherMachine
-from manager.dispatcher.networks import PROXY_KINDS
+from manager.dispatcher.networking import proxies
+from manager.dispatcher.networking.networks import PROXY_KINDS
 from manager.proxy import table
 from proto.errors import PreconditionError
 from proto.levels import FEATURE_LEVEL

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from manager.dispatcher.networks import KnownNetworks, NetworkDirectory
+from manager.dispatcher.networking.networks import KnownNetworks, NetworkDirectory
 from manager.store.transaction import Transaction
 from proto.networking.networkchanges import KnownNetworkState
 from proto.objects import (

@@ -5,8 +5,8 @@ import inspect
 import os
 from pathlib import Path
 
-from manager.dispatcher import detector
-from manager.dispatcher.detector import ORPHAN_SECONDS, Presence
+from manager.dispatcher.liveness import detector
+from manager.dispatcher.liveness.detector import ORPHAN_SECONDS, Presence
 from proto.objects import Node, NodeState, NodeStatus
 from tests.unit.dispatcher.driver import WALL_OFFSET, Driver
 

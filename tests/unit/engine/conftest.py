@@ -13,7 +13,7 @@ import pytest
 from engine.interfaces.backend import InitRequest, JoinRequest, NodeInfo, SwarmFacts
 from engine.server.listeners import Listener, make_app, serve_unix
 from manager.control import AuthSource
-from manager.control.submission import Creation, ServiceResult, Update
+from manager.control.services.submission import Creation, ServiceResult, Update
 from manager.store import Watch
 from proto.errors import NotFoundError, UnavailableError
 from proto.ids import ContainerID, ImageID, NodeID, ServiceID, TaskID

@@ -14,7 +14,7 @@ import pytest
 from engine.server.app import ROUTES
 from engine.server.listeners import make_app
 from manager.control import AuthSource
-from manager.control.submission import Rollback, ServiceResult
+from manager.control.services.submission import Rollback, ServiceResult
 from proto.errors import (
     InvalidError,
     LockedError,

@@ -8,7 +8,7 @@ from engine.convert.service import service_to_json
 from engine.convert.task import task_to_json
 from engine.listing.filters import select_tasks
 from engine.routes.services.tasks import task_facts
-from manager.control.service_changes import ServiceStatus
+from manager.control.specs.service_changes import ServiceStatus
 from proto.objects import (
     GlobalJobMode,
     ReplicatedJobMode,

@@ -7,7 +7,7 @@ from manager.alerts.situation import Facts, Situation
 from manager.control.stacks.revisions import Origin
 from manager.git import deployments, polls, settings
 from manager.git.commits import CommitSteps
-from manager.store.sources import get_source, list_deployments
+from manager.store.git_sources import get_source, list_deployments
 from proto.deployments.gitwire import CommitResult, FollowChange, JobOutcome
 from tests.unit.access.conftest import world
 from tests.unit.access.test_stacks import deployment

@@ -6,9 +6,9 @@ import pytest
 from manager.control.stacks.revisions import Origin
 from manager.git import jobs, settings
 from manager.git.deployments import RETRIES_MAX
-from manager.store.backups import KEYS_ID
-from manager.store.revisions import revisions_of
-from manager.store.sources import DEPLOYMENTS_KEPT, find_git_account
+from manager.store.backup_sets import KEYS_ID
+from manager.store.git_sources import DEPLOYMENTS_KEPT, find_git_account
+from manager.store.stacks.revisions import revisions_of
 from proto.errors import DeniedError, InvalidError, NameConflictError, PreconditionError
 from proto.objects import (
     BackupKeys,

@@ -3,12 +3,12 @@
 import pytest
 
 from manager.allocator.subnets import is_waiting_for_removal
+from manager.control.deployments.request import WantedService
 from manager.control.images.references import References, is_needed
-from manager.control.stacks.request import WantedService
 from manager.control.stacks.revisions import Origin
 from manager.control.stacks.variables import change_variables
 from manager.git import deployments, jobs, previews
-from manager.store.sources import list_previews
+from manager.store.git_sources import list_previews
 from node.space.images import find_unused, remove_unused
 from proto.deployments.gitwire import VariablesChange, WireVariable
 from proto.errors import ConflictError, DeniedError, InvalidError

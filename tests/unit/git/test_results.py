@@ -6,7 +6,7 @@ import pytest
 from cli.commands.git.deployments import format_notes
 from cli.errors import CommandError, DaemonError, UnreachableError
 from engine.git.convert import convert_deployment
-from manager.control.stacks.request import WantedService
+from manager.control.deployments.request import WantedService
 from manager.git import deployments, jobs, settings
 from manager.git.results import shorten_list
 from node.git.main import _is_temporary

@@ -12,7 +12,7 @@ from manager.controllers.git.statuses import keep_reporting, send_status
 from manager.git import statuses
 from manager.git.forges import State, Status, list_endpoints
 from manager.git.jobs import Remote
-from manager.store.sources import end_rollouts, list_previews
+from manager.store.git_sources import end_rollouts, list_previews
 from proto.deployments.outcomes import DeploymentOutcome
 from proto.errors import InvalidError
 from proto.objects import GitCredentials, WebSettings

@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.control.contents import content_of
+from manager.control.files.contents import content_of
 from manager.control.stacks.revisions import Origin
 from manager.control.stacks.variables import VARIABLES_MAX, change_variables, read_variables
 from proto.deployments.gitwire import VariablesChange, WireVariable

@@ -9,7 +9,7 @@ from manager.store import Store, Transaction, View
 from manager.store import store as store_module
 from manager.store.migrations import table
 from manager.store.migrations.table import convert_state
-from manager.store.volume_places import homes_of
+from manager.store.volumes.locations import homes_of
 from proto.errors import NotLeaderError, ResourceExhaustedError, UnavailableError
 from proto.levels import FEATURE_LEVEL, PREVIOUS_LEVEL
 from proto.objects import (

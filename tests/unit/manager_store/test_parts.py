@@ -6,7 +6,7 @@ import random
 import pytest
 
 from manager.store import Store
-from manager.store.backup import load_state
+from manager.store.backup_file import load_state
 from proto.errors import ResourceExhaustedError, UnavailableError
 from proto.ids import ClusterID, NodeID
 from proto.levels import FEATURE_LEVEL

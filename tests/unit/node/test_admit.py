@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from manager.control.nodes import NodeControl
+from manager.control.nodes.control import NodeControl
 from manager.store import Store
 from node.managers.manager import Manager
 from proto.clock import SystemClock

@@ -57,7 +57,11 @@ def test_a_worker_loads_nothing_that_only_a_manager_runs():
         *("node.managers.manager", "node.managers.membership", "nodeport.server", "scheduler"),
         *("raft.node", "raft.core.node", "raft.core.messages"),
         *("manager.orchestrator", "manager.dispatcher.loop", "manager.logbroker", "manager.doctor"),
-        *("manager.control.control", "manager.control.validation", "manager.authority.external"),
+        *(
+            "manager.control.control",
+            "manager.control.specs.validation",
+            "manager.authority.external",
+        ),
         *("manager.store.store", "manager.store.transaction", "manager.store.codec"),
     }
     assert unwanted & set(output_of(WORKER)) == set()
@@ -89,7 +93,7 @@ def test_an_idle_daemon_loads_nothing_that_replicates_volumes():
     """Only the table of its routes, and what the orchestrator asks about them."""
     unwanted = {"manager.replication", "manager.controllers.replication", "worker.replication"}
     unwanted |= {
-        "manager.control.replicated",
+        "manager.control.services.replicated_volumes",
         "engine.volumes.replication.volumes",
         "node.workloads.replication",
     }

@@ -9,8 +9,8 @@ from collections.abc import Callable, Mapping
 import msgspec
 import pytest
 
-from manager.control.service_changes import rolled_back, updated
-from manager.orchestrator.large.kept import KeptSlots
+from manager.control.specs.service_changes import rolled_back, updated
+from manager.orchestrator.large.slot_cache import KeptSlots
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.passes import step
 from manager.orchestrator.placement.scheduling import AddressSource

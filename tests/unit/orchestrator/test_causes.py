@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.store.stops import stop_task
+from manager.store.tasks.stops import stop_task
 from nodeport.access.validation import checked_status
 from proto.errors import InvariantViolationError
 from proto.objects import (

@@ -7,13 +7,13 @@ import random
 import msgspec
 import pytest
 
-from manager.control.service_changes import updated
-from manager.control.services import ServiceControl, write_update
-from manager.control.update_orders import UpdateOrder, ordered
+from manager.control.services.control import ServiceControl, write_update
+from manager.control.services.update_commands import UpdateOrder, ordered
+from manager.control.specs.service_changes import updated
 from manager.orchestrator.loop import Orchestrator
 from manager.orchestrator.waits.dependencies import HeardNodes, find_start_wait
 from manager.store import Store
-from manager.store.taskslots import is_wanted
+from manager.store.tasks.slots import is_wanted
 from proto.ids import ClusterID, NodeID, ServiceID
 from proto.objects import (
     Cluster,

@@ -5,7 +5,7 @@ import pytest
 
 from manager.orchestrator.replacing.phases import EVICTION_SECONDS_MAX
 from manager.store import Transaction, View
-from manager.store.volume_places import note_volume_use
+from manager.store.volumes.locations import note_volume_use
 from proto.objects import (
     NANOSECONDS,
     Cluster,

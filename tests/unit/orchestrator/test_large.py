@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.orchestrator import draft, loop
-from manager.orchestrator.large import kept
+from manager.orchestrator.large import slot_cache
 from manager.orchestrator.passes import step
 from manager.orchestrator.placement import scheduling
 from manager.store import Store
@@ -36,7 +36,7 @@ async def led(monkeypatch):
     monkeypatch.setattr(loop, "KEPT_TASKS_MIN", 10)
     monkeypatch.setattr(loop, "COUNTED_MAX", 7)
     monkeypatch.setattr(loop, "RETRY_SECONDS", 0)
-    monkeypatch.setattr(kept, "OPEN_MAX", 4)
+    monkeypatch.setattr(slot_cache, "OPEN_MAX", 4)
     monkeypatch.setattr(draft, "LEFTOVERS_MAX", 7)
     log = HeldLog()
     store = Store.open(log, StandingClock())
@@ -67,13 +67,13 @@ async def test_a_pass_looks_only_at_the_slot_that_has_changed(led, monkeypatch):
     """However many others there are."""
     store, _ = led
     await change(store, write(*service("web", replicas=40)))
-    seen, partition = [], kept.partition
+    seen, partition = [], slot_cache.partition
 
     def counted(state, *others, **more):
         seen.extend(task.id for task in state.tasks)
         return partition(state, *others, **more)
 
-    monkeypatch.setattr(kept, "partition", counted)
+    monkeypatch.setattr(slot_cache, "partition", counted)
     task = replace(next(iter(store.view().tasks)), status=TaskStatus(state=TaskState.RUNNING))
     await change(store, lambda tx: tx.update(task))
     assert [task.id] == seen
@@ -86,7 +86,7 @@ async def test_the_slots_of_a_lost_node_are_filled_in_parts(led):
     before, down = log.proposed, NodeStatus(state=NodeState.DOWN)
     await change(store, lambda tx: tx.update(replace(tx.nodes.get("n1"), status=down)))
     assert (wanted(store.view()), len(store.view().tasks)) == ({"n2": 40}, 60)
-    assert log.proposed - before == 1 + 20 // kept.OPEN_MAX
+    assert log.proposed - before == 1 + 20 // slot_cache.OPEN_MAX
 
 
 async def test_a_large_service_is_removed_in_parts(led):

@@ -3,9 +3,9 @@
 import msgspec
 import pytest
 
-from manager.dispatcher.absences import with_absence
+from manager.dispatcher.liveness.absences import with_absence
 from manager.orchestrator.replacing.retire import NODE_REMOVED
-from manager.store.stops import CONSTRAINTS_BROKEN
+from manager.store.tasks.stops import CONSTRAINTS_BROKEN
 from proto.objects import (
     NANOSECONDS,
     Absence,

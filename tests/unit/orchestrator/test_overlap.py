@@ -3,7 +3,7 @@
 import pytest
 
 from manager.control.consequences.writers import _list_overlapped
-from manager.store import overlap
+from manager.store.services import overlap
 from proto.objects import (
     ContainerSpec,
     Driver,

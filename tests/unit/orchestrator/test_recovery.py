@@ -7,13 +7,13 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from manager.dispatcher.absences import mark_held, with_absence
 from manager.dispatcher.descriptions import registration
 from manager.dispatcher.events import HeldNodes
+from manager.dispatcher.liveness.absences import mark_held, with_absence
 from manager.dispatcher.writes import mark_down
 from manager.orchestrator.loop import Orchestrator
 from manager.store import Store
-from manager.store.taskslots import is_wanted
+from manager.store.tasks.slots import is_wanted
 from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     Absence,

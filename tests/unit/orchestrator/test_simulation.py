@@ -6,7 +6,7 @@ from collections import Counter
 import msgspec
 import pytest
 
-from manager.control.supposing import Supposition, supposed
+from manager.control.hypothetical_changes import Supposition, supposed
 from manager.orchestrator.simulation import Simulation
 from manager.store import Transaction, View
 from proto.errors import InvalidError, NotFoundError, PreconditionError

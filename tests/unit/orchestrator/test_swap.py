@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from manager.store.taskslots import slot_of
+from manager.store.tasks.slots import slot_of
 from proto.objects import UpdateConfig, UpdateState
 from proto.states import TaskState
 

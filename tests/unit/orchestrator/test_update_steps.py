@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from manager.control.update_orders import UpdateOrder, ordered
+from manager.control.services.update_commands import UpdateOrder, ordered
 from proto.errors import InvalidError
 from proto.objects import NodeState, UpdateConfig
 from proto.services.choices import check_choices

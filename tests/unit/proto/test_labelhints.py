@@ -3,7 +3,7 @@
 import pytest
 
 from manager.access.allowlist import LABELS
-from manager.control.advice import warnings_about
+from manager.control.specs.advice import warnings_about
 from proto.objects import Mount
 from proto.parsing.units.durations import read_seconds
 from proto.services import labelhints

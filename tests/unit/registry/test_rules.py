@@ -6,15 +6,15 @@ import pytest
 
 from manager.access.resolve import rights_of_account
 from manager.access.rights import ADMINISTRATOR
-from manager.control.images.pinning import find_image
 from manager.control.registry import deliveries, retention
 from manager.control.registry.access import new_repository
 from manager.control.registry.contents import check_manifest, record_blob, record_manifest
 from manager.control.registry.deletion import delete_manifest
 from manager.control.registry.repositories import update_repository
 from manager.control.registry.targets import check_allowed
+from manager.control.specs.image_pinning import find_image
 from manager.store import Transaction, View
-from manager.store.repositories import find_manifest, is_own_registry, manifests_of
+from manager.store.images.repositories import find_manifest, is_own_registry, manifests_of
 from proto.access.imageaccess import FULL_ACCESS
 from proto.errors import ConflictError, DeniedError, InvalidError
 from proto.images.registry import Destination, RecordBlob

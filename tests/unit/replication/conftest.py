@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.control.replicated import create_volume
+from manager.control.services.replicated_volumes import create_volume
 from manager.replication.groups import list_groups
 from manager.replication.observations import Observations
 from manager.replication.reconcile import reconcile_group
 from manager.store import Transaction
-from manager.store.replicated import find_volume
+from manager.store.volumes.replicated.rows import find_volume
 from proto.objects import Node, Ownership, ReplicatedVolume, VolumeOperation
 from proto.objects.replication import REMOVED
 from proto.volumes.replication.options import parse_settings

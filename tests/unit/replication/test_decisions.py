@@ -4,13 +4,17 @@ import pytest
 from msgspec.structs import replace
 
 from manager.access.rights import ADMINISTRATOR
-from manager.control.evictions import warn_of_removal
-from manager.control.replicated import begin_restore, convert_restored, request_update_snapshots
+from manager.control.nodes.evictions import warn_of_removal
+from manager.control.services.replicated_volumes import (
+    begin_restore,
+    convert_restored,
+    request_update_snapshots,
+)
 from manager.replication import requests
 from manager.replication.observations import Observations
 from manager.replication.operations import add_standby
 from manager.replication.problems import check_volumes
-from manager.store.replicated import find_pin, store_volume
+from manager.store.volumes.replicated.rows import find_pin, store_volume
 from manager.store.volumes.usage import is_left_copy
 from proto.errors import InUseError, InvalidError, PreconditionError
 from proto.objects import (

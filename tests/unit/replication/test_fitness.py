@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.replication.checks import list_standby_checks
-from manager.store.replicated import list_arriving_versions
+from manager.store.volumes.replicated.rows import list_arriving_versions
 from proto.objects import (
     Mount,
     Node,

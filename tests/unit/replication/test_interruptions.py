@@ -6,15 +6,15 @@ from msgspec.structs import replace
 from engine.volumes.backups.convert import convert_job
 from manager.access.rights import ADMINISTRATOR
 from manager.backups import tasks as backup_tasks
-from manager.control.replicated import begin_restore
+from manager.control.services.replicated_volumes import begin_restore
 from manager.dispatcher.statuses import write_status
 from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.passes import step
 from manager.orchestrator.storing import state_of, write
 from manager.replication import checks, handovers, requests, returns
 from manager.replication.describe import describe_operation
-from manager.store.occupancy import usage_in
-from manager.store.replicated import find_pin, is_up
+from manager.store.tasks.occupancy import usage_in
+from manager.store.volumes.replicated.rows import find_pin, is_up
 from proto.errors import ConflictError, PreconditionError
 from proto.objects import (
     Absence,

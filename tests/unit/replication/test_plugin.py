@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
-from manager.control.replicated import admit_mounts
-from manager.store.replicated import PLUGIN
+from manager.control.services.replicated_volumes import admit_mounts
+from manager.store.volumes.replicated.rows import PLUGIN
 from proto.objects import Driver, Mount, Node, Service
 from scheduler.fleet import Fleet
 from tests.unit.access.conftest import spec_of

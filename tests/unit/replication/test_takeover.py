@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from manager.access.rights import ADMINISTRATOR
-from manager.control.failover import warn_of_obstacles
-from manager.control.replicated import is_lost
+from manager.control.services.failover import warn_of_obstacles
+from manager.control.services.replicated_volumes import is_lost
 from manager.replication import requests
 from manager.replication.problems import check_volumes
 from proto.errors import InUseError, PreconditionError

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from manager.control.stacks.revisions import Origin
 from manager.dispatcher.statuses import write_status
-from manager.store.replicated import is_up
+from manager.store.volumes.replicated.rows import is_up
 from manager.store.volumes.rows import find_spec
 from proto.objects import NodeState, ResourceRequirements, Resources, TaskStatus
 from proto.sessions.assignments import StatusUpdate

@@ -7,7 +7,7 @@ from manager.control import proxy
 from manager.dispatcher.assignments import changed_assignments, complete_assignments
 from manager.orchestrator.updates import errorwatch
 from manager.orchestrator.updates.errorrates import explain_silence, may_roll_back_late
-from manager.orchestrator.waits.listing import list_waits
+from manager.orchestrator.wait_listing import list_waits
 from manager.proxy.reports import note_report, read_outcome
 from manager.store import Updated
 from proto.objects import RestartCondition, RestartPolicy, UpdateConfig, UpdateState, WaitKind

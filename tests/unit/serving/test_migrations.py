@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.store.volume_places import move_homes
+from manager.store.volumes.locations import move_homes
 from proto.objects import (
     GlobalJobMode,
     GlobalMode,

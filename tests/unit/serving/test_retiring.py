@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.dispatcher.networks import KnownNetworks, NetworkDirectory
+from manager.dispatcher.networking.networks import KnownNetworks, NetworkDirectory
 from manager.proxy.table import add_retiring_routes, route_table
 from proto.objects import (
     EndpointSpec,

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.dispatcher.absences import announce
-from manager.dispatcher.returning import keep_tasks
+from manager.dispatcher.liveness.absences import announce
+from manager.dispatcher.liveness.returning import keep_tasks
 from proto.objects import Departure, EndpointSpec, NodeState, NodeStatus, PortConfig, UpdateConfig
 from proto.routing.routes import ROUTE_LABEL
 from proto.states import TaskState

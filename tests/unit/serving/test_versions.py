@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.control.update_orders import UpdateOrder
-from manager.store.history import history_of
+from manager.control.services.update_commands import UpdateOrder
+from manager.store.tasks.spec_versions import history_of
 from proto.errors import PreconditionError
 from proto.objects import (
     NANOSECONDS,

@@ -2,8 +2,8 @@
 
 from msgspec.structs import replace
 
-from manager.control.update_orders import UpdateOrder, ordered
-from manager.orchestrator.waits.listing import list_waits
+from manager.control.services.update_commands import UpdateOrder, ordered
+from manager.orchestrator.wait_listing import list_waits
 from manager.store.volumes.resolve import MountRule, ServiceVolumes
 from proto.objects import (
     NodeState,

@@ -3,7 +3,7 @@
 import pytest
 
 from manager.control.images import retention
-from manager.control.stacks.state import StackState, encode_state
+from manager.store.stacks.state import StackState, encode_state
 from proto.errors import InvalidError
 from proto.images.imagestore import RemovalCandidate
 from proto.objects import (

@@ -4,7 +4,7 @@ import copy
 
 import pytest
 
-from manager.store.overlap import starts_first
+from manager.store.services.overlap import starts_first
 from proto.objects import ContainerSpec, Mount, ServiceSpec, TaskSpec, UpdateConfig
 from proto.services.defaultorder import ROLLBACK_ORDER_LABEL, UPDATE_ORDER_LABEL
 from stack.conversion.order import choose_orders

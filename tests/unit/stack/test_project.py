@@ -10,7 +10,7 @@ import tarfile
 import pytest
 
 from cli.commands.stacks.folder import LocalFolder, find_origin
-from manager.control.files import SECRET_BYTES_MAX
+from manager.control.files.control import SECRET_BYTES_MAX
 from proto.deployments.projects import PACKED_BYTES_MAX, WireStoredProject, name_repository
 from stack.loading.manifest import LoadSettings, load
 from stack.project.planning import plan_project

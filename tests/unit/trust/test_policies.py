@@ -8,9 +8,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from engine.images.trust import inspector
 from manager.control.access.collections import remove_collection
-from manager.control.stacks.request import Deployment
+from manager.control.deployments.request import Deployment
+from manager.control.services.submission import Rollback
 from manager.control.stacks.revisions import Origin
-from manager.control.submission import Rollback
 from manager.scanning.sources import RemoteImage, StoredImage
 from manager.scanning.verdict import Verdict
 from manager.trust import policies

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from manager.allocator.addresses import AddressAllocator
 from manager.allocator.endpoints import allocate_places
-from manager.control.stacks.request import Deployment, WantedService
+from manager.control.deployments.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
 from manager.dispatcher.statuses import write_status
 from manager.doctor.volumes import check_local_volumes
@@ -16,9 +16,9 @@ from manager.orchestrator.nodes import Nodes
 from manager.orchestrator.passes import step
 from manager.orchestrator.storing import state_of, write
 from manager.orchestrator.waits.dependencies import find_start_wait, find_update_wait
-from manager.store.occupancy import usage_in
-from manager.store.replicated import find_pin, is_up
+from manager.store.tasks.occupancy import usage_in
 from manager.store.volumes import following
+from manager.store.volumes.replicated.rows import find_pin, is_up
 from manager.store.volumes.reports import store_report
 from manager.store.volumes.rows import get_volume
 from manager.store.volumes.usage import describe_use

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.control.stacks.drift import history_of
+from manager.control.deployments.drift import history_of
 from manager.dispatcher.statuses import write_status
-from manager.store.replicated import is_up
+from manager.store.volumes.replicated.rows import is_up
 from manager.store.volumes.rows import find_spec
 from manager.store.volumes.slots import list_task_volumes
 from manager.store.volumes.unwritten import list_left

@@ -3,16 +3,16 @@
 import pytest
 from msgspec.structs import replace
 
+from manager.control.deployments.request import Deployment, WantedService
+from manager.control.services.submission import Rollback, Update
 from manager.control.signin.providers import refuse_open_sign_in
-from manager.control.stacks.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
 from manager.control.stacks.variables import change_variables
-from manager.control.submission import Rollback, Update
 from manager.doctor.consequences import check_exposure
 from manager.replication.checks import end_check
 from manager.replication.following import move_along
 from manager.replication.local import end_migration
-from manager.store.replicated import list_migrations
+from manager.store.volumes.replicated.rows import list_migrations
 from proto.containers.variables import VARIABLES_LABEL, SecretVariables, format_variables
 from proto.deployments.gitwire import VariablesChange, WireVariable
 from proto.deployments.stacks import Substitution

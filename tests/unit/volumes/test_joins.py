@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from manager.doctor.workers import check_workers
 from manager.store.interruptions.successors import find_unrestartable
-from manager.store.volume_places import move_homes
+from manager.store.volumes.locations import move_homes
 from proto.errors import DeniedError
 from proto.objects import AccessSettings, Node, NodeState, VolumeUser
 from tests.unit.access.conftest import SHOP, node_of, with_container

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.store.volume_places import move_homes
 from manager.store.volumes import rows
+from manager.store.volumes.locations import move_homes
 from proto.errors import InvalidError
 from proto.objects import (
     BackupJob,

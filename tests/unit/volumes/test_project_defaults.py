@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.control.stacks.request import Deployment, WantedService
+from manager.control.deployments.request import Deployment, WantedService
 from manager.control.stacks.revisions import Origin
 from proto.deployments.stacks import IMAGE_LABEL
 from proto.errors import InvalidError

@@ -4,7 +4,13 @@ import pytest
 from msgspec.structs import replace
 
 from manager.alerts.health import find_unhealthy
-from manager.control.runs import ENDED_SECONDS, RunRequest, create_run, list_idle_runs, remove_run
+from manager.control.services.runs import (
+    ENDED_SECONDS,
+    RunRequest,
+    create_run,
+    list_idle_runs,
+    remove_run,
+)
 from manager.store.volumes.rows import get_volume
 from proto.errors import ConflictError, NotFoundError, PreconditionError
 from proto.ids import new_id

@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.control.container import check_container
+from manager.control.specs.container import check_container
 from proto.containers.archives import ARCHIVES_LABEL, Archive, format_archives
 from proto.containers.variables import VARIABLES_LABEL, SecretVariables, format_variables
 from proto.errors import InvalidError

@@ -5,7 +5,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Awaitable, Callable
 
-from manager.backups.requestfilter import RequestFilter
+from manager.backups.targets.requestfilter import RequestFilter
 from worker.backups.http2 import Exchange, serve_requests
 
 

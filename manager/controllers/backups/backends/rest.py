@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from manager.backups.requestfilter import Access
+from manager.backups.targets.requestfilter import Access
 from manager.controllers.backups.backends.base import Backend, read_chunks
 from manager.controllers.backups.backends.durability import DeletionDelay
 from proto.errors import DeniedError, ProviderError

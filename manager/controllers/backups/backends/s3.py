@@ -17,12 +17,12 @@ from typing import BinaryIO
 
 from msgspec.structs import replace
 
-from manager.backups.s3errors import explain_s3_error, is_s3_outage
+from manager.backups.targets.s3errors import explain_s3_error, is_s3_outage
 from manager.controllers.backups.backends.base import Chunk, describe_failure
 from manager.controllers.backups.backends.outages import Retrier
 from manager.controllers.backups.layout import is_foreign
-from manager.controllers.storage import s3calls as calls
-from manager.controllers.storage.s3client import S3Client
+from manager.controllers.s3 import calls
+from manager.controllers.s3.client import S3Client
 from proto.errors import ProviderError, reason_of
 from proto.images.bucket import REGION_DEFAULT
 from proto.objects.storage import Bucket

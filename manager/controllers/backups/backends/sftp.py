@@ -8,7 +8,7 @@ import errno
 from collections import deque
 from collections.abc import AsyncIterator
 
-from manager.backups.sshlogin import Login
+from manager.backups.targets.sshlogin import Login
 from manager.controllers.backups.backends import sftpwire as wire
 from manager.controllers.backups.backends.base import Chunk
 from manager.controllers.backups.backends.sftpwire import DATA_BYTES, Kind, Offset

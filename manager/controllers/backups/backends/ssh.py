@@ -13,7 +13,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from manager.backups.sshlogin import Login, build_ssh_command, explain_ssh_error, is_ssh_outage
+from manager.backups.targets.sshlogin import (
+    Login,
+    build_ssh_command,
+    explain_ssh_error,
+    is_ssh_outage,
+)
 from manager.controllers.backups.backends import sftpwire as wire
 from manager.controllers.backups.backends.base import describe_failure
 from proto.errors import reason_of

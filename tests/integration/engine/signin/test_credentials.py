@@ -6,7 +6,7 @@ import msgspec
 
 from engine.signin.upkeep import Upkeep
 from manager.control import clients
-from manager.control.signin import tokens
+from manager.control.access import tokens
 from pki.identity import Credentials
 from proto.access.signin import fingerprint_of
 from proto.clock import SystemClock

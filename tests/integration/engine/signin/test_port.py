@@ -264,7 +264,7 @@ def test_daemon_without_the_port_loads_none_of_its_code():
         "engine.gate.credentials",
         "joserfc",
         "sansldap",
-        "manager.control.signin.tokens",
+        "manager.control.access.tokens",
     )
     loaded = {name for name in json.loads(done.stdout) if name.startswith(lazy)}
     assert loaded == set()

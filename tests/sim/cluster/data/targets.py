@@ -9,9 +9,9 @@ from types import SimpleNamespace
 from unittest import mock
 
 from disk import jobthread
-from manager.controllers.backups import rclone
+from manager.controllers.backups import target
 from manager.controllers.backups.backends.base import describe_failure
-from manager.controllers.storage.s3client import S3Client
+from manager.controllers.s3.client import S3Client
 from proto.world import get_world
 from tests.sim.cluster.models.files import read_tree
 from tests.sim.cluster.models.s3 import ENDPOINT, get_s3
@@ -51,7 +51,7 @@ class Target:
         self._directory, self._bucket = self._root / "backups", {}
         self._s3.buckets["backups"], self.address = self._bucket, ADDRESSES[kind]
         self.outage = self._s3.outage if kind == "s3" else Outage(cluster.loop)
-        self.capacity_bytes, self._open_backend = None, rclone._open_backend
+        self.capacity_bytes, self._open_backend = None, target._open_backend
         self.programs = self._s3.programs | {"ssh": partial(serve_sftp, self._root, self.outage)}
 
     @contextlib.contextmanager

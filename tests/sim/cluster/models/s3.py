@@ -8,8 +8,8 @@ from unittest import mock
 import msgspec
 from botocore.exceptions import ClientError
 
-from manager.controllers.storage import s3child
-from manager.controllers.storage.s3calls import Call
+from manager.controllers.s3 import child
+from manager.controllers.s3.calls import Call
 from tests.sim.cluster.outside import Outage
 from tests.support.buckets import ACCESS_KEY, SECRET_KEY
 
@@ -75,7 +75,7 @@ class S3:
 
     def __init__(self, loop):
         self.buckets, self.outage = {}, Outage(loop)
-        self.programs = {s3child.__name__: self._run_child}
+        self.programs = {child.__name__: self._run_child}
 
     async def _run_child(self, process):
         running = {}
@@ -89,9 +89,9 @@ class S3:
                     running[call.number].set()
 
     async def _find_error(self, call):
-        bucket, attempts = call.bucket, 1 if call.is_quick else s3child.ATTEMPTS_MAX
+        bucket, attempts = call.bucket, 1 if call.is_quick else child.ATTEMPTS_MAX
         try:
-            async with asyncio.timeout(attempts * s3child.SILENCE_SECONDS_MAX):
+            async with asyncio.timeout(attempts * child.SILENCE_SECONDS_MAX):
                 if await self.outage.refuses():
                     return _create_error(503, "ServiceUnavailable")
         except TimeoutError as error:
@@ -109,8 +109,8 @@ class S3:
                 raise error
             return _Client(self.buckets[bucket.name])
 
-        with mock.patch.multiple(s3child, _client=connect, _send=results.append):
-            s3child._serve(call, call.operation, running)
+        with mock.patch.multiple(child, _client=connect, _send=results.append):
+            child._serve(call, call.operation, running)
         await asyncio.sleep(_LINK_SECONDS)
         process.write(msgspec.json.Encoder().encode_lines(results))
 

@@ -9,14 +9,14 @@ from unittest import mock
 
 import pytest
 
-from manager.backups.requestfilter import Access
-from manager.backups.targets import parse_location
+from manager.backups.targets.requestfilter import Access
+from manager.backups.targets.validation import parse_location
 from manager.controllers.backups.backends import ssh
 from manager.controllers.backups.backends.files import FileBackend
 from manager.controllers.backups.backends.sftp import SFTPFileSystem
 from manager.controllers.backups.probe import probe_target
-from manager.controllers.backups.rclone import Storage
 from manager.controllers.backups.statereader import _read_blobs
+from manager.controllers.backups.target import Storage
 from proto.errors import RuntimeFailedError
 from proto.objects import BackupTarget
 from tests.sim.cluster.models.files import read_tree, write_tree

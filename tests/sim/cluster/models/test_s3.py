@@ -6,8 +6,8 @@ import contextlib
 import pytest
 from msgspec.structs import replace
 
-from manager.controllers.storage import s3calls as calls
-from manager.controllers.storage.s3client import S3Client
+from manager.controllers.s3 import calls
+from manager.controllers.s3.client import S3Client
 from proto.clock import SystemClock
 from proto.errors import UnavailableError
 from proto.objects import ImageBlob

@@ -1,6 +1,6 @@
 """Typed causes agree with their messages, each stop has a reason, and each wait is listed."""
 
-from manager.orchestrator.waits.listing import list_waits
+from manager.orchestrator.wait_listing import list_waits
 from proto.objects import Service, Task
 from proto.services import causes, oldmessages
 from proto.services.updatereports import format_report

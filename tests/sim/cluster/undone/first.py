@@ -6,11 +6,11 @@ Each mistake is a function, a text in its source, and what replaces that text.
 from manager.access import places
 from manager.backups import runners
 from manager.backups.users import match_users
-from manager.control.contents import set_content
+from manager.control.files.contents import set_content
 from manager.control.stacks.apply import _Application
 from manager.controllers.childtls import configure_trust
+from manager.dispatcher.liveness.outages import Outages
 from manager.dispatcher.machine import DispatcherMachine
-from manager.dispatcher.outages import Outages
 from manager.dispatcher.statuses import cost
 from manager.orchestrator import storing
 from manager.orchestrator.replacing import slots

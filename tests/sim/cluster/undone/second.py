@@ -5,22 +5,24 @@ from engine.routes.cluster import nodes as node_routes
 from engine.routes.cluster import swarm as swarm_routes
 from engine.routes.services import services as service_routes
 from manager.allocator import ports
-from manager.control import networks, nodes, service_changes
+from manager.control import networks
 from manager.control.images.access import check_owner
 from manager.control.levels import raise_level
+from manager.control.nodes import control
 from manager.control.registry import retention
+from manager.control.specs import service_changes
 from manager.controllers.backups.verification import Verification
 from manager.controllers.backups.work import Work
 from manager.controllers.git import repository
-from manager.dispatcher import outages
-from manager.dispatcher.liveness import HeartbeatSettings
+from manager.dispatcher.liveness import outages
+from manager.dispatcher.liveness.heartbeats import HeartbeatSettings
 from manager.dispatcher.machine import DispatcherMachine
-from manager.dispatcher.networks import NetworkDirectory
+from manager.dispatcher.networking.networks import NetworkDirectory
 from manager.doctor import tracing
 from manager.orchestrator.placement import scheduling as step
-from manager.orchestrator.replacing.reaper import reap
+from manager.orchestrator.reaper import reap
 from manager.orchestrator.replacing.serving import needs_tentative_successor
-from manager.store.completion import has_completed
+from manager.store.tasks.completion import has_completed
 from node.managers.managing import Managing
 from nodeport.access import authorize
 from nodeport.access.revocation import check_candidate, check_row
@@ -58,8 +60,8 @@ SECOND_DRAW = {
     "9998f450 what the cluster's state forbids has the status 400": [
         (ports._check_shared, "PortTakenError(", _AS_IN_USE[1]),
         (networks._refuse_used, *_AS_IN_USE),
-        (nodes.NodeControl.remove, *_AS_CONFLICT),
-        (nodes._refuse_last_demotion, *_AS_CONFLICT),
+        (control.NodeControl.remove, *_AS_CONFLICT),
+        (control._refuse_last_demotion, *_AS_CONFLICT),
         (service_changes._no_previous_spec, *_AS_CONFLICT),
     ],
     "ba290459 damaged backups are marked, and new ones do not rely on them": [
@@ -108,7 +110,7 @@ SECOND_DRAW = {
         ),
     ],
     "1fe9a6b9 a restored cluster waits for no former node": [
-        (nodes.forget_states, "in tx.nodes:", "in ():"),
+        (control.forget_states, "in tx.nodes:", "in ():"),
         (outages._is_unannounced, " or node.status.state is NodeState.UNKNOWN", ""),
     ],
     "86004f45 nested manifests are released at once": [

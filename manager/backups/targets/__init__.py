@@ -1,0 +1,1 @@
+"""The kinds of targets, their errors, and the space and files in them."""

@@ -1,0 +1,244 @@
+"""Finds the services that a change of nodes or access settings takes off their nodes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+import msgspec
+
+from manager.access.caller import rights_in
+from manager.access.places import default_node_collections
+from manager.control.nodes.open_nodes import mark_node
+from manager.store import View
+from manager.store.services.overlap import may_move_first
+from manager.store.volumes.locations import list_data_nodes
+from manager.store.volumes.replicated.rows import list_data_names, list_unsent
+from proto.access.collections import SHARED, SYSTEM
+from proto.errors import PreconditionError
+from proto.monitoring.checks import some_of
+from proto.objects import (
+    LocalVolume,
+    Node,
+    NodeAvailability,
+    ReplicatedVolume,
+    Service,
+    VolumeContent,
+    is_global,
+)
+from proto.services.choices import DRAIN_ORDER
+from proto.services.restarts import is_moved
+from proto.states import TaskState
+from scheduler import has_eligible, meets_constraints
+
+_NAMED_MAX = 10
+
+
+class Evictions(NamedTuple):
+    """The services that lose tasks.
+
+    Attributes:
+        waiting: those whose tasks stop, and wait for the node with their data.
+        stopping: those whose tasks stop, and have no other node.
+        moving: those whose tasks go to other nodes.
+    """
+
+    waiting: list[Service]
+    stopping: list[Service]
+    moving: list[Service]
+
+
+def check_evictions(old: Mapping[str, Node], after: View, *, force: bool) -> list[str]:
+    """Return warnings that name the services which a change evicts.
+
+    `old` is what `settle_nodes` returned before the change.
+
+    Raises:
+        PreconditionError: tasks with local volumes would stop as a side effect, without `force`.
+    """
+    new = settle_nodes(after)
+    changed = [(old[key], node) for key, node in new.items() if key in old and old[key] != node]
+    excluded: dict[str, Service] = {}
+    drained: dict[str, Service] = {}
+    for former, node in changed:
+        is_drained = node.spec.availability is NodeAvailability.DRAIN
+        for service in _services_on(after, node):
+            if not is_drained and _keeps(former, service) and not _keeps(node, service):
+                excluded[service.id] = service
+            elif is_drained and former.spec.availability is not NodeAvailability.DRAIN:
+                drained[service.id] = service
+    evictions = _classify(after, excluded.values(), new.values())
+    if evictions.waiting and not force:
+        raise PreconditionError(
+            f"this would stop {_name(after, evictions.waiting)}, whose tasks could no longer use "
+            "the node with their local volumes: move the data or change the services first, or "
+            "run the swarm command with --force to let them wait for that node"
+        )
+    evictions = _classify(after, {**excluded, **drained}.values(), new.values())
+    staying = [
+        s for s in evictions.stopping if s.id not in excluded and _leaves_late(after, s, changed)
+    ]
+    stopping = [service for service in evictions.stopping if service not in staying]
+    warnings = _describe(after, evictions._replace(stopping=stopping))
+    if staying:
+        warnings.append(f"tasks of {_name(after, staying)} stay until another node can take them")
+    return warnings
+
+
+def _leaves_late(view: View, service: Service, changed: Iterable[tuple[Node, Node]]) -> bool:
+    """Tell whether the changed nodes keep a service's tasks until their successors run."""
+    spec = service.spec
+    if not is_moved(spec.task.restart) or not may_move_first(spec):
+        return False
+    nodes = (node for _, node in changed if service in _services_on(view, node))
+    return all(DRAIN_ORDER.of(node.spec.labels) == "start-first" for node in nodes)
+
+
+def warn_of_first_worker(view: View) -> list[str]:
+    """Return warnings that name the users' services which leave the managers if a worker joins."""
+    if not len(view.accounts) or view.access_settings.schedules_on_managers:
+        return []
+    if SYSTEM not in default_node_collections(view):
+        return []
+    nodes = settle_nodes(view).values()
+    closed = {node.id: mark_node(view, node, (SHARED,)) for node in nodes}
+    services = {
+        service.id: service
+        for node in nodes
+        for service in _services_on(view, node)
+        if _keeps(node, service) and not _keeps(closed[node.id], service)
+    }.values()
+    waiting = [service for service in services if list_data_names(view, service.spec.task)]
+    moving = [service for service in services if not list_data_names(view, service.spec.task)]
+    return [
+        f"when the first worker joins, {warning}; to keep them on the managers, first run: swarm "
+        "access update --schedule-on-managers"
+        for warning in _describe(view, Evictions(waiting, [], moving))
+    ]
+
+
+def warn_of_removal(view: View, node: Node) -> list[str]:
+    """Return warnings that name the services which lose data or tasks with a node."""
+    others = [other for other in view.nodes if other.id != node.id]
+    evictions = _classify(
+        view,
+        (
+            service
+            for service in _services_on(view, node)
+            if not list_data_names(view, service.spec.task)
+        ),
+        others,
+    )
+    return [*_describe(view, evictions), *_warn_of_owned(view, node), *_warn_of_local(view, node)]
+
+
+def settle_nodes(view: View) -> dict[str, Node]:
+    """Return the nodes as they are when the leader's loops have applied roles and settings."""
+    managers = view.nodes.find("is_worker", False)
+    opened = default_node_collections(view, [n for n in managers if n.spec.role < n.role])
+    nodes = (msgspec.structs.replace(node, role=node.spec.role) for node in view.nodes)
+    return {node.id: mark_node(view, node, opened) for node in nodes}
+
+
+def _services_on(view: View, node: Node) -> Iterator[Service]:
+    tasks = view.tasks.find("node_id", node.id)
+    used = {task.service_id for task in tasks if task.desired_state <= TaskState.RUNNING}
+    return filter(None, map(view.services.get, sorted(used)))
+
+
+def _warn_of_owned(view: View, node: Node) -> Iterator[str]:
+    for row in view.table(ReplicatedVolume):
+        complete = (s.node_id for s in row.standbys if s.is_complete or s.succeeded_at)
+        copies = {node_id for node_id in (row.owner, *complete) if node_id in view.nodes}
+        if rights_in(view).knows("volume", row.collection):
+            if copies == {node.id}:
+                yield f"the replicated volume {row.name} has no other copy, and is lost"
+            elif row.owner == node.id:
+                yield f"the replicated volume {row.name} loses its last writes"
+            if node.id in row.members and (unsent := list_unsent(row)):
+                yield f"the replicated volume {row.name} may lose the snapshots {some_of(unsent)}"
+
+
+def _warn_of_local(view: View, node: Node) -> Iterator[str]:
+    """Say which services go on waiting for their volumes, and which have nothing to restore."""
+    rights, orphans = rights_in(view), list[str]()
+    waiting, emptied = dict[str, Service](), dict[str, Service]()
+    for service in view.services:
+        is_bound = list_data_names(view, service.spec.task) and not is_global(service.spec.mode)
+        if is_bound and node.id in list_data_nodes(view, service):
+            emptied[service.id] = service
+    for row in view.table(LocalVolume).find("node_id", node.id):
+        from manager.store.volumes import missing, rows  # noqa: PLC0415 -- only with volumes
+
+        users = rows.list_volume_users(view, row)
+        if missing.will_be_awaited(view, row):
+            waiting |= {user.id: emptied[user.id] for user in users if user.id in emptied}
+        elif not users and missing.is_bound(row) and rights.knows("volume", row.collection):
+            orphans.append(row.name)
+    if waiting:
+        yield (
+            f"tasks of {_name(view, list(waiting.values()))} wait for their volumes: swarm service "
+            "ps --no-trunc shows how to restore these, or to start empty"
+        )
+    if lost := [service for key, service in emptied.items() if key not in waiting]:
+        yield (
+            f"node {node.name} has the local volumes of {_name(view, lost)}: the tasks start "
+            "elsewhere with empty volumes; no backup or copy of them is known"
+        )
+    if orphans:
+        yield (
+            f"node {node.name} has the volumes {some_of(sorted(orphans))} of removed services; no "
+            "backup or copy of them is known"
+        )
+
+
+def _keeps(node: Node, service: Service) -> bool:
+    is_paused = node.spec.availability is NodeAvailability.PAUSE
+    return is_paused or meets_constraints(service.spec.task, node)
+
+
+def _classify(view: View, services: Iterable[Service], nodes: Iterable[Node]) -> Evictions:
+    found, candidates = Evictions([], [], []), list(nodes)
+    for service in services:
+        if is_global(service.spec.mode):
+            found.stopping.append(service)
+        elif list_data_names(view, service.spec.task):
+            found.waiting.append(service)
+        elif has_eligible(service.spec.task, candidates):
+            found.moving.append(service)
+        else:
+            found.stopping.append(service)
+    return found
+
+
+def _describe(view: View, evictions: Evictions) -> list[str]:
+    outcomes = (
+        (evictions.waiting, "stop, and wait for the node with their local volumes"),
+        (evictions.stopping, "stop, and no other node replaces them"),
+        (evictions.moving, "move to other nodes"),
+        (
+            [service for service in evictions.moving if _has_anonymous_data(view, service)],
+            "start there without the data of their anonymous volumes: mount named ones to keep it",
+        ),
+    )
+    return [f"tasks of {_name(view, found)} {outcome}" for found, outcome in outcomes if found]
+
+
+def _has_anonymous_data(view: View, service: Service) -> bool:
+    return any(
+        row.target and row.content is VolumeContent.DATA and binding.slots
+        for row in view.table(LocalVolume).find("service", service.spec.name)
+        for binding in row.bindings
+        if binding.service_id == service.id
+    )
+
+
+def _name(view: View, services: list[Service]) -> str:
+    """Name some services that the caller may see, and count the others."""
+    names = sorted(service.spec.name for service in services if view.shows(service))[:_NAMED_MAX]
+    others = len(services) - len(names)
+    counted = f"{others} other service{'s' * (others > 1)}"
+    if not names:
+        return counted.replace("other ", "")
+    named = f"service{'s' * (len(names) > 1)} {', '.join(names)}"
+    return f"{named} and {counted}" if others else named

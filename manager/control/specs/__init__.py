@@ -1,0 +1,1 @@
+"""Validates and completes the specs of services, and computes their changes."""

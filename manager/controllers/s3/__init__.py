@@ -1,0 +1,1 @@
+"""The S3 client, which runs in a child process."""

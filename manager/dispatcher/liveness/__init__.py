@@ -1,0 +1,1 @@
+"""Detects which nodes have failed, and takes back those that return."""

@@ -1,0 +1,1 @@
+"""The messages by which nodes learn of networks, published ports and proxies."""

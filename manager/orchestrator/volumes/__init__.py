@@ -1,0 +1,1 @@
+"""Keeps tasks with their volumes, as `manager.store.volumes` decides."""

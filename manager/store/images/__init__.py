@@ -1,0 +1,1 @@
+"""What the replicated state says about the cluster's image store."""

@@ -1,0 +1,1 @@
+"""What several parts of the manager ask about tasks and their specs, and do to them."""

@@ -1,0 +1,1 @@
+"""The rows of replicated volumes; `manager.replication` decides about their copies."""

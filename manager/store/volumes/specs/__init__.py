@@ -1,0 +1,1 @@
+"""What a service's spec and a deployment do to volumes."""
