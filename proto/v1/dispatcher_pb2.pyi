@@ -24,7 +24,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class UplinkPiece(_message.Message):
-    """A part of the msgpack of a list of proto.hosting.FromHost, or of FromLeader."""
+    """A part of the msgpack of a list of proto.sessions.hosting.FromHost, or of FromLeader."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -114,7 +114,7 @@ class ExaminationAnswer(_message.Message):
 
     ANSWER_FIELD_NUMBER: _builtins.int
     answer: _builtins.bytes
-    """msgpack of proto.examination.ExaminationAnswer."""
+    """msgpack of proto.networking.examination.ExaminationAnswer."""
     def __init__(
         self,
         *,
@@ -191,9 +191,9 @@ class Hello(_message.Message):
     instance: _builtins.str
     """Drawn by the program at its start: two programs with one certificate are told apart by it."""
     state: _builtins.bytes
-    """msgpack of proto.assignments.AgentState; empty for its defaults."""
+    """msgpack of proto.sessions.assignments.AgentState; empty for its defaults."""
     greeting: _builtins.bytes
-    """msgpack of proto.hosting.Greeting."""
+    """msgpack of proto.sessions.hosting.Greeting."""
     def __init__(
         self,
         *,
@@ -218,9 +218,9 @@ class Heartbeat(_message.Message):
     USAGE_FIELD_NUMBER: _builtins.int
     TRAFFIC_FIELD_NUMBER: _builtins.int
     usage: _builtins.bytes
-    """msgpack of a list of proto.usage.TaskUsage, in some heartbeats if the manager wants it."""
+    """msgpack of a list of proto.monitoring.usage.TaskUsage, in some heartbeats if the manager wants it."""
     traffic: _builtins.bytes
-    """msgpack of a list of proto.proxy.RouteCounters, from a node whose proxy has had requests."""
+    """msgpack of a list of proto.routing.proxy.RouteCounters, from a node whose proxy has had requests."""
     def __init__(
         self,
         *,
@@ -244,7 +244,7 @@ class StatusReport(_message.Message):
     number: _builtins.int
     """Numbers a session's reports, from 1."""
     updates: _builtins.bytes
-    """msgpack of a list of proto.assignments.StatusUpdate."""
+    """msgpack of a list of proto.sessions.assignments.StatusUpdate."""
     def __init__(
         self,
         *,
@@ -359,7 +359,7 @@ class ExaminationRequest(_message.Message):
 
     REQUEST_FIELD_NUMBER: _builtins.int
     request: _builtins.bytes
-    """msgpack of proto.examination.ExaminationRequest."""
+    """msgpack of proto.networking.examination.ExaminationRequest."""
     def __init__(
         self,
         *,
@@ -379,7 +379,7 @@ class Files(_message.Message):
 
     UPDATE_FIELD_NUMBER: _builtins.int
     update: _builtins.bytes
-    """msgpack of proto.assignments.FileUpdate."""
+    """msgpack of proto.sessions.assignments.FileUpdate."""
     def __init__(
         self,
         *,
@@ -399,7 +399,7 @@ class Networks(_message.Message):
 
     UPDATE_FIELD_NUMBER: _builtins.int
     update: _builtins.bytes
-    """msgpack of proto.networks.NetworkUpdate."""
+    """msgpack of proto.networking.networks.NetworkUpdate."""
     def __init__(
         self,
         *,
@@ -517,7 +517,7 @@ class Assignments(_message.Message):
     """The chain: an incremental message applies to the state that the message before resulted in."""
     results_in: _builtins.int
     content: _builtins.bytes
-    """msgpack of proto.assignments.CompleteAssignments or AssignmentChanges."""
+    """msgpack of proto.sessions.assignments.CompleteAssignments or AssignmentChanges."""
     def __init__(
         self,
         *,

@@ -32,7 +32,7 @@ class LogRequest(_message.Message):
     id: _builtins.str
     task_id: _builtins.str
     options: _builtins.bytes
-    """msgpack of proto.logs.LogOptions."""
+    """msgpack of proto.sessions.logs.LogOptions."""
     manager_id: _builtins.str
     """Who gets the lines, and the address of its node port."""
     address: _builtins.str
@@ -149,7 +149,7 @@ class LogLines(_message.Message):
     IS_LAST_FIELD_NUMBER: _builtins.int
     PROBLEM_FIELD_NUMBER: _builtins.int
     records: _builtins.bytes
-    """msgpack of a list of proto.logs.LogRecord."""
+    """msgpack of a list of proto.sessions.logs.LogRecord."""
     is_last: _builtins.bool
     """Nothing follows. A stream that ends without saying so has broken."""
     problem: _builtins.str

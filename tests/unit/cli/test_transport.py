@@ -329,7 +329,7 @@ def test_commands_import_little(tmp_path: Path) -> None:
             f"proto.{name}"
             for name in (
                 *("clock", "errors", "images", "images.references", "late", "marks"),
-                *("text", "units", "units.durations"),
+                *("parsing", "parsing.units", "parsing.units.durations", "text"),
             )
         ]
     )

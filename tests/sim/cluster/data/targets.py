@@ -63,9 +63,9 @@ class Target:
             (self._root / name).write_text(text)
         clients = defaultdict(S3Client)
         models = {
-            "rclone.shutil": SimpleNamespace(which=str),
-            "rclone._open_backend": self._limit_backend,
-            "reserve.room.RESERVE_FILE_BYTES": 1 << 16,
+            "target.shutil": SimpleNamespace(which=str),
+            "target._open_backend": self._limit_backend,
+            "reserve.space.RESERVE_FILE_BYTES": 1 << 16,
             "backends.durability._written_at": _DaemonDict(),
             "backends.files._uploading": set(),
             "backends.local.jobthread": SimpleNamespace(

@@ -61,7 +61,7 @@ def get_registry(cluster):
             "distribution.dns._lookup": _look_up,
             "distribution.hostconfig.read_rules": lambda: rules,
             "distribution.hostconfig.tls_context": lambda *_, **_options: tls,
-            "sources._has_policy": lambda _reference: False,
+            "transfer.sources._has_policy": lambda _reference: False,
         }.items():
             cluster.installed.enter_context(mock.patch(f"worker.images.{name}", model))
         cluster.installed.enter_context(mock.patch.dict("os.environ", no_proxy="*", NO_PROXY="*"))

@@ -1,4 +1,4 @@
-"""An S3 service behind a model of botocore's client. The calls of `s3child.py` run for real."""
+"""An S3 service behind a model of botocore's client. The calls of `s3/child.py` run for real."""
 
 import asyncio
 import io
