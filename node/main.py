@@ -42,9 +42,9 @@ from node.node import SwarmNode
 from node.process.formernames import claim_former_names
 from node.process.logging import configure_logging
 from node.process.memory import give_back_for_ever, outlive_containers
+from node.process.migrations import convert_directory, read_stamp, revert_directory
 from node.process.refusal import report_failure
 from node.process.shutdown import SHUTDOWN_SIGNAL, ask_daemon, completion_file
-from node.process.statelevel import claim_state
 from node.settings.auditing import audit_trail
 from node.settings.config import DaemonConfig
 from node.settings.configtext import default_text
@@ -64,7 +64,6 @@ from overlay.hostfirewall.manager_ports import HostFirewall
 from overlay.macvlan.devices import ParentLinks
 from overlay.networks import OverlayNetworks
 from overlay.node import BridgeNetwork
-from overlay.renaming import add_prefix, remove_prefix, rename_rules
 from overlay.wireguard.tunnel import Tunnel
 from pki.identity import Credentials
 from proto.clock import Clock
@@ -132,12 +131,12 @@ def main(arguments: Sequence[str] | None = None) -> None:
 
 
 def prepare_downgrade(config: DaemonConfig) -> None:
-    """Give the rules in the kernel the names that 0.4 knows; the daemon has to be stopped."""
+    """Let an earlier release start on this node; the daemon has to be stopped."""
     if os.geteuid() != 0:
         raise RuntimeFailedError("only root can change the node's rules")
-    if config.run_dir.exists():  # Otherwise no daemon has run since the last boot.
-        with contextlib.closing(lock_for_this_daemon(config.pid_file)):
-            asyncio.run(rename_rules(config.instance, config.namespace_dirs, remove_prefix))
+    config.run_dir.mkdir(mode=0o755, parents=True, exist_ok=True)
+    with contextlib.closing(lock_for_this_daemon(config.pid_file)):
+        revert_directory(config)
 
 
 async def run(
@@ -158,7 +157,7 @@ async def run(
     config.run_dir.mkdir(mode=0o755, parents=True, exist_ok=True)
     run_lock = lock_for_this_daemon(config.pid_file)
     state_lock = lock_for_this_daemon(config.state_dir / "swarmd.lock")
-    claim_state(config.state_dir)
+    stamp = read_stamp(config.state_dir)
     if claim_former_names(config):
         config = read_again()
     completion_file(config).unlink(missing_ok=True)
@@ -170,7 +169,7 @@ async def run(
     loop.add_signal_handler(SHUTDOWN_SIGNAL, shutdown.set)
     # Until the node is composed, SIGHUP changes nothing, and must not end the process.
     loop.add_signal_handler(signal.SIGHUP, lambda: None)
-    await rename_rules(config.instance, config.namespace_dirs, add_prefix)
+    await asyncio.to_thread(convert_directory, config, stamp)
     if is_shutdown:
         await shut_down_alone(config)
     else:

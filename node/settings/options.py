@@ -255,7 +255,7 @@ def _add_options(parser: argparse.ArgumentParser) -> None:
     add(
         PREPARE_DOWNGRADE,
         action="store_true",
-        help="convert the stopped daemon's nftables rules for version 0.4, then exit",
+        help="prepare the stopped daemon's rules and files for an earlier release, then exit",
     )
     add(
         CHECK,

@@ -591,8 +591,6 @@ def recovered(disk: StoreDirectory, stop: threading.Event) -> Content:
         msgspec.structs.replace(stored, layers=layers),
         lambda held: _without_damaged(disk, held, parsed),
     )
-    for layer in layers.values():
-        disk.reset_layer_root(layer.directory)
     state, dropped = states.collected(state, ())
     fault = _stored(disk, state) if state != loaded else ""
     removed = disk.sweep(state)

@@ -17,7 +17,6 @@ from __future__ import annotations
 import contextlib
 import os
 import secrets
-import stat
 import tempfile
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
@@ -32,7 +31,6 @@ from worker.diskspace import FULL_ERRNOS
 from worker.files import kernel, tree
 from worker.images import state as states
 from worker.images.layers.tarsplit import ChunkReader, join_split
-from worker.images.layers.unpack import LAYER_ROOT_MODE
 from worker.images.state import LayerRecord, StoreState
 from worker.images.work import Reader
 
@@ -191,14 +189,6 @@ class StoreDirectory:
             # The old directory is left over from a crash: the metadata does not name it.
             self.clear(self.set_aside([target]))
         source.replace(target)
-
-    def reset_layer_root(self, directory: str) -> None:
-        """Undo the mode and owner that older versions took from a layer's entry `./`."""
-        path = self.layer(directory)
-        found = path.stat()
-        if (stat.S_IMODE(found.st_mode), found.st_uid) != (LAYER_ROOT_MODE, os.geteuid()):
-            os.chown(path, os.geteuid(), os.getegid())
-            path.chmod(LAYER_ROOT_MODE)
 
     def set_aside(self, paths: Iterable[Path]) -> list[Path]:
         """Rename files and trees into `tmp`, which is quick; return their new paths, for `clear`.

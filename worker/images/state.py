@@ -54,8 +54,7 @@ class LayerRecord(msgspec.Struct, frozen=True, kw_only=True):
 class Provenance(msgspec.Struct, frozen=True, kw_only=True):
     """Marks an image that the node may remove by itself; see `node/space/images.py`.
 
-    An image loses it for good when a user pulls, loads, imports or tags it. Older versions drop it,
-    which is safe.
+    An image loses it for good when a user pulls, loads, imports or tags it.
 
     Attributes:
         origin: `TASK`, `BUILD` or `STORE`.
@@ -141,12 +140,6 @@ class StoreState(msgspec.Struct, frozen=True, kw_only=True):
                 assert diff_id in self.layers, f"an image needs {diff_id}, which is not there"
         directories = [layer.directory for layer in self.layers.values()]
         assert len(set(directories)) == len(directories), "two layers share a directory"
-
-
-class _Origins(msgspec.Struct):
-    """Tells whether a file has the origins of its tags, which older versions did not store."""
-
-    pulled_tags: msgspec.Raw = msgspec.Raw()
 
 
 def is_reduction(before: StoreState, after: StoreState) -> bool:
@@ -376,17 +369,7 @@ def decode(data: bytes) -> StoreState:
             f"its format has version {state.version}, but this program reads version {VERSION}: "
             "install a newer Swarm"
         )
-    if not msgspec.json.decode(data, type=_Origins).pulled_tags:
-        return msgspec.structs.replace(state, pulled_tags=_tags_with_digest(state))
     return state
-
-
-def _tags_with_digest(state: StoreState) -> frozenset[str]:
-    """Return the tags whose image is known to be in the registry and repository that they name."""
-    known = {(name.partition("@")[0], image_id) for name, image_id in state.digests.items()}
-    return frozenset(
-        tag for tag, image_id in state.tags.items() if (tag.rpartition(":")[0], image_id) in known
-    )
 
 
 def encode(state: StoreState) -> bytes:

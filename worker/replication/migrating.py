@@ -59,8 +59,7 @@ def _mark_sent(volume: Volume, operation_id: str) -> None:
 
 
 def _was_sent(volume: Volume, operation_id: str) -> bool:
-    mark = Path(volume.mountpoint).with_name(f"{_SENT}.{operation_id}")
-    return path_exists(mark) or _read_mark(volume, _SENT) == operation_id  # as version 0.2 marks it
+    return path_exists(Path(volume.mountpoint).with_name(f"{_SENT}.{operation_id}"))
 
 
 class Migrations:

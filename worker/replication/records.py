@@ -9,16 +9,11 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-import structlog
-
 from disk.files import sync_directory
 from disk.replace import replace_file
-from proto.errors import reason_of
 from proto.system.paths import path_exists
 from worker.diskspace import FULL_ERRNOS
 from worker.files.kernel import exchange_paths
-
-log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _BLOCK_BYTES = 4096
 
@@ -45,12 +40,3 @@ def replace_record(path: Path, data: bytes) -> None:
             os.fsync(file.fileno())
         exchange_paths(str(spare), str(path))
         sync_directory(path.parent)
-
-
-def add_spare(path: Path) -> None:
-    """Give a file of an earlier version its spare. Nothing else may write it meanwhile."""
-    try:
-        if not path_exists(_find_spare(path)):
-            replace_record(path, path.read_bytes())
-    except OSError as error:
-        log.warning("spare_record_not_created", path=str(path), reason=reason_of(error))

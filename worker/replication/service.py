@@ -43,7 +43,7 @@ from worker.replication.image import INCOMING, CopyRecord, Image
 from worker.replication.leftovers import Leftovers
 from worker.replication.migrating import Migrations
 from worker.replication.peers import Peer, Port
-from worker.replication.records import add_spare, replace_record
+from worker.replication.records import replace_record
 from worker.replication.replica import LOOK_SECONDS, Replica
 from worker.replication.trashing import trash_copy
 from worker.replication.trees import copy_tree
@@ -106,8 +106,6 @@ class Replication:
         with contextlib.suppress(FileNotFoundError):
             data = (self._directory / _GROUPS).read_bytes()
             self._groups.members = msgspec.json.decode(data, type=tuple[tuple[str, ...], ...])
-        for path in (*self._directory.glob("*.json"), *self._directory.glob("*/*.json")):
-            await run_blocking(add_spare, path)
         await self._load_copies()
 
     async def _watch_membership(self) -> None:

@@ -156,9 +156,6 @@ class TaskMachine:
         known = assignment.task.status
         self.status = known if status is None or status.state < known.state else status
         assert self.status.state >= TaskState.ASSIGNED
-        if self.status.files is None and self.status.state >= TaskState.READY:
-            # An older version of swarmd did not report which contents it had used.
-            self.status = with_contents(self.status, assignment)
         self.phase = Phase.NEW
         self.prepared: Prepared | None = None
         self.host_ports: tuple[PortConfig, ...] = self.status.host_ports

@@ -9,11 +9,13 @@ import socket
 import ssl
 import stat
 import subprocess
+import types
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
+from node.process import migrations
 from proto.clock import SystemClock
 from proto.errors import (
     DeniedError,
@@ -506,6 +508,9 @@ async def test_a_store_of_the_released_version(store, mock, root, busybox_tar):
     (root / "state.json").write_text(json.dumps(state))
     directory.chmod(0o700)
 
+    config = types.SimpleNamespace(images_dir=root)
+    migrations._reset_layer_roots(config)
+    migrations._add_tag_origins(config)
     store = await ImageStore.open(root, SystemClock())
     assert sorted(image.pulled_tags for image in store.images()) == [(), (mock.name,)]
     assert stat.S_IMODE(directory.stat().st_mode) == 0o755

@@ -7,7 +7,7 @@ from worker.replication import records
 
 
 def test_record_changes_within_the_blocks_that_it_has(tmp_path, monkeypatch):
-    """It comes from a version without spares, and grows and shrinks."""
+    """It grows and shrinks."""
 
     def refuse(*_):
         raise OSError(errno.ENOSPC, "full")
@@ -16,8 +16,7 @@ def test_record_changes_within_the_blocks_that_it_has(tmp_path, monkeypatch):
         return {(file.stat().st_ino, file.stat().st_size) for file in tmp_path.iterdir()}
 
     path = tmp_path / "copy.json"
-    path.write_text(json.dumps("x" * 4000))
-    records.add_spare(path)
+    records.replace_record(path, json.dumps("x" * 4000).encode())
     before = list_files()
     monkeypatch.setattr(records, "replace_file", refuse)
     for size in (5000, 6000, 1, 2):

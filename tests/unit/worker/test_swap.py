@@ -100,8 +100,8 @@ def test_a_process_that_ends_meanwhile_ends_the_task(running, with_content):
 
 @pytest.mark.parametrize(
     ("files", "is_swapped"),
-    [((), True), (("s.1",), True), (("s.2",), False), (None, False)],
-    ids=["killed in a swap", "killed before it", "killed after it", "an older version"],
+    [((), True), (("s.1",), True), (("s.2",), False)],
+    ids=["killed in a swap", "killed before it", "killed after it"],
 )
 def test_the_next_daemon_makes_up_for_a_swap(with_content, files, is_swapped):
     """By the status that the last one has stored."""

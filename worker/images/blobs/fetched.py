@@ -1,8 +1,8 @@
 """Remembers the images that came from the cluster's store, and removes those that nothing uses.
 
 Each has a file, named by the digest of its manifest. Only the name with that digest is removed, so
-an image that a user has tagged stays. Earlier versions wrote empty files. With any other, an image
-without a `Provenance` is known to be a user's, and stays even without a tag.
+an image that a user has tagged stays. An image without a `Provenance` is a user's, and stays even
+without a tag.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class FetchedImages:
         def write(_: object) -> None:
             self._directory.mkdir(mode=0o700, exist_ok=True)
             if not (record := self._directory / hex_of(digest)).exists():
-                record.write_bytes(b"1")
+                record.write_bytes(b"1")  # An empty record is of a format that is converted.
 
         self._unused_since[digest] = now
         await self._images.content.in_thread(write)
@@ -93,9 +93,8 @@ class FetchedImages:
 
     async def _remove(self, digest: str, names: list[str]) -> None:
         record, content = self._directory / hex_of(digest), self._images.content
-        knows_origins = await content.in_thread(lambda _: record.stat().st_size > 0)
         for name in names:
-            if knows_origins and _keeps_users_image(content.state, name):
+            if _keeps_users_image(content.state, name):
                 continue
             try:
                 await self._images.remove(name, in_use=self._in_use())
