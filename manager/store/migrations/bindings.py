@@ -15,7 +15,15 @@ from manager.store.volumes.affinity import rank_use
 from manager.store.volumes.bindings import bind_slot, note_status, put_volume
 from manager.store.volumes.slots import has_run, list_implied, list_task_volumes
 from proto.ids import NodeID, TaskID
-from proto.objects import LeftData, LocalVolume, Service, ServiceSpec, Task, VolumeBinding
+from proto.objects import (
+    BackupSet,
+    LeftData,
+    LocalVolume,
+    Service,
+    ServiceSpec,
+    Task,
+    VolumeBinding,
+)
 from proto.states import TaskState
 
 
@@ -33,6 +41,10 @@ def bind_volumes(tx: Transaction) -> None:
             tx.update(replace(row, collection=bound.volume.collection, used_at=used_at))
         _bind_started(tx, service)
         tx.update(replace(service, homes={}))
+    # A set's record also names slots that have left the volume. If the set lost them here, a
+    # restore would take that record for their return.
+    for former in before.table(BackupSet):
+        tx.update(replace(tx.table(BackupSet).get(former.id) or former, users=former.users))
 
 
 def bind_leftover_homes(tx: Transaction) -> None:

@@ -61,7 +61,7 @@ class Site:
             return None
 
         try:
-            host, container = eventually(find_container, what=f"a task of {service}", within=30)
+            host, container = eventually(find_container, what=f"a task of {service}")
             return self.cluster.docker(host, "exec", container, "cat", *paths).stdout
         except AssertionError as error:
             error.add_note(self.swarm(f"service ps --no-trunc {service}"))
@@ -253,8 +253,7 @@ def test_cluster_is_restored_from_its_target(site):
     cluster.start(*HOSTS)
     site.import_image(*HOSTS)
     restore = ("restore", "--from", f"{NODE}/target", "--identity", f"{root}/key")
-    done = cluster.swarm("m1", *restore, check=False)
-    print(done.stdout, done.stderr)
+    assert "is not restored yet" in cluster.swarm("m1", *restore, check=False).stderr
     cluster.join("w1", "m1", cluster.tokens("m1")["Worker"])
     site.check_objects("paused", "stopped")
     for name, words in VOLUMES.items():
