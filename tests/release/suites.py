@@ -91,10 +91,9 @@ REQUIRED = (
     ),
     Suite(
         "upgrade",
-        6,
-        (f"{_PYTEST} tests/long/migration -k latest",),
-        _paths(_PRODUCT, _LAB_TESTS, "tests/long/migration")
-        + _paths("tests/long/restores/damage.py"),
+        4,
+        (f"{_PYTEST} tests/long/migration/test_rolling.py",),
+        _paths(_PRODUCT, _LAB_TESTS, "tests/long/migration"),
     ),
     Suite(
         "soak",
@@ -188,8 +187,8 @@ OTHERS = (
     # Other programs and versions.
     Suite(
         "migration",
-        29,
-        (f"{_PYTEST} tests/long/migration -k 'not latest and not test_guides'",),
+        15,
+        (f"{_PYTEST} tests/long/migration -k 'not test_rolling and not test_guides'",),
     ),
     Suite(
         "peers",

@@ -6,13 +6,12 @@ import subprocess
 from pathlib import Path
 
 from lab.host import path_inside
-from proto.levels import FEATURE_LEVEL
 from tests.docs.pages import Step
 from tests.docs.reader import Reader
 from tests.long.migration.test_adopt import ENGINE
-from tests.long.migration.test_upgrade import PRESENT, has_risen, using
+from tests.long.migration.upgrading import PRESENT, await_level
 from tests.support import debian
-from tests.support.releases import LAST_RELEASE, extract_release
+from tests.support.releases import LAST_RELEASE, extract_release, using
 
 SHOP = """
 version: "3.8"
@@ -65,7 +64,7 @@ def test_a_reader_can_upgrade_the_last_release(make_cluster, rootfs, tmp_path, e
         cluster.lab.start(host)
 
     def reboot(host):
-        eventually(lambda: has_risen(cluster, FEATURE_LEVEL), what="the level rises")
+        await_level(cluster)
         cluster.lab.reboot(host)
 
     with using(release):

@@ -7,12 +7,11 @@ from tests.integration.alerts.conftest import add_channel
 from tests.integration.backups.conftest import set_directory_target
 from tests.long.failovers.database import Control, Database
 from tests.long.failovers.trial import MAX_LOSS_SECONDS, OPTIONS
-from tests.long.migration.test_upgrade import prepare_downgrade, using
 from tests.long.soak.orders import PROGRAM, Orders
 from tests.support import needs
 from tests.support.alertreceiver import URL, run_receiver
 from tests.support.gitcluster import DOCKERFILE, run_git_lab
-from tests.support.releases import LAST_RELEASE, extract_release
+from tests.support.releases import LAST_RELEASE, extract_release, prepare_downgrade, using
 
 STACKS = {"shop": "shop.example.com", "blog": "blog.example.com"}
 LOCAL_NODE, OLD_NODE = "w1", "w2"

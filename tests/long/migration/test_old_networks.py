@@ -1,14 +1,11 @@
-"""The networks and standalone containers of the release before Linux bridges, after an upgrade."""
+"""The networks and running containers of a release without Linux bridges, after an upgrade."""
 
 import json
-import subprocess
 
-import pytest
+from tests.long.migration.upgrading import install
+from tests.support.releases import extract_release, using
 
-from tests.long.migration.test_upgrade import PRESENT, using
-from tests.support.packages import PACKAGES, ROOT
-
-RELEASE = "e7272be4"
+RELEASE = "7c2bdb07"
 SERVER = ("bb:1", "httpd", "-f", "-p", "80", "-h", "/www")
 OUTSIDE = "10.77.0.254"
 LAN = ("--subnet", "10.77.0.0/24", "--gateway", OUTSIDE, "--ip-range", "10.77.0.192/27")
@@ -23,18 +20,9 @@ CONTAINERS = {
 }
 
 
-@pytest.fixture(scope="module")
-def released(tmp_path_factory):
-    """The code of the release."""
-    folder = tmp_path_factory.mktemp("released")
-    archive = subprocess.check_output(["git", "archive", RELEASE, *PACKAGES], cwd=ROOT)
-    subprocess.run(["tar", "-x", "-C", folder], input=archive, check=True)
-    return folder
-
-
-def test_networks_and_containers_stay(make_cluster, released, rootfs, eventually):
+def test_networks_and_containers_stay(make_cluster, rootfs, eventually, tmp_path):
     """Nothing changes for running containers; a network becomes a bridge when they have left it."""
-    with using(released):
+    with using(extract_release(RELEASE, tmp_path)):
         cluster = make_cluster("brup", 1, 0, is_formed=True)
     host = cluster.host("m1")
 
@@ -100,10 +88,7 @@ def test_networks_and_containers_stay(make_cluster, released, rootfs, eventually
     eventually(works)
     before, ranges = state(), bridges()
 
-    cluster.lab.kill_daemon("m1", "TERM")
-    with using(PRESENT):
-        cluster.lab.start("m1")
-    eventually(lambda: docker("node", "ls", check=False).returncode == 0)
+    install(cluster, "m1")
     docker("run", "-d", "--name", "new", "--network", "app", *SERVER)
     assert pings("new", "web")
     assert pings("web", "new")

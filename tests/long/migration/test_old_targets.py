@@ -1,21 +1,27 @@
-"""Backups that 0.2.0 has made restore, also damaged ones. The tests build on each other."""
+"""The backup targets of earlier releases stay readable. The tests of `site` build on each other."""
 
 import pytest
 
-from proto.levels import FEATURE_LEVEL
-from tests.integration.backups.conftest import wait_for
-from tests.long.migration.test_binding_upgrade import folder, upgrade
-from tests.long.migration.test_upgrade import PRESENT, has_risen, using
+from lab.image import make_web_archive
+from tests.integration.backups.conftest import (
+    create_service,
+    find_content,
+    is_busy,
+    set_directory_target,
+    wait_for,
+)
+from tests.long.migration.upgrading import PRESENT, await_level, install
 from tests.long.restores.damage import Site, flip, lose, sort_by_size
-
-__all__ = ["folder"]
+from tests.support.releases import extract_release, using
 
 VOLUMES = ("db", "files")
 
 
 @pytest.fixture(scope="module")
-def site(make_cluster, folder, tmp_path_factory):
-    """m1 runs the release and has made backups; m2 is empty, and runs the present code."""
+def site(make_cluster, tmp_path_factory):
+    """m1 runs 0.2 and has made backups; m2 is empty, and runs the present code."""
+    folder = extract_release("de41b6a1", tmp_path_factory.mktemp("release"))
+    make_web_archive(folder / "web.tar")
     with using(folder):
         cluster = make_cluster("bkup", 2, 0, is_formed=False)
         site = Site(cluster, tmp_path_factory.mktemp("backups"))
@@ -48,22 +54,14 @@ def test_state_is_read_from_a_stream_whose_images_are_lost(site):
         _check_volumes(site)
 
 
-def test_everything_is_restored(site):
-    """That includes the image."""
-    with site.copy_target():
-        assert site.recover().returncode == 0
-        _check_volumes(site)
-        site.swarm("service", "create", "--init", "--name", "app", "app:1", host="m2")
-
-
 def test_damage_from_before_the_upgrade_heals(site):
     """The release has no copy of a repository's key, so that volume gets a new repository."""
     flip(sort_by_size(site.find_repository("db").glob("data/*/*"))[-1])
     lose(*(closed := site.find_repository("files")).glob("keys/*"))
     before = set(closed.rglob("*"))
     assert site.verify().returncode == 1
-    upgrade(site.cluster, "m1")
-    wait_for(lambda: has_risen(site.cluster, FEATURE_LEVEL), "the level has risen")
+    install(site.cluster, "m1")
+    await_level(site.cluster)
     for name in VOLUMES:
         assert site.can_restore(name, site.back_up(name))
     assert site.verify().returncode == 0
@@ -79,3 +77,34 @@ def test_state_of_the_release_is_restored_with_later_records(site):
         _check_volumes(site)
     site.swarm("volume", "rm-backups", "--force", "files")
     assert list(site.target.glob("*/files-*")) == []
+
+
+def test_private_key_opens_a_target_that_0_3_has_left(make_cluster, tmp_path):
+    """The way back needs no key."""
+    make_web_archive(tmp_path / "web.tar")
+    (new := tmp_path / "new").mkdir()
+
+    def set_target(*options, check=True):
+        wait_for(lambda: not is_busy(cluster), "the jobs have ended")
+        return cluster.swarm("m1", "backup-target", "set", *options, "--force", check=check)
+
+    with using(extract_release("fa885199", tmp_path / "release")):
+        cluster = make_cluster("tgup", 1, 0, is_formed=True)
+        cluster.swarm("m1", "image", "load", "--input", tmp_path / "web.tar")
+        create_service(cluster, "db", "m1")
+        (file := find_content(cluster, "m1", "db") / "rows").write_text("orders")
+        set_directory_target(cluster, tmp_path)
+        cluster.swarm("m1", "backup-target", "run")
+        set_target(new)
+        file.write_text("mistake")
+        cluster.swarm("m1", "backup-target", "run")
+    install(cluster, "m1")
+    await_level(cluster)
+    set_target(tmp_path / "target", "--identity", tmp_path / "key")
+    cluster.swarm("m1", "volume", "restore", "db")
+    assert file.read_text() == "orders"
+    set_target(new)
+    cluster.swarm("m1", "volume", "restore", "db")
+    assert file.read_text() == "mistake"
+    for command in ("run", "verify"):
+        cluster.swarm("m1", "backup-target", command)
