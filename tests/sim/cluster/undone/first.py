@@ -95,7 +95,7 @@ FIRST_DRAW = {
     ],
     "f0c8e26c the working version outlasts a reboot while an update waits": [
         (outlasts_attempt, "if not is_open or", "if True or"),
-        (update._lacks_nodes, "if not draft.context.keeps_serving or", "if True or"),
+        (update._lacks_nodes, "if not draft.rules.is_bound_to_nodes or", "if True or"),
     ],
     "fbc2bdb1 users' tasks keep running when a dead manager is demoted": [
         (places._counts, "if was_manager and", "if False and")
