@@ -74,7 +74,7 @@ from proto.system.waiting import until_first
 from proto.world import external, get_world
 from resolver.client import ResolverProcess
 from worker.diskspace import NOTE_VARIABLE
-from worker.images.distribution.registriesconf import REGISTRIES_VARIABLE, registries_text
+from worker.images.registriesconf import REGISTRIES_VARIABLE, registries_text
 from worker.images.store import ImageStore
 from worker.keptlogs.keeper import KeptLogs
 from worker.looperrors import report_loop_error

@@ -47,7 +47,7 @@ from raft.core import NOBODY
 from worker.build.supervisor import BuildSupervisor
 from worker.children import find_module
 from worker.execution.apisockets import ApiSockets
-from worker.images.distribution.clusterroots import use_cluster_roots
+from worker.images.clusterroots import use_cluster_roots
 from worker.images.store import ImageStore
 from worker.images.transfer.pull_through import PullCache
 from worker.network.networking import ContainerNetworks

@@ -45,7 +45,7 @@ from worker.build.api import Builder, BuildResult, BuildWarning, Places, RootExp
 from worker.build.dockerfile.sources import bool_of, git_source
 from worker.build.plan import UrlSource
 from worker.files import tree
-from worker.images.distribution.addresses import needs_host_access
+from worker.images.addresses import needs_host_access
 from worker.images.work import StreamReader, Watched, in_thread, sentence_of
 
 T = TypeVar("T")

@@ -8,7 +8,7 @@ from engine.http.versions import API_VERSION, API_VERSION_MIN, text_of
 from engine.interfaces.backend import NodeInfo, SwarmFacts
 from engine.schema.exceptions import generic_to_json
 from gotext.timestamps import rfc3339_nano
-from worker.images.distribution.registriesconf import is_network
+from worker.images.registriesconf import is_network
 
 PLATFORM_NAME = "Swarm"
 

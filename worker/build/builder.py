@@ -46,7 +46,7 @@ from worker.build.steps.session import Services, Session
 from worker.build.steps.sources import find_image
 from worker.build.steps.stages import Stages
 from worker.build.workdir import remove_with_mounts
-from worker.images.distribution.addresses import needs_host_access
+from worker.images.addresses import needs_host_access
 from worker.images.formats.config import host_platform, parse_platform
 from worker.images.work import to_the_end
 

@@ -23,7 +23,7 @@ from proto.system.tlsrules import accept_plain_cas
 from proto.text import printable
 from worker.build.dockerfile.sources import without_credentials
 from worker.build.gitremote import is_same_origin
-from worker.images.distribution.addresses import check_addresses
+from worker.images.addresses import check_addresses
 from worker.images.distribution.dns import Resolver
 from worker.images.distribution.proxies import proxy_for
 

@@ -38,8 +38,8 @@ from proto.text import printable
 from worker.api import Assignment
 from worker.execution.contents import FileContents
 from worker.execution.waits import NO_TASK, Waits
+from worker.images.addresses import is_own_denial
 from worker.images.api import HINT_MARK, Image, ProgressMessage, TagCheck
-from worker.images.distribution.addresses import is_own_denial
 from worker.images.transfer.shared_pulls import CheckTag, PullImage, SharedPulls
 from worker.images.transfer.tagchecks import TagChecks, is_pulled_tag
 

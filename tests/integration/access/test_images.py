@@ -7,7 +7,7 @@ import pytest
 from tests.integration.cluster.conftest import eventually, make_cluster, rootfs  # noqa: F401
 from tests.integration.cluster.test_build_clients import Clients, write
 from tests.support.mockregistry import MockRegistry, busybox_layer, error, listener_in
-from worker.images.distribution.registriesconf import REGISTRIES_VARIABLE
+from worker.images.registriesconf import REGISTRIES_VARIABLE
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 LABEL = "com.docker.ucp.access.label"

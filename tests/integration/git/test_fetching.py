@@ -15,7 +15,7 @@ from tests.support.ports import free_port
 from worker.build.git.lfscache import LfsCache
 from worker.build.plan import GitSource
 from worker.build.remote import checkout
-from worker.images.distribution import addresses
+from worker.images import addresses
 
 pytestmark = pytest.mark.integration
 TOKEN = "sesame"

@@ -14,7 +14,7 @@ from proto.objects import RegistryAuth
 from tests.integration.images.conftest import Entry, tar
 from tests.support.mockregistry import MockRegistry, Reply, digest, error, layer
 from tests.support.registries import PASSWORD, USER, running_registry
-from worker.images.distribution.registriesconf import REGISTRIES_VARIABLE
+from worker.images.registriesconf import REGISTRIES_VARIABLE
 from worker.images.removal import ImageUse
 from worker.images.store import ImageStore
 

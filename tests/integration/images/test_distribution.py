@@ -31,7 +31,7 @@ from tests.support import needs
 from tests.support.mockregistry import MACHINE, OCI, MockRegistry, Reply, error, layer
 from worker.images.distribution import hostconfig
 from worker.images.distribution.dns import Resolver
-from worker.images.distribution.registriesconf import REGISTRIES_VARIABLE, registries_text
+from worker.images.registriesconf import REGISTRIES_VARIABLE, registries_text
 from worker.images.store import ImageStore
 from worker.images.transfer import skopeo, sources
 

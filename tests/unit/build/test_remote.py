@@ -15,7 +15,8 @@ from tests.support import needs
 from worker.build.dockerfile.sources import git_source
 from worker.build.plan import GitSource, UrlSource
 from worker.build.remote import checkout, download, git_token
-from worker.images.distribution import addresses, dns
+from worker.images import addresses
+from worker.images.distribution import dns
 
 
 @pytest.fixture

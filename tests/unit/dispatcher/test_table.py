@@ -10,7 +10,7 @@ from manager.dispatcher.liveness.detector import ORPHAN_SECONDS, Presence
 from proto.objects import Node, NodeState, NodeStatus
 from tests.unit.dispatcher.driver import WALL_OFFSET, Driver
 
-DESIGN = Path(detector.__file__).with_name("DESIGN.md")
+DESIGN = Path(detector.__file__).parents[1] / "DESIGN.md"
 HEAD = "| state | the node | what comes next |\n|---|---|---|\n"
 
 

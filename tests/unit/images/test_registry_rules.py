@@ -19,7 +19,6 @@ from tests.support.packages import ROOT
 from worker.images.distribution.auth import Challenge, challenge_of
 from worker.images.distribution.endpoints import RegistryRules
 from worker.images.distribution.proxies import proxy_for
-from worker.images.distribution.registriesconf import parse_registries, registries_text
 from worker.images.formats.config import (
     ImagePlatform,
     host_platform,
@@ -27,6 +26,7 @@ from worker.images.formats.config import (
     with_cpu_variant,
 )
 from worker.images.formats.manifests import choose_platform
+from worker.images.registriesconf import parse_registries, registries_text
 
 DIGEST = "sha256:" + "0" * 64
 CONF = """

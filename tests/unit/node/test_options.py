@@ -10,7 +10,7 @@ from node.settings.configtext import default_text
 from node.settings.options import make_parser, parse_options, read_options, reloaded
 from proto.errors import InvalidError
 from proto.objects import Driver, Ulimit
-from worker.images.distribution.registriesconf import mirrors_of, registries_text
+from worker.images.registriesconf import mirrors_of, registries_text
 
 
 def test_reads_ask_a_majority_unless_leases_are_asked_for():

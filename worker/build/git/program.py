@@ -22,7 +22,7 @@ from resolver.routes import explain_ipv6_only
 from worker.build.dockerfile.sources import is_url, without_credentials
 from worker.build.gitremote import REMOTE, SSHAddress, convert_to_https, is_same_origin, parse_ssh
 from worker.build.web import CONNECT_SECONDS, SILENCE_SECONDS, hide_secrets, resolve_checked
-from worker.images.distribution.addresses import needs_host_access
+from worker.images.addresses import needs_host_access
 from worker.images.distribution.dns import Resolver
 from worker.images.distribution.proxies import proxy_for
 

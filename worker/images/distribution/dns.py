@@ -15,7 +15,7 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 from typing_extensions import override
 
 from resolver.routes import explain_ipv6_only
-from worker.images.distribution.registriesconf import LOOKUP_ENVIRONMENT
+from worker.images.registriesconf import LOOKUP_ENVIRONMENT
 
 
 class Resolver(AbstractResolver):

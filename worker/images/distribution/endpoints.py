@@ -1,7 +1,7 @@
 """Decides which servers are asked for a repository, and in which order. Pure.
 
 The rules come from registries.conf files. The daemon's own options are in such a file, too; see
-`worker.images.distribution.registriesconf`.
+`worker.images.registriesconf`.
 
 Source: containers-registries.conf(5), containers-registries.conf.d(5).
 """
@@ -16,7 +16,7 @@ import msgspec
 
 from proto.errors import InvalidError
 from proto.images.references import DEFAULT_DOMAIN, Reference, is_loopback
-from worker.images.distribution.registriesconf import Mirror, RegistriesFile, RegistryEntry
+from worker.images.registriesconf import Mirror, RegistriesFile, RegistryEntry
 
 _HUB_HOST = "registry-1.docker.io"
 # This name in `credential-helpers` stands for root's own login, which a pull never uses.

@@ -18,9 +18,9 @@ import msgspec
 from proto.errors import InvalidError, RuntimeFailedError, reason_of
 from proto.objects import RegistryAuth
 from proto.parsing.json_text import JsonError, decode_json
-from worker.images.distribution.clusterroots import cluster_roots
+from worker.images.clusterroots import cluster_roots
 from worker.images.distribution.endpoints import RegistryRules
-from worker.images.distribution.registriesconf import REGISTRIES_VARIABLE, parse_registries
+from worker.images.registriesconf import REGISTRIES_VARIABLE, parse_registries
 
 HELPER_SECONDS_MAX = 30.0
 SYSTEM_DIRECTORY = Path("/etc/containers")

@@ -26,7 +26,7 @@ from proto.objects import RegistryAuth
 from proto.system.waiting import closing
 from proto.text import printable
 from resolver.routes import explain_ipv6_only
-from worker.images.distribution.addresses import are_loopback, check_addresses
+from worker.images.addresses import are_loopback, check_addresses
 from worker.images.distribution.auth import basic_header
 from worker.images.distribution.dns import Resolver
 from worker.images.distribution.failures import Limits, RequestError

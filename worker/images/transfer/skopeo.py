@@ -38,8 +38,8 @@ from proto.images import references
 from proto.images.references import Reference
 from proto.objects import RegistryAuth
 from proto.system import linux
-from worker.images.distribution.clusterroots import cluster_roots
-from worker.images.distribution.registriesconf import (
+from worker.images.clusterroots import cluster_roots
+from worker.images.registriesconf import (
     LOOKUP_ENVIRONMENT,
     REGISTRIES_VARIABLE,
     mirrors_of,

@@ -23,8 +23,8 @@ from proto.images.imagecache import CacheRequest
 from proto.images.oci import Descriptor
 from proto.images.references import Reference, hex_of, parse_tagged
 from proto.objects import RegistryAuth
+from worker.images.addresses import needs_host_access
 from worker.images.distribution import client, hostconfig, server
-from worker.images.distribution.addresses import needs_host_access
 from worker.images.distribution.client import RepositoryClient
 from worker.images.distribution.dns import Resolver
 from worker.images.distribution.endpoints import Endpoint, RegistryRules

@@ -10,7 +10,7 @@ from aiohttp import web
 
 from tests.support.mockregistry import OCI, MockRegistry, Request, digest, layer
 from worker.images.distribution.endpoints import RegistryRules
-from worker.images.distribution.registriesconf import parse_registries
+from worker.images.registriesconf import parse_registries
 
 from .web import serve_http
 
