@@ -9,7 +9,7 @@ from typing import Any
 from cli.formats.service import shown_image
 from cli.output.views import Listing, Row
 from gotext.durations import human_duration, parse_instant
-from stack.plan.diff import changes_of
+from stack.plan.changes import changes_of
 
 CHANGES_SHOWN = 3
 """How many changed fields of a version are named; the others are counted."""

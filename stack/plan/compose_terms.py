@@ -9,7 +9,7 @@ from typing import Any
 
 from gotext.durations import format_duration
 from proto.deployments.stacks import IMAGE_LABEL
-from stack.plan.diff import Path, Unquoted
+from stack.plan.changes import Path, Unquoted
 
 _CONTAINER = "TaskTemplate.ContainerSpec"
 _PREFIXES = {

@@ -13,7 +13,7 @@ import pytest
 from proto.errors import InvalidError
 from stack.conversion.requests import Conversion
 from stack.loading.manifest import LoadSettings, load
-from stack.plan.diff import changes_of, lines_of
+from stack.plan.changes import changes_of, lines_of
 from stack.printing import to_yaml
 from stack.variables.interpolation import Variables
 from tests.conformance.test_stacks import FILES, SERVICES, VARIABLES

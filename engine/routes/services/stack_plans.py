@@ -45,8 +45,8 @@ from proto.services.consequencewire import convert_consequences
 from proto.services.dependencies import ENDS_ON_EXIT
 from proto.text import printable
 from scheduler import Difference, difference_of
+from stack.plan.changes import changes_of, lines_of
 from stack.plan.compose_terms import reword_object_changes, reword_service_changes
-from stack.plan.diff import changes_of, lines_of
 
 T = TypeVar("T")
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stack.plan.diff import changes_of, lines_of
+from stack.plan.changes import changes_of, lines_of
 
 SPEC = {
     "Name": "web",

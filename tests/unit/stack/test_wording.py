@@ -2,8 +2,8 @@
 
 from stack.conversion.requests import Conversion
 from stack.loading.manifest import LoadSettings, load
+from stack.plan.changes import changes_of, lines_of
 from stack.plan.compose_terms import reword_object_changes, reword_service_changes
-from stack.plan.diff import changes_of, lines_of
 from stack.variables.interpolation import Variables
 
 TOP = "volumes: {data: }\nsecrets: {key: {external: true}}\n"
