@@ -1,4 +1,4 @@
-"""The absolute paths that a project's services write to, and what nodes say of them. Pure."""
+"""The absolute paths that services write to, and what nodes say of them. Pure."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from enum import StrEnum
 import msgspec
 
 from proto.ids import NodeID
-from proto.objects import ServiceSpec
+from proto.objects import ServiceSpec, is_global
+from proto.services.choices import VOLUME_STAY
 
 HOME_LABEL = "swarm.placement.home"
 """The service label with the constraint that the leader has added to keep a project together."""
@@ -52,6 +53,12 @@ def list_paths(spec: ServiceSpec, *, only_written: bool) -> set[str]:
     mounts = (m for m in spec.task.container.mounts if m.type == "bind" and "{{" not in m.source)
     paths = (posixpath.normpath(m.source) for m in mounts if m.keeps_writes or not only_written)
     return {path for path in paths if path.startswith("/") and not _SYSTEM.fullmatch(path)}
+
+
+def list_tied_paths(spec: ServiceSpec) -> set[str]:
+    """Return the writable paths that tie a service to its node, unless they are `SHARED` there."""
+    is_free = is_global(spec.mode) or spec.labels.get(VOLUME_STAY.label) == "false"
+    return set() if is_free else list_paths(spec, only_written=True)
 
 
 def reads_docker(spec: ServiceSpec) -> bool:
