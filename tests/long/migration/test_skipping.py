@@ -60,12 +60,8 @@ def create(cluster, name, *options):
 
 
 def list_containers(cluster):
-    """Return the PID of each running container, as the nodes themselves tell."""
-    return {
-        (node, row["Id"]): cluster.api(node, "GET", f"/containers/{row['Id']}/json")["State"]["Pid"]
-        for node in NODES
-        for row in cluster.api(node, "GET", "/containers/json")
-    }
+    """Return the PIDs of the containers' monitors. The first release lists no worker's."""
+    return {node: cluster.host(node).exec("busybox", "pidof", "conmon").stdout for node in NODES}
 
 
 def check_ports(cluster):
@@ -129,7 +125,8 @@ def test_containers_run_on_and_an_old_worker_keeps_its_tasks(
     if level >= since.REPLICATION:
         wait_for_copies(cluster, "rows")
         assert run_in_task(cluster, "db", "cat /data/note") == "replicated"
-    assert (cluster.pids("m1"), list_containers(cluster)) == (tasks, containers)
+    assert cluster.pids("m1") == tasks
+    eventually(lambda: list_containers(cluster) == containers, what="only the former containers")
 
     # Features that the release may lack work on its objects.
     cluster.swarm("m1", "service", "update", "--constraint-rm=node.hostname==w1", "local")
