@@ -58,7 +58,7 @@ def install_units() -> Iterator[str]:
     for problem in find_problems(CANDIDATES):
         yield f"missing: {problem.text}"
     yield "Start the node with: systemctl enable --now swarmd.socket swarmd.service"
-    yield "After an upgrade:    systemctl restart swarmd"
+    yield "Before an upgrade:   systemctl stop swarmd.socket swarmd"
 
 
 def _check(files: Sequence[PlannedFile], daemon: Path) -> None:

@@ -1,7 +1,6 @@
 """The stand-in of a restarting daemon, run as a script; see README.md.
 
-It reads its orders as JSON from standard input. During an upgrade the daemon that writes them is
-older than this file, so their fields are only ever added to.
+It reads its orders as JSON from standard input.
 """
 
 from __future__ import annotations

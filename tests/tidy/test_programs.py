@@ -17,6 +17,7 @@ from tests.tidy.programs import (
 from tests.tidy.test_house import tracked
 
 FILES = {path: set(programs.split()) for path, programs in LIST["files"].items()}
+INCLUDED_FUNCTIONS = re.findall(r"(\w+)\(\) \{", (ROOT / "packaging/debian/copies.sh").read_text())
 
 
 @functools.cache
@@ -28,7 +29,8 @@ def find_commands():
         if path.is_symlink():
             continue
         if text.startswith("#!/bin/sh"):
-            found[name] = list_script_commands(text)
+            included = INCLUDED_FUNCTIONS if "#COPIES#" in text else ()
+            found[name] = [c for c in list_script_commands(text) if c[0] not in included]
         elif path.suffix == ".service":
             found[name] = list_unit_commands(text)
         elif path.suffix == ".py" and (name in FILES or starts_process(text)):

@@ -12,15 +12,6 @@ from tests.long.machines.whole import build_package, eventually, whole_lab
 __all__ = ["_root", "keyring", "lab", "test_the_life_of_an_installation"]
 
 pytestmark = pytest.mark.integration
-# What the scripts do when an upgrade brings another Python, while a process still runs the old one.
-KEEP_MODULES = """
-cd /usr/lib/swarm/lib; scripts=/var/lib/dpkg/info/swarm-orchestrator
-mkdir -p python3.0/json; echo kept >python3.0/json/tool.py; ln -s json python3.0/link
-$scripts.preinst upgrade; rm -r python3.0/json
-echo $$ >/run/swarm/swarmd.pid; printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
-chmod 755 /usr/sbin/policy-rc.d; DEBIAN_FRONTEND=noninteractive dpkg-reconfigure swarm-orchestrator
-test ! -e ../previous; cat python3.0/link/tool.py
-"""
 
 
 @pytest.fixture
@@ -58,9 +49,8 @@ def test_the_installer_and_the_units_lead_to_a_backup(keyring, suite, tmp_path):
 
 
 def test_cluster_up_sends_and_installs_the_package(suite, tmp_path):
-    """Then its scripts keep the modules of an earlier Python, with `cp`."""
+    """The package's scripts make the copy from which the daemon runs."""
     with whole_lab("rup", tmp_path, "--managers", 1, "--workers", 0, suite=suite) as machines:
         command = ("swarm", "cluster", "up", "--yes", "--manager", "root@m1")
         machines.outside(*command, "--package", build_package())
         assert machines.nodes("m1") == [("m1", "Ready", True)]
-        assert machines.on("m1", KEEP_MODULES).endswith("kept\n")
