@@ -11,10 +11,11 @@ import json
 import os
 import socket
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from http.client import HTTPException, HTTPResponse
 from typing import IO, Any, Self, TypeAlias
 
 from cli.connection.endpoint import DaemonAddress, connection_with, endpoint_of
-from cli.connection.http import ClosedError, Connection, HttpError, Response
+from cli.connection.http import Connection, read_some
 from cli.errors import CommandError, DaemonError, UnreachableError
 from proto.clock import SystemClock
 
@@ -40,7 +41,7 @@ Query: TypeAlias = Mapping[str, str | None]
 class DuplexStream:
     """A connection on which both sides send whatever they like, at any time."""
 
-    def __init__(self, connection: Connection, response: Response) -> None:
+    def __init__(self, connection: Connection, response: HTTPResponse) -> None:
         """Begin after the daemon's answer."""
         self._connection = connection
         self._response = response
@@ -58,8 +59,8 @@ class DuplexStream:
             CommandError: the connection broke.
         """
         try:
-            return self._response.read_some(CHUNK_BYTES)
-        except (OSError, HttpError) as error:
+            return read_some(self._response, CHUNK_BYTES)
+        except (OSError, HTTPException) as error:
             raise UnreachableError(f"lost the connection to the swarm daemon: {error}") from error
 
     def write(self, data: bytes) -> None:
@@ -159,11 +160,11 @@ class Engine:
             response = self._send(method, path, query, data, sent)
             text = response.read()
             self._used_at = self._clock.wall()
-            self.unreachable_nodes = response.header("swarm-unreachable-nodes")
+            self.unreachable_nodes = response.getheader("swarm-unreachable-nodes", "")
             self._note_staleness(response)
-            if response.is_last:
+            if response.will_close:
                 self.close()
-        except (OSError, HttpError) as error:
+        except (OSError, HTTPException) as error:
             raise self._unreachable(error) from error
         return decoded(response.status, text)
 
@@ -173,12 +174,12 @@ class Engine:
         try:
             connection.send("HEAD", self._address(path, query), None, {})
             response = connection.receive()
-        except (OSError, HttpError) as error:
+        except (OSError, HTTPException) as error:
             raise self._unreachable(error) from error
         finally:
             connection.close()
         decoded(response.status, b"")
-        return response.header(name)
+        return response.getheader(name, "")
 
     def stream(
         self,
@@ -219,9 +220,9 @@ class Engine:
             if response.status >= BAD_REQUEST:
                 decoded(response.status, response.read(ERROR_BYTES_MAX))
             self._note_staleness(response)
-            while chunk := response.read_some(CHUNK_BYTES):
+            while chunk := read_some(response, CHUNK_BYTES):
                 yield chunk
-        except (OSError, HttpError) as error:
+        except (OSError, HTTPException) as error:
             raise self._unreachable(error) from error
         finally:
             connection.close()
@@ -256,7 +257,7 @@ class Engine:
             response = connection.receive()
             if response.status >= BAD_REQUEST:
                 decoded(response.status, response.read(ERROR_BYTES_MAX))
-        except (OSError, HttpError) as error:
+        except (OSError, HTTPException) as error:
             connection.close()
             raise self._unreachable(error) from error
         except BaseException:
@@ -264,9 +265,9 @@ class Engine:
             raise
         return DuplexStream(connection, response)
 
-    def _note_staleness(self, response: Response) -> None:
+    def _note_staleness(self, response: HTTPResponse) -> None:
         """Count an answer that may be out of date, and warn, but only once for each command."""
-        warn, header = self._warn, response.header("warning")
+        warn, header = self._warn, response.getheader("warning", "")
         if not header.startswith(STALE_CODE):
             return
         self.stale_answers += 1
@@ -278,7 +279,7 @@ class Engine:
 
     def _send(
         self, method: str, path: str, query: Query, body: bytes | None, headers: dict[str, str]
-    ) -> Response:
+    ) -> HTTPResponse:
         address = self._address(path, query)
         # The time of day also passes while a laptop sleeps.
         if abs(self._clock.wall() - self._used_at) > _IDLE_SECONDS_MAX:
@@ -287,7 +288,7 @@ class Engine:
             try:
                 self._connection.send(method, address, body, headers)
                 return self._connection.receive()
-            except (BrokenPipeError, ConnectionResetError, ClosedError):
+            except (BrokenPipeError, ConnectionResetError):
                 # The daemon may have closed the connection because it was idle, and has then not
                 # taken the request. This is not certain, so only a GET request is repeated.
                 self._connection.close()
@@ -321,7 +322,7 @@ class Engine:
     def _unreachable(self, error: Exception) -> CommandError:
         """Return the error for a daemon that cannot be reached, with the remedy."""
         path = self.host.removeprefix("unix://")
-        if self.host.startswith("ssh://") and isinstance(error, (ClosedError, ConnectionError)):
+        if self.host.startswith("ssh://") and isinstance(error, ConnectionError):
             return CommandError(
                 f"Cannot connect to the swarm daemon at {self.host}. Check that you can log in "
                 "with ssh, and that `swarm version` works for that user (with Docker, `docker "
@@ -338,7 +339,7 @@ class Engine:
             )
         if self.endpoint.has_tls and (advice := _tls_advice(self.endpoint.certificates, error)):
             return CommandError(f"Cannot connect to the swarm daemon at {self.host}: {advice}")
-        is_broken = isinstance(error, (BrokenPipeError, ConnectionResetError, HttpError))
+        is_broken = isinstance(error, (BrokenPipeError, ConnectionResetError, HTTPException))
         if isinstance(error, OSError) and not is_broken:
             return UnreachableError(f"Cannot connect to the swarm daemon at {self.host}: {error}")
         detail = str(error) or type(error).__name__

@@ -6,8 +6,8 @@ import json
 from collections.abc import Iterable
 from contextlib import closing
 from http import HTTPStatus
+from http.client import HTTPException
 
-from cli.connection.http import HttpError
 from cli.connection.transport import Engine, decoded
 from cli.errors import CommandError, DaemonError
 from cli.program import Console
@@ -52,7 +52,7 @@ def _request(
             connection.send(method, path, body, headers)
             response = connection.receive()
             data = response.read(layout.MANIFEST_BYTES_MAX)
-        except (OSError, HttpError) as error:
+        except (OSError, HTTPException) as error:
             raise CommandError(f"lost the connection to the swarm daemon: {error}") from error
     if method == "GET" and response.status == HTTPStatus.NOT_FOUND:
         return None
