@@ -10,7 +10,7 @@ from pathlib import Path
 
 from engine.build.listing import check_count
 from proto.deployments.buildwire import PIECE_BYTES
-from worker.files import tarheader
+from worker.files import packing
 
 _TAR_TYPES = {
     stat.S_IFREG: tarfile.REGTYPE,
@@ -52,7 +52,7 @@ def tar_of(root: Path) -> Iterator[bytes]:
         member.mode, member.mtime = stat.S_IMODE(status.st_mode), int(status.st_mtime)
         member.uid, member.gid = status.st_uid, status.st_gid
         member.size = status.st_size if member.isreg() else 0
-        pending += tarheader.written(member)
+        pending += packing.encode_header(member)
         for data in content_of(root, path) if member.size else (b"",):
             pending += data
             if len(pending) >= PIECE_BYTES:

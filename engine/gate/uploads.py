@@ -1,7 +1,7 @@
 """Reads the bodies of uploads, which may have any size.
 
 A body usually comes through aiohttp (`upload_of`). That of `docker cp` on the node's Unix socket is
-read from the socket by the thread that unpacks it (`directsocket`), if aiohttp has got nothing of
+read from the socket by the thread that unpacks it, if aiohttp has got nothing of
 it. The docker client opens a connection for its upload, as it was told to close the one before
 (`routes.containers.contents.path_status`). So an upload is recognised at the beginning of a
 connection, where nothing else can look like one. If nobody wants to read it directly, aiohttp gets
@@ -12,6 +12,8 @@ from __future__ import annotations
 
 import asyncio
 import re
+import select
+import socket
 import threading
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
@@ -24,16 +26,17 @@ from typing_extensions import override
 
 from engine.gate.route import Route
 from engine.http.transport.chunks import ChunkedBody
-from engine.http.transport.directsocket import DirectSocket
 from engine.http.transport.handedon import HandedOn
 from proto.errors import InvalidError
+from proto.system.machine import duplicate_socket
 from proto.system.waiting import closing
-from worker.images.work import Reader, StreamReader
+from worker.images.work import Reader, StoppedError, StreamReader
 
 # How long a client that sends a file may pause, for example as it reads from a slow disk.
 UPLOAD_PAUSE_SECONDS_MAX = 300.0
 UPLOAD_PIECE_BYTES = 256 * 1024
 
+_POLL_SECONDS = 0.5
 _HEAD_END = b"\r\n\r\n"
 _CHUNKED = rb"\?[^ ]* HTTP/1\.1\r\n(?:.*\r\n)?transfer-encoding: *chunked(?:\r\n|$)"
 
@@ -100,13 +103,15 @@ class DirectBody:
         self._transport = transport
         self._received = received
         self._chunks = ChunkedBody()
-        self._socket: DirectSocket | None = None
+        self._socket: socket.socket | None = None
 
     def reader(self, stop: threading.Event) -> DirectReader:
         """Return the reader for a thread; this may be called once."""
         received, self._received = self._received, b""
-        self._socket = DirectSocket(self._transport, stop)
-        return DirectReader(self._socket, self._chunks, received)
+        self._socket = duplicate_socket(self._transport.get_extra_info("socket"))
+        # This is true of the event loop's descriptor, too, which must not wait.
+        self._socket.setblocking(False)
+        return DirectReader(self._socket, self._chunks, received, stop)
 
     def close(self) -> None:
         """End the reading; `give_back` has to follow."""
@@ -123,8 +128,11 @@ class DirectBody:
 class DirectReader:
     """Reads a body in a thread; see `worker.images.work.Reader`."""
 
-    def __init__(self, own: DirectSocket, chunks: ChunkedBody, received: bytes) -> None:
+    def __init__(
+        self, own: socket.socket, chunks: ChunkedBody, received: bytes, stop: threading.Event
+    ) -> None:
         """Begin with what has come already."""
+        self._stop = stop
         self._socket = own
         self._chunks = chunks
         self._data = b"".join(chunks.take(received))
@@ -134,19 +142,29 @@ class DirectReader:
 
         Raises:
             InvalidError: the client has paused for too long, or sends no chunks.
+            StoppedError: nobody wants the upload any more.
         """
         while not self._data:
             if self._chunks.is_over:
                 return b""
-            try:
-                received = self._socket.receive(UPLOAD_PAUSE_SECONDS_MAX)
-            except TimeoutError:
-                raise _paused() from None
-            if not received:
+            if not (received := self._receive()):
                 raise ConnectionResetError
             self._data = b"".join(self._chunks.take(received))
         data, self._data = self._data[:size], self._data[size:]
         return data
+
+    def _receive(self) -> bytes:
+        waited = 0.0
+        while not self._stop.is_set():
+            try:
+                return self._socket.recv(UPLOAD_PIECE_BYTES)
+            except BlockingIOError:
+                poll = select.poll()
+                poll.register(self._socket, select.POLLIN)
+                waited += 0 if poll.poll(_POLL_SECONDS * 1000) else _POLL_SECONDS
+            if waited >= UPLOAD_PAUSE_SECONDS_MAX:
+                raise _paused()
+        raise StoppedError
 
 
 class DirectUploads:

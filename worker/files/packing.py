@@ -18,12 +18,10 @@ from pathlib import Path
 import msgspec
 
 from proto.system.nesting import OVERLAY_PREFIX
-from worker.files import beneath, tarheader, tree
+from worker.files import beneath, tree
 from worker.files.owners import owner_inside
 
 CHUNK_BYTES = 1 << 20
-# Smaller files are copied together with what is before and after them.
-_LARGE_BYTES = 1 << 16
 # A socket holds a few of these, so its client unpacks while the next one is packed.
 _SENT_BYTES = 1 << 15
 PATH_CHARACTERS_MAX = 1 << 14
@@ -126,41 +124,14 @@ def read_link(root: int, path: str) -> str:
         return ""
 
 
-class ArchivedFile(msgspec.Struct, frozen=True):
-    """The content of a large file in an archive, which a socket can take from the disk directly.
-
-    Attributes:
-        descriptor: the file, which is open until the next piece of the archive is asked for.
-        size: how much it counts for. If the file has become shorter, zeros stand for the rest.
-    """
-
-    descriptor: int
-    size: int
-
-    def chunks(self, offset: int = 0) -> Iterator[bytes]:
-        """Read it, from some offset on."""
-        while offset < self.size:
-            wanted = min(self.size - offset, CHUNK_BYTES)
-            data = os.pread(self.descriptor, wanted, offset) or bytes(wanted)
-            offset += len(data)
-            yield data
-
-
-ArchivePiece = bytes | ArchivedFile
-
-
-def read_pieces(pieces: Iterator[ArchivePiece]) -> Iterator[bytes]:
-    """Yield an archive as bytes alone."""
-    for piece in pieces:
-        if isinstance(piece, ArchivedFile):
-            yield from piece.chunks()
-        else:
-            yield piece
+def encode_header(member: tarfile.TarInfo) -> bytes:
+    """Return the header of an entry, with an extended one before it if necessary."""
+    return member.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape")
 
 
 def pack(
     root: int, path: str, *, crosses_mounts: bool = True, first_id: int = 0
-) -> Iterator[ArchivePiece]:
+) -> Iterator[bytes]:
     """Yield an archive of a path in pieces that are not empty.
 
     The names in it begin with the path's last one. Of mounts there are only the mount points if
@@ -181,17 +152,11 @@ def pack(
         os.close(directory)
 
 
-def _joined(pieces: Iterator[ArchivePiece], size: int = CHUNK_BYTES) -> Iterator[ArchivePiece]:
+def _joined(pieces: Iterator[bytes], size: int = CHUNK_BYTES) -> Iterator[bytes]:
     """Combine small pieces, since each has to be sent, or passed to another thread."""
     kept: list[bytes] = []
     count = 0
     for piece in pieces:
-        if isinstance(piece, ArchivedFile):
-            if kept:  # An empty piece would be taken for the end.
-                yield b"".join(kept)
-            yield piece
-            kept, count = [], 0
-            continue
         kept.append(piece)
         count += len(piece)
         if count >= size:
@@ -210,7 +175,7 @@ def pack_layer(directory: Path) -> Iterator[bytes]:
     """
     top = os.open(directory, tree.DIRECTORY_FLAGS)
     try:
-        yield from read_pieces(_joined(_Packer(is_layer=True).entries(top, ".", ".")))
+        yield from _joined(_Packer(is_layer=True).entries(top, ".", "."))
     finally:
         os.close(top)
 
@@ -232,7 +197,7 @@ class _Packer:
         self._first_id = first_id
         self._linked: dict[tuple[int, int], str] = {}
 
-    def entries(self, directory: int, name: str, shown: str) -> Iterator[ArchivePiece]:
+    def entries(self, directory: int, name: str, shown: str) -> Iterator[bytes]:
         """Write a file, or a directory with everything in it, under the name `shown`."""
         status = os.stat(name, dir_fd=directory, follow_symlinks=False)
         yield from self._entry(directory, name, shown, status)
@@ -244,7 +209,7 @@ class _Packer:
             finally:
                 os.close(top)
 
-    def _below(self, cursor: tree.Cursor, prefix: str) -> Iterator[ArchivePiece]:
+    def _below(self, cursor: tree.Cursor, prefix: str) -> Iterator[bytes]:
         """Write the content of a directory, and that of the directories in it."""
         levels = [(prefix, _names_in(cursor.fd))]
         while levels:
@@ -270,12 +235,12 @@ class _Packer:
 
     def _entry(
         self, directory: int, name: str, shown: str, status: os.stat_result
-    ) -> Iterator[ArchivePiece]:
+    ) -> Iterator[bytes]:
         if stat.S_ISSOCK(status.st_mode):
             return  # An archive cannot have it.
         if self._is_layer and is_whiteout(status):
             above, _, own = shown.rpartition("/")
-            yield tarheader.written(tarfile.TarInfo(f"{above}/.wh.{own}"))
+            yield encode_header(tarfile.TarInfo(f"{above}/.wh.{own}"))
             return
         if self._is_layer and is_provided(shown.removeprefix("."), status):
             return
@@ -286,19 +251,19 @@ class _Packer:
         if status.st_nlink > 1 and not stat.S_ISDIR(status.st_mode):
             if key in self._linked:
                 info.type, info.linkname, info.size = tarfile.LNKTYPE, self._linked[key], 0
-                yield tarheader.written(info)
+                yield encode_header(info)
                 return
             self._linked[key] = shown
         if not info.isreg():
-            yield tarheader.written(info)
+            yield encode_header(info)
             if self._is_layer and info.isdir() and is_opaque(directory, name):
-                yield tarheader.written(tarfile.TarInfo(f"{shown}/.wh..wh..opq"))
+                yield encode_header(tarfile.TarInfo(f"{shown}/.wh..wh..opq"))
             return
         file = _opened(directory, name)
         try:
             info.size = os.fstat(file).st_size
             _add_attributes(info, file)
-            yield tarheader.written(info)
+            yield encode_header(info)
             yield from _content(file, info.size)
         finally:
             os.close(file)
@@ -367,12 +332,14 @@ def _add_attributes(info: tarfile.TarInfo, file: int) -> None:
             info.pax_headers = {_XATTR_KEY + _CAPABILITY: value.decode("utf-8", "surrogateescape")}
 
 
-def _content(file: int, size: int) -> Iterator[ArchivePiece]:
-    content = ArchivedFile(file, size)
-    if size > _LARGE_BYTES:
-        yield content
-    else:
-        yield from content.chunks()
+def _content(file: int, size: int) -> Iterator[bytes]:
+    """Yield exactly `size` bytes; if the file has become shorter, zeros stand for the rest."""
+    offset = 0
+    while offset < size:
+        wanted = min(size - offset, CHUNK_BYTES)
+        data = os.pread(file, wanted, offset) or bytes(wanted)
+        offset += len(data)
+        yield data
     if size % tarfile.BLOCKSIZE:
         yield bytes(-size % tarfile.BLOCKSIZE)
 

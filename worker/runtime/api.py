@@ -9,7 +9,6 @@ running when the daemon ends, and after a restart `list_containers` finds them a
 from __future__ import annotations
 
 import asyncio
-import threading
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import Literal, Protocol
@@ -492,12 +491,6 @@ class ContainerConsole(Protocol):
 
     async def read(self) -> tuple[str, bytes]:
         """Return a piece of output after the name of its stream; it is empty at the end."""
-
-    def pour(self, take: Callable[[str, memoryview], None], stop: threading.Event) -> None:
-        """Hand over output in a thread, until there is none for a while, or `stop` is set.
-
-        Each piece is valid until `take` returns. `read` goes on afterwards, and finds the end.
-        """
 
     async def write(self, data: bytes) -> None:
         """Send input to the process. If it reads none, the data is lost."""

@@ -12,7 +12,7 @@ import os
 import threading
 from collections.abc import AsyncGenerator, Callable
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
 from disk import jobthread
 from overlay.kernel.netns import uncancelled
@@ -20,7 +20,7 @@ from proto.errors import DeniedError, InvalidError, NotFoundError, RuntimeFailed
 from proto.ids import ContainerID
 from proto.text import quoted
 from worker.files import beneath, packing
-from worker.files.packing import ArchivePiece, PathStatus
+from worker.files.packing import PathStatus
 from worker.images.layers.compression import decompressed
 from worker.images.layers.unpack import FileUnpacker
 from worker.images.work import Reader, StoppedError, await_shielded
@@ -31,17 +31,8 @@ T = TypeVar("T")
 _MISSING = frozenset({errno.ENOENT, errno.ENOTDIR})
 _AHEAD_MAX = 2
 _POLL_SECONDS = 0.5
-_POLLS_MAX = 240
-
-
-class ArchiveSink(Protocol):
-    """Takes an archive piece by piece."""
-
-    def write(self, piece: ArchivePiece) -> None:
-        """Take a piece, in a thread. This may block, and raises `StoppedError` after `stop`."""
-
-    def stop(self) -> None:
-        """Let `write` end, as nobody wants the archive any more."""
+READING_PAUSE_SECONDS_MAX = 120.0
+"""How long a client may read nothing. The container may be waiting for the end of this."""
 
 
 class _QueueSink:
@@ -52,13 +43,9 @@ class _QueueSink:
         self._loop = asyncio.get_running_loop()
         self._stop = threading.Event()
 
-    def write(self, piece: ArchivePiece) -> None:
-        for data in packing.read_pieces(iter((piece,))):
-            self._put(data)
-
-    def _put(self, data: bytes) -> None:
+    def write(self, data: bytes) -> None:
         sending = asyncio.run_coroutine_threadsafe(self.chunks.put(data), self._loop)
-        for _ in range(_POLLS_MAX):
+        for _ in range(int(READING_PAUSE_SECONDS_MAX / _POLL_SECONDS)):
             try:
                 sending.result(_POLL_SECONDS)
             except TimeoutError:
@@ -66,7 +53,7 @@ class _QueueSink:
                     break
             else:
                 return
-        # Nobody reads any more. The container may be waiting for the end of this.
+        # Nobody reads any more.
         sending.cancel()
         raise StoppedError
 
@@ -109,9 +96,14 @@ class ContainerFiles:
         return await self._run(path, lambda root: packing.status_of(root.descriptor, path))
 
     async def read(self, path: str, *, crosses_mounts: bool = True) -> AsyncGenerator[bytes]:
-        """Yield a tar archive; see `send`."""
+        """Yield a tar archive of a file or directory, if wanted without what is mounted in it.
+
+        Raises:
+            NotFoundError: the path does not exist.
+            RuntimeFailedError: something cannot be read.
+        """
         sink = _QueueSink()
-        sending = asyncio.create_task(self.send(path, sink, crosses_mounts=crosses_mounts))
+        sending = asyncio.create_task(self._send(path, sink, crosses_mounts=crosses_mounts))
         sending.add_done_callback(lambda _: sink.end())
         try:
             while data := await sink.chunks.get():
@@ -121,14 +113,7 @@ class ContainerFiles:
             sending.cancel()
             await asyncio.gather(sending, return_exceptions=True)
 
-    async def send(self, path: str, sink: ArchiveSink, *, crosses_mounts: bool = True) -> None:
-        """Write a tar archive of a file or directory, if wanted without what is mounted in it.
-
-        Raises:
-            NotFoundError: the path does not exist.
-            RuntimeFailedError: something cannot be read.
-        """
-
+    async def _send(self, path: str, sink: _QueueSink, *, crosses_mounts: bool) -> None:
         def work(root: OpenedRoot) -> None:
             pieces = packing.pack(
                 root.descriptor, path, crosses_mounts=crosses_mounts, first_id=root.first_id

@@ -4,16 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import threading
 from collections.abc import Awaitable, Collection
 from typing import TypeVar
 
-from disk import jobthread
 from engine.http.terminals.detachkeys import KeyScanner
-from engine.http.transport.directsocket import DirectSocket, all_sent
-from engine.http.transport.frames import frame, frame_header
+from engine.http.transport.frames import frame
 from engine.http.transport.takeover import Conversation
-from worker.images.work import StoppedError
 from worker.runtime.api import ContainerConsole
 
 T = TypeVar("T")
@@ -22,8 +18,6 @@ _READ_BYTES = 1 << 15
 _LOOK_SECONDS = 1.0
 # Output is written at once, and only waits for a client that is so far behind.
 _AHEAD_BYTES_MAX = 1 << 18
-# After so many large pieces, one after the other, more are expected.
-_LARGE_BYTES, _LARGE_PIECES = 1 << 13, 16
 
 
 async def while_connected(user: Conversation, wanted: Awaitable[T]) -> T | None:
@@ -85,7 +79,7 @@ class ConsoleStreams:
             await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _send(self) -> None:
-        output, large = self._user.output, 0
+        output = self._user.output
         with contextlib.suppress(ConnectionError):
             while True:
                 name, data = await self._console.read()
@@ -96,37 +90,6 @@ class ConsoleStreams:
                     output.write(frame(name, data) if self._has_headers else data)
                     if output.transport.get_write_buffer_size() > _AHEAD_BYTES_MAX:
                         await output.drain()
-                large = large + 1 if len(data) >= _LARGE_BYTES else 0
-                if large == _LARGE_PIECES:
-                    large = 0
-                    await self._pour()
-
-    async def _pour(self) -> None:
-        """Copy in a thread while the container writes much.
-
-        The monitor sends little at once, and to wake the event loop takes longer than to copy that.
-        """
-        await all_sent(self._user.output.transport)
-        stop = threading.Event()
-        client = DirectSocket(self._user.output.transport, stop)
-
-        def take(name: str, data: memoryview) -> None:
-            if name in self._outputs:
-                client.send(frame_header(name, len(data)) if self._has_headers else b"", data)
-
-        def work() -> None:
-            with contextlib.suppress(StoppedError):
-                self._console.pour(take, stop)
-
-        pouring = jobthread.begin(work)
-        try:
-            try:
-                await asyncio.shield(pouring)
-            finally:
-                stop.set()
-                await asyncio.gather(pouring, return_exceptions=True)
-        finally:
-            client.close()
 
     async def _receive(self) -> None:
         """Send the client's input; this only ends if the user leaves the terminal."""

@@ -33,14 +33,9 @@ _UNITS = ("B", "kB", "MB", "GB", "TB", "PB")
 _THOUSAND = 1000.0
 
 
-def frame_header(stream: str, size: int) -> bytes:
-    """Return the header of a piece of output; `stream` is stdout, stderr or systemerr."""
-    return struct.pack(">BxxxI", _STREAM_NUMBERS[stream], size)
-
-
 def frame(stream: str, data: bytes) -> bytes:
-    """Return a piece of output with its header."""
-    return frame_header(stream, len(data)) + data
+    """Return a piece of output with its header; `stream` is stdout, stderr or systemerr."""
+    return struct.pack(">BxxxI", _STREAM_NUMBERS[stream], len(data)) + data
 
 
 def details_of(attributes: Mapping[str, str]) -> bytes:

@@ -28,7 +28,6 @@ from engine.http.requests import (
     json_response,
     to_the_end,
 )
-from engine.http.transport.directsocket import direct_answer
 from engine.images.imageaccess import check_store_name, images_with, writing_access
 from engine.listing.journal import JOURNAL
 from engine.routes.containers.containers import (
@@ -43,7 +42,6 @@ from proto.objects import StandaloneSpec
 from proto.system.waiting import closing
 from proto.text import well_formed
 from worker.images.api import Image
-from worker.standalone.files import ContainerFiles
 from worker.standalone.planning import committed
 from worker.task.summary import ContainerSummary
 
@@ -137,25 +135,7 @@ async def get_archive(request: web.Request) -> web.StreamResponse:
         status = await files.status(path)
         response = web.StreamResponse(headers={_STAT_HEADER: header_of(status)})
         response.content_type = "application/x-tar"
-        return await _sent(request, response, files, path)
-
-
-async def _sent(
-    request: web.Request,
-    response: web.StreamResponse,
-    files: ContainerFiles,
-    path: str,
-    *,
-    crosses_mounts: bool = True,
-) -> web.StreamResponse:
-    """Send an archive, if possible directly."""
-    with request.app[STREAMS].held():
-        async with direct_answer(request, response) as sink:
-            if sink is not None:
-                await files.send(path, sink, crosses_mounts=crosses_mounts)
-                return response
-    chunks = files.read(path, crosses_mounts=crosses_mounts)
-    return await request.app[STREAMS].send(request, response, chunks)
+        return await request.app[STREAMS].send(request, response, files.read(path))
 
 
 async def put_archive(request: web.Request) -> web.StreamResponse:
@@ -174,7 +154,8 @@ async def export(request: web.Request) -> web.StreamResponse:
     async with container_backend_of(request).files_of(_used(request, "export")) as files:
         response = web.StreamResponse()
         response.content_type = "application/octet-stream"
-        return await _sent(request, response, files, "/.", crosses_mounts=False)
+        chunks = files.read("/.", crosses_mounts=False)
+        return await request.app[STREAMS].send(request, response, chunks)
 
 
 _KINDS = {"changed": 0, "added": 1, "deleted": 2}

@@ -16,7 +16,7 @@ def test_a_large_file_may_follow_a_full_piece(tmp_path):
     root = os.open(tmp_path, os.O_RDONLY)
     for blocks in range(128):
         (tmp_path / "a").write_bytes(bytes(blocks * tarfile.BLOCKSIZE))
-        pieces = list(packing.read_pieces(packing.pack(root, "/.")))
+        pieces = list(packing.pack(root, "/."))
         assert all(pieces)
         with tarfile.open(fileobj=io.BytesIO(b"".join(pieces))) as archive:
             assert archive.getnames() == [".", "./a", "./z"]

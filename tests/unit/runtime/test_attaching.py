@@ -2,9 +2,6 @@
 
 import asyncio
 import socket
-import threading
-
-import pytest
 
 from worker.runtime.exec.attach import MonitorConsole
 
@@ -45,26 +42,3 @@ def test_a_piece_has_a_limit():
 def test_nothing_is_lost_when_the_monitor_leaves_input_unread():
     """The kernel tells of that before it gives the output."""
     assert read_all([b"\x02a", b"\x03b"], input_=b"unread") == [("stdout", b"a"), ("stderr", b"b")]
-
-
-async def test_much_output_is_poured_in_a_thread():
-    """Until there is none for a while; `read` goes on with what comes then."""
-    ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    ours.setblocking(False)
-    console, pieces, stop = MonitorConsole(ours), [], threading.Event()
-    for packet in (b"\x02a", b"\x03b", b"\x02c", b"\x02d", b"\x03e"):
-        theirs.send(packet)
-    assert await console.read() == ("stdout", b"a")
-    await asyncio.to_thread(console.pour, lambda *piece: pieces.append(taken(*piece)), stop)
-    assert pieces == [("stderr", b"b"), ("stdout", b"cd"), ("stderr", b"e")]
-    theirs.send(b"\x02f")
-    theirs.close()
-    assert await console.read() == ("stdout", b"f")
-    await asyncio.to_thread(console.pour, lambda *_: pytest.fail("there is no more"), stop)
-    assert await console.read() == ("stdout", b"")
-    console.close()
-
-
-def taken(name, data):
-    """Copy a piece, which is valid for a moment only."""
-    return name, bytes(data)

@@ -25,7 +25,7 @@ import msgspec
 from proto.errors import InvalidError
 from proto.text import quoted
 from worker.build.files import normalize, paths
-from worker.files import kernel, packing, tarheader, tree
+from worker.files import kernel, packing, tree
 from worker.images.work import StoppedError
 
 _WHITEOUT = ".wh."
@@ -215,16 +215,16 @@ class _Archive:
             os.utime(directory, ns=(before.st_atime_ns, before.st_mtime_ns))
             return False
         if packing.is_whiteout(status):
-            self._buffer += tarheader.written(tarfile.TarInfo(above + _WHITEOUT + name))
+            self._buffer += packing.encode_header(tarfile.TarInfo(above + _WHITEOUT + name))
             return False
         info = self._describe(directory, name, path, status, may_have_attributes=True)
         if info.issym():
             info.linkname = os.readlink(name, dir_fd=directory)
         elif not info.isdir():
             info.devmajor, info.devminor = os.major(status.st_rdev), os.minor(status.st_rdev)
-        self._buffer += tarheader.written(info)
+        self._buffer += packing.encode_header(info)
         if info.isdir() and packing.is_opaque(directory, name):
-            self._buffer += tarheader.written(tarfile.TarInfo(f"{path}/{_OPAQUE}"))
+            self._buffer += packing.encode_header(tarfile.TarInfo(f"{path}/{_OPAQUE}"))
         return info.isdir()
 
     def _describe(
@@ -255,13 +255,13 @@ class _Archive:
             first = self._linked.setdefault(status.st_ino, path)
             if first != path:
                 info.type, info.linkname, info.pax_headers = tarfile.LNKTYPE, first, {}
-                self._buffer += tarheader.written(info)
+                self._buffer += packing.encode_header(info)
                 return
         left = info.size = status.st_size
         self._size_bytes += left
         if left > _CHUNK_BYTES:
             self._check_room(left)
-        self._buffer += tarheader.written(info)
+        self._buffer += packing.encode_header(info)
         while left:
             data = os.read(file, min(left, _CHUNK_BYTES))
             assert data, "a file of a layer has shrunk"

@@ -24,7 +24,6 @@ from typing import IO, cast
 from typing_extensions import override
 
 from proto.errors import InvalidError
-from worker.files import tarheader
 from worker.images.work import CHUNK_BYTES, Reader
 
 _LINE_FEED = 0x0A
@@ -92,12 +91,6 @@ class _Forward:
             chunks.append(chunk)
             size -= len(chunk)
         return b"".join(chunks)
-
-    def ahead(self, size: int) -> memoryview:
-        """Return the next bytes, which stay: `size` at most, or fewer if they are not there."""
-        if not self._buffer:
-            self._buffer = memoryview(self._source.read(CHUNK_BYTES))
-        return self._buffer[:size]
 
     def take(self, size: int) -> memoryview:
         """Return 1 to `size` bytes, or none at the end of the stream."""
@@ -343,27 +336,13 @@ def _check_sizes(member: tarfile.TarInfo) -> None:
 
 
 def _iterate(archive: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
-    forward = cast("_Forward", archive.fileobj)
     # `tarfile` has read the first member when it was opened.
     member = archive.next()
     while member is not None:
         yield member
-        member = _plain_member(archive, forward) or archive.next()
+        member = archive.next()
         # `tarfile` keeps all members in memory, which is too much for a layer of 100,000 files.
         archive.members.clear()  # type: ignore[attr-defined]  # public, but not in typeshed
-
-
-def _plain_member(archive: tarfile.TarFile, forward: _Forward) -> tarfile.TarInfo | None:
-    """Read the next header if it is a usual one; `tarfile` does the same in ten times the steps."""
-    forward.seek(archive.offset)
-    member = _Strict()
-    if not tarheader.is_read(member, forward.ahead(tarfile.BLOCKSIZE)):
-        return None
-    member.offset, member.offset_data = archive.offset, archive.offset + tarfile.BLOCKSIZE
-    forward.seek(member.offset_data)
-    blocks = -(-member.size // tarfile.BLOCKSIZE) if member.type == tarfile.REGTYPE else 0
-    archive.offset = member.offset_data + blocks * tarfile.BLOCKSIZE
-    return member
 
 
 def lexical_parts(name: str) -> tuple[bytes, ...] | None:

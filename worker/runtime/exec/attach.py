@@ -16,10 +16,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-import select
 import socket
-import threading
-import time
 from collections import deque
 from collections.abc import Callable
 
@@ -34,10 +31,6 @@ BACKLOG_BYTES_MAX = 8 << 20
 _STREAMS = {2: "stdout", 3: "stderr"}
 _PACKET_BYTES_MAX = 1 << 15
 _PIECE_BYTES_MAX = 1 << 16
-_POURED_BYTES_MAX = 1 << 18
-_SILENT_SECONDS = 0.1
-# To wait for some packets, if there were only few of them, is cheaper than to wake for each.
-_FEW_BYTES, _GATHER_SECONDS = 1 << 15, 0.0002
 # conmon reads this much at once, and would lose the rest of a larger packet.
 _INPUT_BYTES_MAX = 1 << 13
 _SOCKET = "attach"
@@ -57,8 +50,6 @@ class MonitorConsole:
         # The packets after `_next` that were read after the process had exited.
         self._backlog: deque[bytes] = deque()
         self._backlog_bytes = 0
-        # Keeps the packets in order while `pour` reads in a thread; never held while waiting.
-        self._lock = threading.Lock()
         # The pidfd, and after the exit a duplicate of the socket.
         self._watched: int | None = None
         if process is not None:
@@ -80,7 +71,7 @@ class MonitorConsole:
         self._watch(os.dup(self._socket.fileno()), self._read_backlog)
 
     def _read_backlog(self) -> None:
-        with self._lock, contextlib.suppress(BlockingIOError, ConnectionError):
+        with contextlib.suppress(BlockingIOError, ConnectionError):
             while packet := self._socket.recv(_PACKET_BYTES_MAX):
                 self._backlog.append(packet)
                 self._backlog_bytes += len(packet)
@@ -127,52 +118,6 @@ class MonitorConsole:
                 size += len(self._next)
                 self._next = b""
         return _STREAMS.get(packet[0], "stdout"), b"".join(pieces)
-
-    def pour(self, take: Callable[[str, memoryview], None], stop: threading.Event) -> None:
-        """Hand over output in a thread, until there is none for a while, or `stop` is set.
-
-        Each piece is valid until `take` returns. `read` goes on afterwards, and finds the end.
-        """
-        buffer = bytearray(_POURED_BYTES_MAX + _PACKET_BYTES_MAX)
-        whole, poll = memoryview(buffer), select.poll()
-        poll.register(self._socket, select.POLLIN)
-        former = _POURED_BYTES_MAX
-        while not stop.is_set():
-            if not self._next:
-                if not poll.poll(_SILENT_SECONDS * 1000):
-                    return
-                if former < _FEW_BYTES:
-                    time.sleep(_GATHER_SECONDS)
-            with self._lock:
-                if self._backlog:
-                    return
-                size = len(self._next)
-                if size:
-                    buffer[:size], self._next = self._next, b""
-                else:
-                    with contextlib.suppress(ConnectionError):
-                        size = self._socket.recv_into(whole)
-                if not size:
-                    return
-                former = size = self._gather(buffer, whole, size)
-            take(_STREAMS.get(buffer[0], "stdout"), whole[1:size])
-
-    def _gather(self, buffer: bytearray, whole: memoryview, size: int) -> int:
-        """Add to a packet those that follow it in the same stream; return the size of all."""
-        stream, receive = buffer[0], self._socket.recv_into
-        with contextlib.suppress(BlockingIOError, ConnectionError):
-            while size < _POURED_BYTES_MAX:
-                # The stream's number comes over the last byte of those before, and goes again.
-                last = buffer[size - 1]
-                count = receive(whole[size - 1 :])
-                if not count:
-                    break
-                found, buffer[size - 1] = buffer[size - 1], last
-                if found != stream:
-                    self._next = bytes([found]) + whole[size : size + count - 1]
-                    break
-                size += count - 1
-        return size
 
     async def write(self, data: bytes) -> None:
         """Send input to the process. If it reads none, the data is lost."""
