@@ -52,27 +52,22 @@ def well_formed(name: str) -> str:
     return name.encode("utf-8", "surrogateescape").decode("utf-8", "replace")
 
 
-def decoded_text(data: bytes, errors: str = "strict") -> str:
-    """Decode a file as editors save it: UTF-8, UTF-16 or UTF-32, with or without a BOM.
+def decode_text(data: bytes, errors: str = "strict") -> str:
+    """Decode a file in UTF-8, with or without a BOM; `errors` is as for `bytes.decode`.
 
     Lines that end in a carriage return alone get line feeds.
 
     Raises:
-        ValueError: it is none of these; the message has the line.
+        ValueError: it has another encoding. The caller adds the file's name to the message.
     """
-    encoding = "utf-8-sig"
-    if data.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
-        encoding = "utf-32"
-    elif data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        encoding = "utf-16"
-    elif data[:2].count(0) == 1 and len(data) % 2 == 0:  # It begins with an ASCII character.
-        encoding = "utf-16-le" if data[0] else "utf-16-be"
+    # The codec would let these pass as other characters.
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) or b"\0" in data[:2]:
+        raise ValueError("it is not UTF-8 text: save the file as UTF-8")
     try:
-        text = data.decode(encoding, errors)
+        text = data.decode("utf-8-sig", errors)
     except UnicodeDecodeError as error:
-        line = data.count(b"\n", 0, error.start) + 1
-        name = encoding.upper().removesuffix("-SIG")
-        raise ValueError(f"line {line} is not valid {name}") from None
+        line = error.object.count(b"\n", 0, error.start) + 1
+        raise ValueError(f"line {line} is not valid UTF-8: save the file as UTF-8") from None
     return text if "\n" in text else text.replace("\r", "\n")
 
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from cli.output.tables import ellipsis, text_width
 from proto.marks import override
-from proto.text import decoded_text, printable
+from proto.text import decode_text, printable
 
 TAIL_LINES = 5
 """How many lines of a running step's output a terminal shows."""
@@ -160,7 +160,7 @@ class TerminalDisplay(Display):
 
 def excerpt(name: str, dockerfile: bytes, first: int, last: int) -> str:
     """Return the lines around a failed instruction, which is marked."""
-    lines = decoded_text(dockerfile, "replace").split("\n")
+    lines = decode_text(dockerfile, "replace").split("\n")
     rule = "-" * 20
     rows = [
         f"{number:4} | {'>>>' if first <= number <= last else '   '} "

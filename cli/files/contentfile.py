@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from cli.errors import CommandError
-from proto.text import decoded_text, system_reason
+from proto.text import decode_text, system_reason
 
 CONTENT_BYTES_MAX = 4 * 1024 * 1024
 """More than managers take in a request; a larger file is not read to its end."""
@@ -67,26 +67,26 @@ def read_text(path: str, errors: str = "strict") -> str:
     """Return the text of a file, or of standard input for `-`; `errors` is as for `bytes.decode`.
 
     Raises:
-        OSError: it cannot be read, is too large, changes all the time, or is not UTF-8 or UTF-16.
+        OSError: it cannot be read, is too large, changes all the time, or is not UTF-8.
     """
     if path == STDIN:
         data = read_stream(sys.stdin.buffer, TEXT_BYTES_MAX)
     else:
         data = read_content(path, TEXT_BYTES_MAX)
     try:
-        return decoded_text(data, errors)
+        return decode_text(data, errors)
     except ValueError as error:
-        raise OSError(errno.EILSEQ, f"{error}: save the file as UTF-8") from None
+        raise OSError(errno.EILSEQ, str(error)) from None
 
 
-def given_text(path: str) -> str:
+def given_text(path: str, errors: str = "strict") -> str:
     """Return the text of a file that a user has named.
 
     Raises:
         CommandError: as in `read_text`, with a message for the user.
     """
     try:
-        return read_text(path)
+        return read_text(path, errors)
     except OSError as error:
         name = "standard input" if path == STDIN else f"open {path}"
         raise CommandError(f"{name}: {system_reason(error)}") from error

@@ -25,7 +25,7 @@ from pki.chain import (
     to_pem,
 )
 from proto.errors import InvalidError
-from proto.text import decoded_text, printable
+from proto.text import decode_text, printable
 
 CERTIFICATES_MAX = 16
 """How many certificates a secret may hold."""
@@ -79,8 +79,12 @@ def read_supplied(certificate_data: bytes, key_data: bytes) -> Supplied:
 def _pem_in(data: bytes) -> bytes:
     if len(data) > PEM_BYTES_MAX:
         raise InvalidError(f"the secret is longer than {PEM_BYTES_MAX} bytes")
+    try:
+        text = decode_text(data, "replace")
+    except ValueError as error:
+        raise InvalidError(str(error)) from None
     # Joined files may have a BOM in the middle, and pasted ones may be indented.
-    lines = decoded_text(data, "replace").replace("\ufeff", "").split("\n")
+    lines = text.replace("\ufeff", "").split("\n")
     return "\n".join(line.strip() for line in lines).encode("ascii", "replace")
 
 

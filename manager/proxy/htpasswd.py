@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from proto.errors import InvalidError
-from proto.text import decoded_text, lines_of
+from proto.text import decode_text, lines_of
 
 USERS_MAX = 100
 """How many users one route may have."""
@@ -26,8 +26,12 @@ def read_users(data: bytes) -> tuple[tuple[str, str], ...]:
     Raises:
         InvalidError: the message names the line, and nothing of its content.
     """
+    try:
+        text = decode_text(data, "replace")
+    except ValueError as error:
+        raise InvalidError(str(error)) from None
     users: dict[str, str] = {}
-    for number, line in enumerate(map(str.strip, lines_of(decoded_text(data, "replace"))), 1):
+    for number, line in enumerate(map(str.strip, lines_of(text)), 1):
         if not line or line.startswith("#"):
             continue
         name, _, digest = line.partition(":")

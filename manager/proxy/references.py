@@ -1,34 +1,18 @@
-"""Finds the secrets, configs and services that the options of a route name. Pure.
+"""Finds the service that the `forward-auth` of a route names. Pure.
 
 A name means the object of the service's own stack if there is one, and otherwise the cluster's.
 """
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from manager.store import View
 from proto.access.collections import is_within
 from proto.errors import InvalidError
-from proto.objects import Config, Secret, Service, ServiceSpec, ownership_of
+from proto.objects import Service, ServiceSpec, ownership_of
 from proto.parsing.names import NAMESPACE_LABEL
 from proto.routing.forwardauth import parse_auth_address
 from proto.routing.proxy import Backend
 from proto.routing.routes import read_routes
-
-F = TypeVar("F", Secret, Config)
-
-
-def find_route_file(view: View, kind: type[F], spec: ServiceSpec, name: str) -> F | None:
-    """Return the secret or config that a route of a spec names."""
-    collection, stack = ownership_of(spec.task).collection, spec.labels.get(NAMESPACE_LABEL)
-    for file in view.table(kind).find("name", f"{stack}_{name}") if stack else ():
-        if file.spec.labels.get(NAMESPACE_LABEL) == stack and file.collection == collection:
-            return file
-    for file in view.table(kind).find("name", name):
-        if is_within(file.collection, collection) or is_within(collection, file.collection):
-            return file
-    return None
 
 
 def find_authenticator(view: View, spec: ServiceSpec, address: str) -> Backend:

@@ -13,8 +13,9 @@ import msgspec
 
 from manager.proxy import domains
 from manager.proxy.htpasswd import read_users
-from manager.proxy.references import find_authenticator, find_route_file
+from manager.proxy.references import find_authenticator
 from manager.store import View
+from manager.store.services.route_files import find_route_file
 from manager.store.watch import Change
 from proto.errors import InvalidError
 from proto.ids import ServiceID

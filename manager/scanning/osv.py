@@ -18,7 +18,7 @@ from manager.scanning import ecosystems, origins, severity
 from manager.scanning.inventory import SYSTEM_KINDS, TEXT_CHARACTERS_MAX
 from manager.scanning.versions import HIGHEST, LOWEST, successor
 from proto.parsing.json_text import JsonError, decode_json
-from proto.text import decoded_text, printable
+from proto.text import decode_text, printable
 
 _CVE = re.compile(r"(?:[A-Z]+-)?(CVE-[0-9]{4}-[0-9]{4,19})")
 _GENERIC_URL = re.compile(r"pkg:generic/(?:[^@?#]*/)?([^/@?#]+)")
@@ -121,9 +121,9 @@ def parse_advisories(data: bytes) -> list[Advisory]:
         ValueError: it is something else; the text continues a sentence that begins with its name.
     """
     try:
-        text = decoded_text(data)
+        text = decode_text(data)
     except ValueError as error:
-        raise ValueError(f"is not text: {error}") from None
+        raise ValueError(f"cannot be read: {error}") from None
     if not text.strip():
         raise ValueError("is empty")
     is_list = text.lstrip().startswith("[")

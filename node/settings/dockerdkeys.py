@@ -16,7 +16,7 @@ import msgspec
 from node.settings.proxies import Proxies
 from proto.errors import InvalidError, reason_of
 from proto.objects import ALL_ADDRESSES
-from proto.text import decoded_text, did_you_mean, quoted
+from proto.text import decode_text, did_you_mean, quoted
 
 # Keys that have another name on the command line, with a list of values.
 _LISTS = {
@@ -176,9 +176,9 @@ def arguments_of(
 
 
 def _as_utf8(data: bytes, form: str) -> bytes:
-    """Return a file that may have a byte order mark, or be in UTF-16, as plain UTF-8."""
+    """Return a file that may have a byte order mark as plain UTF-8."""
     try:
-        return decoded_text(data).encode()
+        return decode_text(data).encode()
     except ValueError as error:
         raise InvalidError(f"not a {form} of options: {error}") from error
 

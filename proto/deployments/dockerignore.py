@@ -15,7 +15,7 @@ from typing import Self
 
 from proto.errors import InvalidError
 from proto.parsing.patterns import searcher
-from proto.text import decoded_text, lines_of, quoted
+from proto.text import decode_text, lines_of, quoted
 
 FILE_BYTES_MAX = 1 << 20
 PATTERNS_MAX = 10_000
@@ -78,7 +78,7 @@ class DockerIgnore(Patterns):
         if len(data) > FILE_BYTES_MAX:
             raise InvalidError(f"{name} is larger than {FILE_BYTES_MAX >> 20} MiB")
         try:
-            lines = lines_of(decoded_text(data, "surrogateescape"))
+            lines = lines_of(decode_text(data, "surrogateescape"))
             return cls(line for line in lines if not line.startswith("#"))
         except (ValueError, InvalidError) as error:
             raise InvalidError(f"{name}: {error}") from error

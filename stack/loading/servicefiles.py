@@ -14,7 +14,7 @@ from stack.variables.envfile import env_lines
 from stack.variables.interpolation import SecretVariableError, Variables
 
 NAMES_SHOWN_MAX = 5
-_BARE_NAME = re.compile(r"^\ufeff?[ \t]*(?:export[ \t]+)?([\w.-]+)[ \t\r]*$", re.MULTILINE)
+_BARE_NAME = re.compile(r"^[ \t]*(?:export[ \t]+)?([\w.-]+)[ \t\r]*$", re.MULTILINE)
 # What Docker Compose would remove from a value or replace in it.
 _COMPOSE_SYNTAX = re.compile(r"""^\s*["']| #|\$\{""")
 
@@ -40,7 +40,7 @@ def variables_in(
     variables.add(len(text))
     spot.add_values(text.count("\n"))
     try:
-        lines = env_lines(text.removeprefix("\ufeff"), variables, path)
+        lines = env_lines(text, variables, path)
     except (LimitError, SecretVariableError):
         raise
     except InvalidError:

@@ -48,7 +48,7 @@ def read_dotenv(
     """
     found: dict[str, str] = {}
     known = Variables(environment, found, stored).with_references()
-    text = text.removeprefix("\ufeff").replace("\r\n", "\n")
+    text = text.replace("\r\n", "\n")
     at = _end(_SKIPPED.match(text))
     while at < len(text):
         try:
@@ -88,7 +88,7 @@ class OptionalDotenv(Mapping[str, str]):
     @cached_property
     def _found(self) -> dict[str, str]:
         try:
-            text = self._read().removeprefix("\ufeff").replace("\r\n", "\n")
+            text = self._read().replace("\r\n", "\n")
         except (FileNotFoundError, IsADirectoryError):
             return {}
         except OSError as error:

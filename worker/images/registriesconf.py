@@ -8,7 +8,6 @@ Source: containers-registries.conf(5).
 
 from __future__ import annotations
 
-import codecs
 import ipaddress
 import re
 from collections.abc import Sequence
@@ -17,7 +16,7 @@ import msgspec
 
 from proto.errors import InvalidError, reason_of
 from proto.images.references import DEFAULT_DOMAIN, host_of
-from proto.text import quoted
+from proto.text import decode_text, quoted
 
 REGISTRIES_VARIABLE = "CONTAINERS_REGISTRIES_CONF"
 """The environment variable with the path of a registries.conf in place of the machine's."""
@@ -101,11 +100,9 @@ def parse_registries(data: bytes, what: str) -> RegistriesFile:
     Raises:
         InvalidError: the file is malformed; the message names `what`.
     """
-    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     try:
-        text = data.decode("utf-16" if is_utf16 else "utf-8-sig")
-        return msgspec.toml.decode(text, type=RegistriesFile)
-    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+        return msgspec.toml.decode(decode_text(data), type=RegistriesFile)
+    except (msgspec.MsgspecError, ValueError) as error:
         raise InvalidError(f"cannot read {what}: {reason_of(error)}") from None
 
 

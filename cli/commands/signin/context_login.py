@@ -12,19 +12,19 @@ from pathlib import Path
 from typing import Any
 
 from cli.commands.signin.client import certified
-from cli.commands.signin.context import USE, forget_current, read_file
+from cli.commands.signin.context import USE, forget_current
 from cli.connection import contexts, dockerconfig
 from cli.connection.choice import chosen_context
 from cli.connection.contexts import DOCKER, StoredContext
 from cli.connection.transport import Engine, quoted
 from cli.errors import CommandError, DaemonError
+from cli.files.contentfile import given_text
 from cli.parsing.flags import Flag, Flags, unsigned
 from cli.program import Console, Spec
 from cli.signin import prompts, trust
 from proto.access.signin import CODE_REQUIRED, LOCAL_PROVIDER, WEB_PORT_DEFAULT, certificates_in
 from proto.parsing.address import join_port, split_port
 from proto.parsing.units.durations import parse_seconds
-from proto.text import decoded_text
 
 LOGIN_EXPIRY_DEFAULT = "30d"
 _SESSION_PATH = "/signin/v1/session"
@@ -64,7 +64,7 @@ def _trusted(
     if "fingerprint" in flags:
         return trust.verified_by_fingerprint(host, folder, flags["fingerprint"])
     if "ca-file" in flags:
-        roots = certificates_in(decoded_text(read_file(Path(flags["ca-file"])), "replace"))
+        roots = certificates_in(given_text(flags["ca-file"], "replace"))
         if not roots:
             raise CommandError(f"{flags['ca-file']} has no PEM certificate")
         return trust.verified_by(host, folder, "".join(roots))

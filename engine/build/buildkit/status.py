@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from engine.build.buildkit.frontend import digest_of
 from engine.build.events import title_of
 from proto.errors import DockerfileError
-from proto.text import decoded_text
+from proto.text import decode_text
 from proto.v1 import buildkit_pb2 as pb
 from worker.build.api import BuildEvent, CacheRecord, StepFinished, StepOutput, StepStarted
 
@@ -78,7 +78,7 @@ def source_details(error: DockerfileError, dockerfile: bytes, code: int) -> byte
     """Return the status from which a client prints the lines of a failed instruction."""
     if len(dockerfile) > SHOWN_SOURCE_BYTES_MAX:
         return b""
-    text = decoded_text(dockerfile, "replace").encode(errors="replace")
+    text = decode_text(dockerfile, "replace").encode(errors="replace")
     source = {
         "info": {"filename": error.filename, "data": base64.b64encode(text).decode()},
         "ranges": [{"start": {"line": error.first_line}, "end": {"line": error.last_line}}],

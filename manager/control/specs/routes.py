@@ -12,10 +12,10 @@ from manager.access.caller import rights_in
 from manager.certificates.supplied import read_supplied
 from manager.proxy import domains
 from manager.proxy.htpasswd import read_users
-from manager.proxy.references import find_route_file
 from manager.proxy.table import Claim, claims_of, conflict, content_of, fits_page, secret_of
 from manager.store import View
 from manager.store.git_sources import find_preview_of
+from manager.store.services.route_files import find_route_file
 from proto.errors import DeniedError, InvalidError, PreconditionError
 from proto.ids import ServiceID
 from proto.objects import Config, File, Service, ServiceSpec, ownership_of

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from manager.scanning.inventory import APK, DEB, TEXT_CHARACTERS_MAX, Distribution, Package, package
-from proto.text import decoded_text, lines_of, printable
+from proto.text import lines_of, printable
 
 Listing = tuple[str, bytes]
 """A package's name, and the paths of its files in lines."""
@@ -20,7 +20,7 @@ _DPKG_ABSENT = ("not-installed", "config-files")
 
 def text_of(data: bytes) -> str:
     """Decode a text file of an image, with line feeds as its line ends."""
-    return decoded_text(data, "replace").replace("\r\n", "\n")
+    return data.decode("utf-8-sig", "replace").replace("\r\n", "\n")
 
 
 def os_release(data: bytes) -> Distribution:

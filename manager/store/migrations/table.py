@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from manager.store.migrations import bindings, roles, rows
+from manager.store.migrations import bindings, encodings, roles, rows
 from manager.store.transaction import Transaction
 
 MIGRATIONS: tuple[tuple[int, Callable[[Transaction], None]], ...] = (
@@ -15,6 +15,7 @@ MIGRATIONS: tuple[tuple[int, Callable[[Transaction], None]], ...] = (
     (21, bindings.bind_leftover_homes),
     (21, rows.add_causes),
     (21, rows.add_asked_versions),
+    (21, encodings.convert_route_secrets),
 )
 """Each migration, after the first level whose states do not need it."""
 

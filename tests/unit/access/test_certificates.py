@@ -45,12 +45,12 @@ async def enable(world, **issuer):
     [
         BOTH,
         (OWN.key_pem + CA.certificate_pem + OTHER.chain_pem + OWN.chain_pem * 2).encode(),
-        BOTH.decode().replace("\n", "\r\n").encode("utf-16"),
+        BOTH.decode().replace("\n", "\r\n").encode(),
         CHAIN.encode("utf-8-sig") + OWN.key_pem.encode("utf-8-sig"),
         b"Bag Attributes: caf\xe9\n  " + BOTH.replace(b"\n", b" \n  "),
         (CHAIN.strip() + OWN.key_pem.strip()).encode(),
     ],
-    ids=["clean", "any order", "UTF-16 and CRLF", "two BOMs", "indented", "no line ends"],
+    ids=["clean", "any order", "CRLF", "two BOMs", "indented", "no line ends"],
 )
 def test_supplied_certificate_is_normalized(data):
     """HAProxy gets the same text for each."""

@@ -237,7 +237,7 @@ async def test_older_labels_block_neither_other_routes_nor_their_service(world):
     assert (len(served(world)["a.test"]), len(errors)) == (1, 2)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_password_files_as_people_save_them(encoding):
     """Comments, blank lines and CRLF are ignored."""
     data = codecs.encode(f"# users\r\nalice:{HASH} \r\n\r\nbob:{HASH}", encoding)

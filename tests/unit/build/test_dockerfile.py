@@ -182,7 +182,7 @@ def test_named_contexts_replace_images_and_stages():
 CLEAN = "# syntax=docker/dockerfile:1\nFROM bb\nRUN a \\\n# note\n  b\nCOPY <<E /é\nline\nE\n"
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("newline", ["\n", "\r\n", "\r"])
 def test_files_as_editors_save_them(encoding, newline):
     """They give the plan of the clean file."""

@@ -37,7 +37,7 @@ def test_directories_are_entered_only_for_exceptions():
     assert Patterns(["*", "!**/keep"]).may_include_below("a/b")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_files_as_editors_save_them(encoding):
     """With comments, blanks and CRLF."""
     data = ".env\r\n# comment\r\n\r\n  tmp/ \r\n! tmp/é\r\n".encode(encoding)
@@ -49,3 +49,11 @@ def test_malformed_patterns_are_errors(pattern):
     """Ignoring them would send files that were meant to stay."""
     with pytest.raises(InvalidError, match=r"^\.dockerignore: "):
         DockerIgnore.parse(pattern.encode())
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le"])
+def test_utf_16_is_rejected_instead_of_excluding_nothing(encoding):
+    """Other bytes that are not UTF-8 pass, since they may be those of a file's name."""
+    with pytest.raises(InvalidError, match=r"\.dockerignore: .* save the file as UTF-8"):
+        DockerIgnore.parse(".env\n".encode(encoding))
+    assert DockerIgnore.parse(b"caf\xe9\n").patterns == ["caf\udce9"]

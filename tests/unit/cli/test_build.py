@@ -112,7 +112,7 @@ def test_a_terminal_keeps_one_line_for_a_finished_step():
 
 def test_an_excerpt_marks_the_instruction():
     """Also in a file from Windows."""
-    shown = excerpt("D", "FROM a\r\nRUN b \\\r\n c".encode("utf-16"), 2, 3).splitlines()
+    shown = excerpt("D", "FROM a\r\nRUN b \\\r\n c".encode("utf-8-sig"), 2, 3).splitlines()
     assert shown[2:5] == ["   1 |     FROM a", "   2 | >>> RUN b \\", "   3 | >>>  c"]
 
 

@@ -76,15 +76,24 @@ def test_the_usual_files_are_found(config):
     assert "name: shop\nservices:\n  a:\n    image: j\n" in out
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
-def test_files_from_windows_are_read(config, encoding):
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32", "latin-1"])
+@pytest.mark.parametrize("name", ["compose.yaml", "vars"])
+def test_other_encodings_are_rejected_with_the_remedy(config, name, encoding):
+    """The error names the file."""
+    texts = {"compose.yaml": "services: {a: {image: i, env_file: vars}} # é", "vars": "CITY=Köln"}
+    files = {key: text.encode(encoding if key == name else "utf-8") for key, text in texts.items()}
+    code, _, error = config(files)
+    assert (code, name in error, "save the file as UTF-8" in error) == (1, True, True)
+
+
+def test_files_from_windows_are_read(config):
     """Compose files, `.env` and env files."""
     texts = {
         "compose.yaml": "services:\r\n  a: {image: 'i:$TAG', env_file: vars}\r\n",
         ".env": "TAG=7\r\n",
         "vars": "CITY=Köln\r\n",
     }
-    _, out, _ = config({name: text.encode(encoding) for name, text in texts.items()})
+    _, out, _ = config({name: text.encode("utf-8-sig") for name, text in texts.items()})
     assert "image: i:7\n" in out
     assert "CITY: Köln\n" in out
 

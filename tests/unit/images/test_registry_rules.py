@@ -125,7 +125,7 @@ def test_the_level_of_a_processor():
 def test_endpoints(name, expected):
     """The machine's file, here as a Windows editor saves it, is combined with the options."""
     text = registries_text(CONF, ["https://m"], []).replace("\n", "\r\n")
-    rules = RegistryRules([parse_registries(text.encode("utf-16"), "x")])
+    rules = RegistryRules([parse_registries(text.encode("utf-8-sig"), "x")])
     assert [
         f"{endpoint.authority}/{endpoint.repository}{' insecure' * endpoint.is_insecure}"
         for endpoint in rules.endpoints(parse_reference(name))

@@ -16,12 +16,15 @@ from proto.objects import (
     Cluster,
     ContainerSpec,
     FailureCause,
+    FileSpec,
+    FileVersion,
     LeftData,
     LocalVolume,
     Mount,
     Node,
     ReplicatedMode,
     Role,
+    Secret,
     Service,
     ServiceSpec,
     ServiceSpecVersion,
@@ -32,6 +35,7 @@ from proto.objects import (
     UpdateState,
     UpdateStatus,
     WaitKind,
+    file_version_id,
     spec_version_id,
 )
 from proto.states import MEMORY_LIMIT_REACHED, TaskState
@@ -152,3 +156,24 @@ async def test_failing_migration_stops_the_manager_and_changes_nothing(old_log, 
     await asyncio.wait_for(store.broken.wait(), 5)
     assert isinstance(store.refusal(), UnavailableError)
     assert (store.view().feature_level, old_log.waiting) == (13, [])
+
+
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+def test_secrets_of_routes_become_utf_8(encoding):
+    """Former contents too. A secret that no route names keeps its bytes."""
+    text = "# Zürich\r\nada:hash\r\n"
+    write_old_state(tx := Transaction(View.empty(), 1.0), PREVIOUS_LEVEL)
+    labels = {"swarm.route": "a.test:80,auth=users,cert=pem"}
+    tx.create(Service(id="web", spec=replace(SPEC, name="web", labels=labels)))
+    for name in ("users", "pem", "other"):
+        tx.create(Secret(id=name, spec=FileSpec(name=name), content=2))
+        for number in (1, 2):
+            row = FileVersion(id=file_version_id(name, number), file_id=name, number=number)
+            tx.create(replace(row, data=text.encode(encoding)))
+    view = convert(tx.to_view()).to_view()
+    assert {(row.file_id, row.data) for row in view.file_versions} == {
+        ("users", text.encode()),
+        ("pem", text.encode()),
+        ("other", text.encode(encoding)),
+    }
+    assert convert(view).change_count == 0

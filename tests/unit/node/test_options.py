@@ -212,7 +212,7 @@ def test_several_daemons_are_told_apart():
         parse_options(["--instance", "Blue!"])
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize(
     ("name", "text"),
     [
@@ -221,7 +221,7 @@ def test_several_daemons_are_told_apart():
     ],
 )
 def test_a_file_from_a_windows_editor_reads_like_a_clean_one(tmp_path, name, text, encoding):
-    """It may have CRLF and a byte order mark, or be in UTF-16."""
+    """It may have CRLF and a byte order mark."""
     (tmp_path / name).write_bytes(text.encode(encoding))
     expected = parse_options(["--debug", "--host-firewall=off"])
     assert read_options(["--config-file", str(tmp_path / name)]) == expected

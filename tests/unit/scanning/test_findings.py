@@ -425,7 +425,6 @@ def test_the_newest_version_of_an_advisory_counts(bench):
 @pytest.mark.parametrize(
     "data",
     [
-        json.dumps(FLASK).encode("utf-16"),
         json.dumps([FLASK], indent=1).replace("\n", "\r\n").encode("utf-8-sig"),
         zip_of({"osv/A.JSON": json.dumps(FLASK), "__MACOSX/osv/._A.json": "\0", "README": "x"}),
     ],

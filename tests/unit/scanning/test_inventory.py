@@ -163,7 +163,7 @@ def test_python_and_npm_packages(bench):
     assert found == [("@a/b", "2.0.0"), ("Flask", "2.0"), ("lodash", "4.0.0"), ("six", "1.0")]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_files_from_windows_read_like_clean_ones(bench, encoding):
     """They have a byte order mark and CRLF."""
     files = wheel("a", "1") | {STATUS: deb("b", "1") + deb("c", "1"), "etc/os-release": DEBIAN_12}

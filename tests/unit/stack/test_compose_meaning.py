@@ -9,7 +9,7 @@ from stack.loading.manifest import LoadSettings, load
 from stack.report import LoadError
 from stack.variables.interpolation import Variables
 
-FILES = {"/p/Dockerfile": "FROM i", "/p/env": '\ufeffPW="p w"\r\nSHELL_SET\r\nU=${PW}!'}
+FILES = {"/p/Dockerfile": "FROM i", "/p/env": 'PW="p w"\r\nSHELL_SET\r\nU=${PW}!'}
 
 
 def _read(path):

@@ -29,7 +29,6 @@ ENVIRONMENT = {"HOST": "h"}
         ("HOST=file\nA=$HOST", "h"),
         ("B=1\n\n # x\nA=$B", "1"),
         ("A=1\nA=2", "2"),
-        ("\ufeffA=", ""),
         ("HOST\nA=x", "x"),
     ],
 )

@@ -77,13 +77,12 @@ def test_openssls_encrypted_key_needs_its_password():
     [
         PUBLIC.replace("\n", "\r\n").encode(),
         PUBLIC.encode("utf-8-sig"),
-        PUBLIC.encode("utf-16"),
         PUBLIC.replace("\n", " ").encode(),
         PUBLIC.replace("\n", "\\n").encode(),
         PUBLIC.replace(" ", "\N{NO-BREAK SPACE}").encode(),
         ("The key of CI\n\n" + PUBLIC.replace("\n", "  \n  ")).encode(),
     ],
-    ids=["crlf", "bom", "utf-16", "one-line", "escaped", "nbsp", "indented"],
+    ids=["crlf", "bom", "one-line", "escaped", "nbsp", "indented"],
 )
 def test_files_read_alike_however_they_were_saved(tmp_path, data):
     """Editors and CI variables change encodings and line ends."""

@@ -10,7 +10,7 @@ import msgspec
 
 from proto.deployments.buildwire import DOCKERFILE_BYTES_MAX
 from proto.errors import DockerfileError, InvalidError
-from proto.text import WHITE_SPACE, decoded_text, lines_of, quoted
+from proto.text import WHITE_SPACE, decode_text, lines_of, quoted
 from worker.build.dockerfile.instructions import Heredoc, Instruction, read_instruction
 from worker.build.dockerfile.words import Marker
 from worker.build.plan import Location
@@ -65,7 +65,7 @@ def parse(data: bytes, filename: str = "Dockerfile") -> Dockerfile:
         raise InvalidError(f"{filename} is larger than {DOCKERFILE_BYTES_MAX >> 20} MiB")
     try:
         # Bytes that are not UTF-8 are an error only outside comments.
-        text = decoded_text(data, "surrogateescape")
+        text = decode_text(data, "surrogateescape")
     except ValueError as error:
         raise InvalidError(f"{filename}: {error}") from error
     lines = lines_of(text)

@@ -18,6 +18,7 @@ import msgspec
 from proto.errors import InvalidError, RuntimeFailedError, reason_of
 from proto.objects import RegistryAuth
 from proto.parsing.json_text import JsonError, decode_json
+from proto.text import decode_text
 from worker.images.clusterroots import cluster_roots
 from worker.images.distribution.endpoints import RegistryRules
 from worker.images.registriesconf import REGISTRIES_VARIABLE, parse_registries
@@ -78,7 +79,8 @@ def tls_context(domain: str, *, is_insecure: bool) -> ssl.SSLContext:
         for path in sorted((directory / "certs.d" / domain).glob("*")):
             try:
                 if path.suffix == ".crt":
-                    pem = path.read_bytes().replace(b"\0", b"").decode("ascii", "ignore")
+                    text = decode_text(path.read_bytes(), "ignore")
+                    pem = text.encode("ascii", "ignore").decode()  # OpenSSL takes nothing else.
                     context.load_verify_locations(cadata=pem)
                 elif path.suffix == ".cert":
                     # Without a password, OpenSSL would ask for one on the terminal.
