@@ -25,7 +25,7 @@ TASKS = "swarm service ps --format '{{.ID}} {{.DesiredState}}' web"
 COPIES = "find /usr/lib/swarm/copies -mindepth 1 -maxdepth 1 -type d"
 SECOND_DAEMON = """
 setsid swarmd --state-dir /var/lib/swarm/b --run-dir /run/b </dev/null >>/root/second.log 2>&1 &
-timeout 60 sh -c 'until swarm -H unix:///run/b/docker.sock ps; do sleep 1; done' ||
+timeout 60 sh -c 'until swarm -H unix:///run/b/docker.sock version >/dev/null; do sleep 1; done' ||
     ! cat /root/second.log
 """
 STOP_SECOND_DAEMON = "start-stop-daemon --stop --retry 60 --pidfile /run/b/swarmd.pid"
