@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import TYPE_CHECKING, Any
 
 from cli.connection.transport import Query
@@ -37,13 +37,19 @@ def list_accepted(flags: Flags) -> frozenset[Harm]:
     return frozenset(harm for harms in flags.many(ACCEPT.name) for harm in harms)
 
 
+def accept_harms(console: Console, harms: Collection[str]) -> None:
+    """Let all further requests of a command accept some harms."""
+    if harms:
+        query = console.engine.common_query
+        words = filter(None, (query.get(_ACCEPT), *sorted(harms)))
+        console.engine.common_query = {**query, _ACCEPT: ",".join(words)}
+
+
 def with_consent(spec: Spec) -> Spec:
     """Give a command the flag. All its requests then have the parameter; reads ignore it."""
 
     def run(console: Console, flags: Flags, arguments: list[str]) -> None:
-        if accepted := list_accepted(flags):
-            chosen = {_ACCEPT: ",".join(sorted(accepted))}
-            console.engine.common_query = {**console.engine.common_query, **chosen}
+        accept_harms(console, list_accepted(flags))
         spec.run(console, flags, arguments)
 
     return spec._replace(run=run, flags=(*spec.flags, ACCEPT))
@@ -58,19 +64,20 @@ def post_change(
     headers: Mapping[str, str] = {},
     may_ask: bool = True,
 ) -> Any:
-    """Send a change of services. In a terminal, ask about the harm that scripts need not accept.
+    """Send a change of services. In a terminal, ask about its harm, once for a command.
 
     Raises:
         DaemonError: the daemon refused.
         DeclinedError: the user has not agreed.
     """
     asks = may_ask and console.is_terminal and sys.stdin is not None and sys.stdin.isatty()
-    query = {**query, _ASK: str(int(asks))}
+    # With `ask`, a dry run would only list the harm.
+    query = {**query, _ASK: str(int(asks and not query.get("dryRun")))}
     try:
         return console.engine.post(path, body, query=query, headers=headers)
     except DaemonError as error:
         found = error.consequences
-        if not found or not all(row["IsQuestion"] for row in found):
+        if not asks or not found or not all(row["IsQuestion"] for row in found):
             raise
     shown = [row["Message"] for row in found]
     console.write("".join(f"{text}\n" for text in shown) + "Go on? [y/N] ")
@@ -78,7 +85,6 @@ def post_change(
     harms = sorted({row["Harm"] for row in found})
     if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
         raise DeclinedError(f"nothing was changed; --accept {','.join(harms)} skips this question")
-    given = console.engine.common_query.get(_ACCEPT) or ""
-    query = {**query, _ACCEPT: ",".join(filter(None, (given, *harms)))}
+    accept_harms(console, harms)
     answer = console.engine.post(path, body, query=query, headers=headers)
     return answer | {"Warnings": [text for text in answer["Warnings"] or () if text not in shown]}

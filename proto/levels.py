@@ -16,7 +16,11 @@ FIRST_LEVEL = 1
 PREVIOUS_LEVEL = 20
 FEATURE_LEVEL = 21
 
-ADDITIONS: frozenset[str] = frozenset()
+ADDITIONS = frozenset(
+    {
+        "StackVariables.accepted",
+    }
+)
 """What `FEATURE_LEVEL` adds to the stored objects, as `Struct.field`, `Enumeration.VALUE`, or the
 name of a new struct. `tests/golden/state/test_levels.py` keeps it complete."""
 

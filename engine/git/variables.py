@@ -35,7 +35,6 @@ async def list_variables(request: web.Request) -> web.StreamResponse:
             collection=known.collection,
             variables=sorted(variables, key=lambda variable: variable.name),
             last_used=list(known.last_used),
-            refuses_harm=view.require_cluster().spec.refuses_harm,
         )
     )
 

@@ -32,7 +32,7 @@ from stack.schema.buildkey import is_built
 from stack.schema.used_names import undefined_names
 from stack.variables.dotenv import OptionalDotenv
 from stack.variables.interpolation import ExpressionError, SecretVariableError, Variables
-from stack.variables.stored import StoredVariables, describe_lacking
+from stack.variables.stored import StoredVariables, list_passed_on, list_unset
 
 MAIN_FILE = "compose.yaml"
 
@@ -134,6 +134,9 @@ def converted(
             body, specs = objects_of(conversion, variables, files.content)
             body |= {"Variables": sorted(variables.found), "Project": msgspec.to_builtins(project)}
             body["Services"] = [{"Spec": spec, "KeepImage": True} for spec in specs.values()]
+            passed_on = list_passed_on(manifest)
+            unset = list_unset(variables, memory.last_used, passed_on, texts.values())
+            body["Substitutions"] = unset
             check_size(stack, body := body | {"ComposeFiles": texts, "Prune": asked.prune})
             problems += conversion.faults()
             deployment = None if problems else msgspec.convert(body, WireDeployment)
@@ -152,9 +155,9 @@ def _has_compose_meaning(asked: WireCompose, memory: StackMemory) -> bool:
 
 
 def _find_lacking(variables: Variables, memory: StackMemory) -> list[str]:
-    """Name the variables whose absence would change a stack that runs."""
+    """Name the unset variables of a stack that runs, unless the leader knows which it had."""
     if memory.last_used or not memory.is_deployed:
-        return describe_lacking(variables, memory.last_used)
+        return []
     # Docker's client and earlier versions do not record which variables they had.
     return [
         f"the variable {name} is not set, and would be empty: set it, with {name}= for no value"

@@ -193,7 +193,7 @@ def plan_restore(
     if name == row.name and own is None and owner is None:
         _refuse_other_node(view, row, node)
     is_in_place = name == row.name and row.is_present and node.id == row.node_id
-    if is_in_place and not choice.force and view.require_cluster().spec.refuses_harm:
+    if is_in_place and not choice.force and view.refuses_harm:
         refuse_mixed_restore(view, row)
     return row, entry, node
 

@@ -15,6 +15,6 @@ def check_exposure(view: View) -> Iterator[Check]:
         for _, text in sorted(list_exposed(service).items()):
             remedy = "Remove the port, or publish it on 127.0.0.1; other services do not need it."
             yield Check("security", "warning", f"Service {service.spec.name}: {text}.", remedy)
-    if not view.require_cluster().spec.refuses_harm:
+    if not view.refuses_harm:
         what = "A change that leaves data behind or opens a route is made, with only a warning."
-        yield Check("security", "advice", what, "Run swarm update --refuse-harm=true.")
+        yield Check("security", "warning", what, "Run swarm update --refuse-harm=true.")

@@ -225,7 +225,7 @@ def _refuse_undone_rollback(view: View, source: StackSource) -> None:
     if last is None or last.cause != ROLLBACK or last.commit == source.commit:
         return
     is_for_variable = get_variables(view, source.collection, source.id).updated_at > last.created_at
-    if is_for_variable and view.require_cluster().spec.refuses_harm:
+    if is_for_variable and view.refuses_harm:
         raise PreconditionError(
             f"stack {source.id} was rolled back, and this would deploy commit {source.commit[:12]} "
             "again: push a fix or a revert, which gets the new variables, or use --force"

@@ -834,6 +834,11 @@ class View:
         return next(iter(self._tables[0]), None)
 
     @property
+    def refuses_harm(self) -> bool:
+        """Whether a change that does harm needs consent, which an administrator can turn off."""
+        return self.require_cluster().spec.refuses_harm
+
+    @property
     def feature_level(self) -> int:
         """The level that a manager must know to read this state."""
         cluster = self.cluster

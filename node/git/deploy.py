@@ -19,6 +19,7 @@ from cli.commands.stacks.request import (
     is_about_build,
     unresolved_warning,
 )
+from cli.consent import accept_harms
 from cli.files.contentfile import read_content
 from cli.parsing.flags import Flags
 from cli.program import Console
@@ -26,6 +27,7 @@ from node.git.images import build_changed, find_missing_inputs
 from node.git.loading import Notes, read_commit
 from proto.deployments.gitwire import CommitJob, CommitResult
 from proto.deployments.projects import VOLUME
+from proto.services.consequences import Harm
 from stack.conversion.deployment import objects_of
 from stack.conversion.hostaccess import allowable
 from stack.conversion.requests import Body, Conversion
@@ -55,6 +57,8 @@ def deploy_commit(
     if not loaded.manifest["services"]:
         raise LoadError(list(loaded.problems))
     loaded = loaded._replace(problems=(*loaded.problems, *find_missing_inputs(job, builds)))
+    if job.is_forced:
+        accept_harms(console, [Harm.UNSET_VARIABLE])
     warn = partial(notes.warn, console)
     allowed: list[str] = []
     if allowable(loaded.manifest["services"].values()):

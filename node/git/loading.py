@@ -27,7 +27,7 @@ from stack.schema.keys import BUILD
 from stack.schema.values import Spot
 from stack.variables.dotenv import OptionalDotenv
 from stack.variables.interpolation import Variables
-from stack.variables.stored import StoredVariables
+from stack.variables.stored import StoredVariables, list_passed_on, list_unset
 
 _DEVELOPMENT = re.compile(r"[._-](override|dev|development|local|debug|test)[._-]", re.IGNORECASE)
 
@@ -106,13 +106,7 @@ def _read_dockerfile(checkout: Checkout, directory: Path, build: Any) -> str:
         return ""
 
 
-def _check_losses(
-    job: CommitJob, loaded: LoadedStack, references: set[str], warn: Callable[[str], None]
-) -> None:
-    if lost := losses.find_lost_variables(job, loaded.manifest, loaded.variables, references):
-        problem = f"these variables are still used, but have lost their values: {', '.join(lost)}"
-        remedy = f"set them with `swarm stack env set {job.stack}`, give them defaults"
-        losses.refuse_unless_forced(job, problem, remedy, warn)
+def _check_losses(job: CommitJob, loaded: LoadedStack, warn: Callable[[str], None]) -> None:
     for name in losses.list_former_files(job):
         if name in loaded.texts or Path(name).is_absolute():
             continue
@@ -235,5 +229,7 @@ def read_commit(
         warn(remark)
     built, builds = _plan_builds(job, loaded, problems)
     with _collect(problems):
-        _check_losses(job, loaded, references, warn)
-    return built._replace(problems=(*built.problems, *problems)), builds
+        _check_losses(job, loaded, warn)
+    required = list_passed_on(loaded.manifest) | references
+    unset = list_unset(loaded.variables, job.last_variables, required, loaded.texts.values())
+    return built._replace(problems=(*built.problems, *problems), unset=unset), builds

@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Iterable
 
 from node.git.adapt import is_generated_file
 from proto.deployments.gitwire import CommitJob
 from proto.errors import InvalidError
-from stack.loading.manifest import Manifest
-from stack.variables.interpolation import Variables
-from stack.variables.stored import list_passed_on
 
 _DEFINITION = re.compile(r"\s*(?:export\s+)?(\w+)\s*(?:([=:])\s*(.*))?")
 _WITHOUT_DEFAULT = re.compile(r"[$\\]\$|\$(\w+)|\$\{(\w+)\}")
@@ -34,15 +31,6 @@ def find_references(env_files: Iterable[str]) -> set[str]:
                 found |= {a or b for a, b in _WITHOUT_DEFAULT.findall(value)} - defined
             defined.add(name)
     return found
-
-
-def find_lost_variables(
-    job: CommitJob, manifest: Manifest, variables: Variables, references: Collection[str]
-) -> list[str]:
-    """After a load, return the variables that had values, have none, and have no default."""
-    passed_on = list_passed_on(manifest)
-    lacking = variables.unset | (passed_on.union(references) - variables.found)
-    return sorted(lacking.intersection(job.last_variables))
 
 
 def refuse_unless_forced(

@@ -71,13 +71,13 @@ class VariablesChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 class WireVariables(_Wire, frozen=True, kw_only=True):
     """The variables of a stack. `LastUsed` names those for which its last deployment had values.
 
-    `RefusesHarm` is the cluster's setting; with it, a deployment should name its `Substitutions`.
+    `RefusesHarm` is always true: it tells clients of 0.4 to name their `Substitutions`.
     """
 
     collection: str
     variables: list[WireVariable]
     last_used: list[str]
-    refuses_harm: bool = False
+    refuses_harm: bool = True
 
 
 class FollowChange(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):

@@ -19,6 +19,14 @@ IMAGE_LABEL = "com.docker.stack.image"
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 
 
+def is_password_name(name: str) -> bool:
+    """Tell whether a variable has a password, and not its file or a switch that concerns it."""
+    pattern = (
+        r"(?!.*(ALLOW|RANDOM|DISABLE))(.*PASS(WORD|WD|PHRASE)|.*_(PASS|PWD?)|(.*_)?SECRET(_KEY)?)"
+    )
+    return re.fullmatch(pattern, name.upper()) is not None
+
+
 class Substitution(StrEnum):
     """What a deployment has in the place of a variable's stored or last value."""
 

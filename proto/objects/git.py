@@ -21,6 +21,8 @@ class StackVariables(Stored, frozen=True):
     collection: str = "/"
     values: Mapping[str, str] = {}
     secrets: Mapping[str, str] = {}
+    # The harm that was accepted with a change of them, and that the next deployment may do.
+    accepted: tuple[str, ...] = ()
 
     @override
     def __repr__(self) -> str:

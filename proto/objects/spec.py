@@ -498,5 +498,5 @@ class ClusterSpec(Stored, frozen=True):
     # Docker's clients leave it as it
     # is, since they do not send it.
     allowed: Annotated[tuple[str, ...], At("Orchestration.Allowed")] = ()
-    # Whether a change that does harm needs consent. `swarm init` turns it on, an upgrade does not.
+    # Whether a change that does harm needs consent. `swarm init` and a migration turn it on.
     refuses_harm: Annotated[bool, At("Orchestration.RefuseHarm")] = False

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from enum import IntEnum, StrEnum
+from collections.abc import Iterable, Mapping
+from enum import Enum, IntEnum, StrEnum, auto
 from typing import NamedTuple
 
 from proto.errors import InvalidError
@@ -34,7 +34,7 @@ class Grade(IntEnum):
     NOTICE = 0
     """It is made, with a warning."""
     QUESTION = 1
-    """Scripts may rely on it, so only a client that can ask its user has to confirm it."""
+    """A terminal and the web UI ask their user. For all other clients it is a refusal."""
     REFUSAL = 2
     """It is refused if the cluster refuses harm."""
     PROHIBITION = 3
@@ -54,17 +54,31 @@ class Consequence(NamedTuple):
     service: str = ""
 
 
+class Client(Enum):
+    """Where a request comes from, which decides how its author can accept a harm."""
+
+    SWARM = auto()
+    DOCKER = auto()
+    """It knows only Docker's API."""
+    COMMIT = auto()
+    AUTOMATIC_ROLLBACK = auto()
+    """It returns to what ran before a failure, and is never refused."""
+
+
 class Consent(NamedTuple):
     """What the author of a request has said about its consequences.
 
     Attributes:
         asks: whether the client can ask its user.
-        is_dockers: whether the client knows only Docker's API, and may rely on what Docker does.
     """
 
     accepted: frozenset[Harm] = frozenset()
     asks: bool = False
-    is_dockers: bool = False
+    client: Client = Client.SWARM
+
+    def add(self, harms: Iterable[Harm]) -> Consent:
+        """Return a consent that also accepts some harms."""
+        return self._replace(accepted=self.accepted.union(harms))
 
 
 def _split(text: str) -> list[str]:

@@ -10,7 +10,7 @@ from proto.services.consequences import Consequence, Grade
 
 
 class WireConsequence(msgspec.Struct, frozen=True, rename="pascal"):
-    """A harm that the parameter `accept` has to name. `IsQuestion` if only `ask=1` needs that."""
+    """A harm that the parameter `accept` has to name. With `IsQuestion`, a yes is enough."""
 
     harm: str
     message: str

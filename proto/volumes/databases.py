@@ -32,7 +32,7 @@ FIRST_START_PASSWORDS = (
     *("POSTGRES_PASSWORD", "POSTGRESQL_PASSWORD", "MYSQL_PASSWORD", "MYSQL_ROOT_PASSWORD"),
     *("MARIADB_PASSWORD", "MARIADB_ROOT_PASSWORD", "MONGO_INITDB_ROOT_PASSWORD"),
     *("MSSQL_SA_PASSWORD", "RABBITMQ_DEFAULT_PASS", "DOCKER_INFLUXDB_INIT_PASSWORD"),
-    *("ELASTIC_PASSWORD", "NEO4J_AUTH"),
+    *("ELASTIC_PASSWORD", "NEO4J_AUTH", "MONGODB_ROOT_PASSWORD", "MONGODB_PASSWORD"),
 )
 """An image reads these only while its data folder is empty, also from the file `NAME_FILE`."""
 
@@ -42,9 +42,13 @@ _DATA_PATH = re.compile(
     r"|/bitnami/(postgresql|mariadb|mysql|mongodb|redis/data|valkey/data)"
     r"|/usr/share/(elastic|open)search/data"
     r"|/data/db|/var/opt/mssql|/opt/couchdb/data|/cockroach/cockroach-data"
+    r"|/meili_data|/qdrant/storage"
 )
-_IMAGES_WITH_DATA = frozenset({"redis", "redis-stack-server", "valkey", "keydb", "neo4j"})
-"""These keep their files in `/data`."""
+_PATHS_OF_IMAGES = {
+    **dict.fromkeys(("redis", "redis-stack-server", "valkey", "keydb", "neo4j", "minio"), "/data"),
+    "mariadb": "/config",  # LinuxServer's; the official image has nothing there.
+}
+"""Paths that other programs use too."""
 
 
 def name_program(container: ContainerSpec) -> str:
@@ -57,7 +61,7 @@ def is_database_path(container: ContainerSpec, target: str) -> bool:
     path = clean_target(target)
     if _DATA_PATH.fullmatch(path):
         return True
-    if path == "/data" and name_program(container) in _IMAGES_WITH_DATA:
+    if path == _PATHS_OF_IMAGES.get(name_program(container)):
         return True
     chosen = (text.removeprefix("PGDATA=") for text in container.env if text.startswith("PGDATA="))
     return any(f"{clean_target(folder)}/".startswith(f"{path}/") for folder in chosen)

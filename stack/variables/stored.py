@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from typing import Any
 
 from proto.deployments.gitwire import HOST_VARIABLE
-from proto.deployments.stacks import Substitution
+from proto.deployments.stacks import Substitution, is_password_name
 from proto.marks import override
 from stack.variables.interpolation import SecretVariableError, Variables
 from stack.variables.secret_references import find_references
+
+_ASSIGNMENT = re.compile(r"""\b(\w{1,255})["']?(?:=|: {1,9})["']?\$\{?(\w{1,255})""")
 
 
 class StackSource(Mapping[str, str]):
@@ -59,26 +62,6 @@ def complete_dotenv(given: Mapping[str, str], variables: Variables) -> dict[str,
     return own | {k: v for k, v in given.items() if not find_references(own.get(k, ""))}
 
 
-def describe_overridden(variables: Variables, stored: Mapping[str, str]) -> list[str]:
-    """After a load, name the secret variables for which another value was taken."""
-    return [
-        f"the shell or an env file overrides the stack's secret variable {name}, and a spec that "
-        "uses that value shows it: unset it there to use the stored one"
-        for name in sorted(variables.found)
-        if Variables(stored).is_secret(name)
-        and not find_references(variables.with_references()[name])
-    ]
-
-
-def describe_lacking(variables: Variables, last_used: Collection[str]) -> list[str]:
-    """After a load, name the variables that the last deployment had, and this one would lack."""
-    return [
-        f"the variable {name} is not set, but the last deployment had it: set it, or remove it "
-        "from the file"
-        for name in sorted(variables.missing.intersection(last_used) - variables.found)
-    ]
-
-
 def list_passed_on(manifest: Mapping[str, Any]) -> set[str]:
     """Return the variables that services and builds take from outside, by their name alone."""
     return {
@@ -90,15 +73,10 @@ def list_passed_on(manifest: Mapping[str, Any]) -> set[str]:
     }
 
 
-def list_substitutions(
-    variables: Variables,
-    stored: Mapping[str, str],
-    last_used: Collection[str],
-    *,
-    passed_on: Collection[str],
-    is_chosen: Callable[[str], bool],
+def list_overridden(
+    variables: Variables, stored: Mapping[str, str], is_chosen: Callable[[str], bool]
 ) -> dict[str, Substitution]:
-    """After a load, return the variables that do not get their stored or last values.
+    """After a load, return the variables that do not get their stored values.
 
     `is_chosen` tells whether a value is from the shell, or from a file that a flag names.
     """
@@ -109,7 +87,28 @@ def list_substitutions(
                 found[name] = Substitution.SECRET
         elif values[name] != stored[name]:
             found[name] = Substitution.SHELL if is_chosen(name) else Substitution.DOTENV
-    for name in sorted(variables.missing.intersection(last_used) - variables.found):
-        is_empty = name in variables.unset or name in passed_on
-        found[name] = Substitution.EMPTY if is_empty else Substitution.DEFAULT
     return found
+
+
+def list_unset(
+    variables: Variables, last_used: Collection[str], empty: Collection[str], texts: Iterable[str]
+) -> dict[str, Substitution]:
+    """After a load, return the variables that have lost their values, and unset passwords.
+
+    `empty` names further variables that have no default, and `texts` are the compose files.
+    """
+    lacking = variables.missing.union(empty) - variables.found
+    found = {
+        name: Substitution.EMPTY
+        if name in variables.unset or name in empty
+        else Substitution.DEFAULT
+        for name in lacking.intersection(last_used)
+    }
+    assignments = (pair for text in texts if variables.unset for pair in _ASSIGNMENT.findall(text))
+    passwords = {name for key, name in assignments if is_password_name(key)}
+    found |= {
+        name: Substitution.EMPTY
+        for name in variables.unset
+        if name in passwords or is_password_name(name)
+    }
+    return dict(sorted(found.items()))

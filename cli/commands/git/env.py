@@ -91,6 +91,6 @@ SET = with_collection(
     )
 )
 REMOVE = with_collection(
-    Spec(_remove, (_PREVIEWS,), "[OPTIONS] STACK NAME [NAME...]", least=2, most=None)
+    with_consent(Spec(_remove, (_PREVIEWS,), "[OPTIONS] STACK NAME [NAME...]", least=2, most=None))
 )
 LIST = with_collection(Spec(_list, (common.FORMAT, _PREVIEWS), "[OPTIONS] STACK", least=1, most=1))

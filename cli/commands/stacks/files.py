@@ -30,7 +30,7 @@ from stack.report import LoadError, Report
 from stack.schema.used_names import undefined_names
 from stack.variables.dotenv import OptionalDotenv, read_dotenv
 from stack.variables.interpolation import Variables, expand
-from stack.variables.stored import StoredVariables, list_passed_on, list_substitutions
+from stack.variables.stored import StoredVariables, list_overridden, list_passed_on, list_unset
 
 if TYPE_CHECKING:
     from stack.builds import ServiceBuild
@@ -51,7 +51,7 @@ class LoadedStack(NamedTuple):
     """What the files amount to; `texts` has the compose files as they are written, by name.
 
     With Compose's meaning, `project` is the JSON of a `WireProject`, and `problems` are collected
-    so that they can be reported together with the leader's.
+    so that they can be reported together with the leader's. `unset` has a commit's lost variables.
     """
 
     manifest: Manifest
@@ -62,6 +62,7 @@ class LoadedStack(NamedTuple):
     project: dict[str, Any] | None = None
     problems: tuple[str, ...] = ()
     uploads: tuple[Upload, ...] = ()
+    unset: Mapping[str, Substitution] = {}
 
 
 def _variables(
@@ -90,22 +91,19 @@ def _list_stored(stored: Mapping[str, str], dotenv: str) -> list[Any]:
     """Return the JSON of the stack's variables, if a `.env` exists that must not replace them."""
     if not isinstance(stored, ClusterVariables) or not Path(dotenv).is_file():
         return []
-    answer = stored.answer or {}
-    return list(answer["Variables"]) if answer.get("RefusesHarm") else []
+    return list(stored.answer["Variables"]) if stored.answer else []
 
 
 def find_substitutions(flags: Flags, loaded: LoadedStack) -> dict[str, Substitution]:
-    """Return the variables that do not get their stored or last values, if the leader asks."""
+    """Return the variables that do not get their stored or last values."""
     variables, stored = loaded.variables, loaded.stored
-    if stored is None or not (variables.found or variables.missing):
-        return {}
-    if not (stored.answer or {}).get("RefusesHarm"):
-        return {}
-    return list_substitutions(
-        *(variables, stored, stored.answer["LastUsed"]),
-        passed_on=list_passed_on(loaded.manifest),
-        is_chosen=lambda name: name in os.environ or "env-file" in flags,
-    )
+    if stored is None or not (variables.found or variables.missing) or not stored.answer:
+        return dict(loaded.unset)
+    passed_on = list_passed_on(loaded.manifest)
+    return {
+        **list_overridden(variables, stored, lambda n: n in os.environ or "env-file" in flags),
+        **list_unset(variables, stored.answer["LastUsed"], passed_on, loaded.texts.values()),
+    }
 
 
 def _find_name(files: Sequence[tuple[str, str]], variables: Mapping[str, str]) -> str:

@@ -50,6 +50,13 @@ def send_plan(
         ) from error
 
 
+def request_plan(console: Console, flags: Flags, stack: str, body: object) -> Any:
+    """Return the plan of a deployment before its build or upload; a terminal is asked now."""
+    may_ask = not (flags.is_on("dry-run") or flags.is_on("yes"))
+    path = stack_path(stack, "deploy")
+    return post_change(console, path, body, query={"dryRun": "1"}, may_ask=may_ask)
+
+
 def report_plan(
     console: Console, flags: Flags, stack: str, plan: Mapping[str, Any], *, is_up: bool = False
 ) -> set[str]:

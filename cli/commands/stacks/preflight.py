@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli.commands.services.create import registry_headers
 from cli.commands.stacks.files import LoadedStack, find_substitutions
-from cli.commands.stacks.objects import stack_path
+from cli.commands.stacks.plan import request_plan
 from cli.errors import DaemonError
 from cli.files.contentfile import read_content
 from cli.parsing.flags import Flags
@@ -73,7 +73,7 @@ def check_before_build(  # noqa: PLR0917 -- those of `deployment_request`, and t
     plan = None
     try:
         body = build_trial(flags, stack, loaded, conversion, builds)
-        plan = console.engine.post(stack_path(stack, "deploy"), body, query={"dryRun": "1"})
+        plan = request_plan(console, flags, stack, body)
     except InvalidError as error:
         problems += error.message.split("\n")
     except DaemonError as error:

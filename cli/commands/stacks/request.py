@@ -17,7 +17,6 @@ from proto.errors import InvalidError
 from proto.images.storenames import store_name
 from stack.conversion.deployment import check_size, objects_of
 from stack.conversion.requests import Body, Conversion
-from stack.variables.stored import describe_lacking, describe_overridden
 
 ALWAYS, CHANGED, NEVER = "always", "changed", "never"
 _NO_PULL = frozenset({"missing", "if_not_present", "never"})
@@ -75,12 +74,8 @@ def deployment_request(
         and loaded.stored.answer
     ):
         body["Variables"] = sorted(variables.found)
-        if loaded.stored.answer.get("RefusesHarm"):
-            body["Substitutions"] = find_substitutions(flags, loaded)
-        else:
-            lacking = describe_lacking(variables, loaded.stored.answer["LastUsed"])
-            for line in (*lacking, *describe_overridden(variables, loaded.stored)):
-                console.warn(f"warning: {line}")
+    if substitutions := find_substitutions(flags, loaded):
+        body["Substitutions"] = substitutions
     built = build()
     body["Services"], unresolved = _services(console, flags, stack, specs, built)
     if loaded.project and not flags.has_any("pull", "resolve-image"):

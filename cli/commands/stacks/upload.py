@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from cli.commands.stacks.datafolder import DataWalk, Item, LocalSurveyor, stamp_file
-from cli.commands.stacks.objects import stack_path
+from cli.commands.stacks.plan import request_plan
 from cli.errors import CommandError, DaemonError
 from cli.output.convergence import Line
 from cli.output.progress import ProgressDisplay
@@ -50,7 +50,7 @@ def upload_data(
     Raises:
         CommandError: the deployment would be refused, or an upload has failed.
     """
-    plan = console.engine.post(stack_path(stack, "deploy"), body, query={"dryRun": "1", "ask": "0"})
+    plan = request_plan(console, flags, stack, body)
     waiting, attempts = {upload.volume: upload for upload in uploads}, []
     for group in msgspec.convert(plan["Uploads"], list[WireUploadGroup]):
         own = [waiting.pop(volume) for volume in group.volumes]

@@ -34,11 +34,21 @@ async def refresh_for_specs(
     for service in changed:
         adopts = keeps and KEEP_VOLUMES not in service.spec.task.container.labels
         nodes |= _list_anonymous_nodes(view, service, adopts=adopts)
-        # One that is still empty may be replaced without a question.
-        is_unwritten = any(mount.is_unwritten for mount in service.spec.task.container.mounts)
-        bound = rows.list_bindings(view, service) if is_unwritten or list_own(service.spec) else ()
+        # One that is still empty may be dropped, replaced or left behind without a question.
+        bound = rows.list_bindings(view, service) if _may_leave_volumes(service, specs) else ()
         names.update(row.name for row, _ in bound if row.content is not VolumeContent.DATA)
     await refresh_names(request, names, nodes)
+
+
+def _may_leave_volumes(service: Service, specs: Iterable[ServiceSpec]) -> bool:
+    """Tell whether a change may take a service from a volume; without its spec, any change may."""
+    task = service.spec.task
+    if any(mount.is_unwritten for mount in task.container.mounts) or list_own(service.spec):
+        return True
+    new = next((spec.task for spec in specs if spec.name == service.spec.name), None)
+    if new is None or new.placement.constraints != task.placement.constraints:
+        return True
+    return not {m.source for m in task.container.mounts} <= {m.source for m in new.container.mounts}
 
 
 async def refresh_names(

@@ -8,6 +8,7 @@ import msgspec
 from aiohttp import web
 
 from engine.consistency.attempts import Kind
+from engine.convert.consequences import read_node_consent
 from engine.gate.authorize import find_visible
 from engine.gate.policy import PUBLIC
 from engine.gate.rights import rights_of
@@ -20,6 +21,7 @@ from engine.routes.access.common import PREFIX, Wire, decoder
 from manager.access.actions import ADMIN_ONLY, GRANTABLE, OPEN, SELF_SERVICE
 from manager.access.places import collection_of_task, collections_of_named
 from manager.control.access.lookup import find_account, missing
+from manager.control.consequences.check import admit_node_change
 from proto.access.collections import ROOT
 from proto.errors import InvalidError, NotFoundError
 from proto.text import did_you_mean, quoted
@@ -137,7 +139,7 @@ async def inspect_settings(request: web.Request) -> web.StreamResponse:
 
 async def update_settings(request: web.Request) -> web.StreamResponse:
     """Change the settings that the request has."""
-    from manager.control.nodes.evictions import check_evictions, settle_nodes
+    from manager.control.nodes.evictions import find_evictions, settle_nodes
 
     asked = await _settings_in(request)
     values = {
@@ -145,7 +147,7 @@ async def update_settings(request: web.Request) -> web.StreamResponse:
         "schedules_on_managers": asked.schedule_on_managers,
     }
 
-    force = flag(request, "force")
+    consent = read_node_consent(request.query, is_forced=flag(request, "force"))
 
     def change(tx: Transaction) -> list[str]:
         before = settle_nodes(tx)
@@ -155,7 +157,7 @@ async def update_settings(request: web.Request) -> web.StreamResponse:
             tx.update(settings)
         else:
             tx.create(settings)
-        return check_evictions(before, tx, force=force)
+        return admit_node_change(tx, "the access setting", find_evictions(before, tx), consent)
 
     warnings = await transact(request, change)
     return json_response({"Warnings": warnings}) if warnings else web.Response(status=204)

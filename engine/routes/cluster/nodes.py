@@ -10,6 +10,7 @@ from aiohttp import web
 from engine.audit.trail import changed_fields
 from engine.consistency.attempts import Kind
 from engine.consistency.repeats import is_gone, settle_removal, settle_update
+from engine.convert.consequences import read_node_consent
 from engine.convert.node import node_spec_of, node_to_json
 from engine.gate.nodes import NODE, node_ref, node_resource
 from engine.gate.route import Body, Consistency, Place, Route
@@ -101,8 +102,8 @@ async def update(request: web.Request) -> web.StreamResponse:
     reference = node_ref(request, request.match_info["id"])
     warnings: list[str] = []
     try:
-        options = {"force": True} if flag(request, "force") else {}
-        warnings = await control.nodes.update(reference, version, spec, **options)
+        consent = read_node_consent(request.query, is_forced=flag(request, "force"))
+        warnings = await control.nodes.update(reference, version, spec, consent)
     except SequenceConflictError as error:
         if not attempt_of(request).is_repeat:
             raise

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from manager.control.consequences import exposure, values
 from manager.control.consequences.change import Change, Pair
 from manager.store import Transaction, View
@@ -13,9 +15,10 @@ from proto.containers.archives import ARCHIVES_LABEL
 from proto.errors import ConsequencesError
 from proto.ids import ServiceID
 from proto.monitoring.checks import some_of
-from proto.objects import Service
+from proto.objects import Service, ServiceSpec
 from proto.services.consequences import (
     ACCEPT_LABEL,
+    Client,
     Consent,
     Consequence,
     Grade,
@@ -24,6 +27,7 @@ from proto.services.consequences import (
     read_accepted,
 )
 from proto.services.consequencewire import convert_consequences
+from scheduler.equivalence import normalize_template
 
 _SHOWN_MAX = 50
 
@@ -53,6 +57,7 @@ def find_consequences(change: Change) -> Findings:
         *exposure.find_opened_routes(change),
         *exposure.find_opened_ports(change),
         *values.find_replaced_variables(change),
+        *values.find_empty_passwords(change),
     ]
     services = (service for pair in change.pairs for service in pair if service is not None)
     if not any(s.spec.task.container.mounts or _has_more(change, s) for s in services):
@@ -69,6 +74,7 @@ def find_consequences(change: Change) -> Findings:
         *mounts.find_abandoned_folders(change),
         *mounts.find_anonymous_data(change),
         *writers.find_second_writers(change),
+        *writers.find_taken_volumes(change),
         *passwords.find_changed_passwords(change),
     )
     notes = tuple(note for plan in plans for note in plan.notes)
@@ -93,11 +99,11 @@ def _read_labels(change: Change) -> dict[str, frozenset[Harm]]:
 
 def is_obstacle(view: View, consent: Consent, consequence: Consequence) -> bool:
     """Tell whether a consequence keeps a request from being carried out, unless a label says so."""
-    if consequence.harm in consent.accepted:
+    if consequence.harm in consent.accepted or consent.client is Client.AUTOMATIC_ROLLBACK:
         return False
-    least = Grade.QUESTION if consent.asks else Grade.REFUSAL
-    refuses = view.require_cluster().spec.refuses_harm
-    return consequence.grade >= (least if refuses else Grade.PROHIBITION)
+    if consequence.harm is Harm.OPEN_PORT and not consent.asks:
+        return False
+    return consequence.grade >= (Grade.QUESTION if view.refuses_harm else Grade.PROHIBITION)
 
 
 def list_obstacles(change: Change, findings: Findings) -> list[Consequence]:
@@ -112,29 +118,39 @@ def list_obstacles(change: Change, findings: Findings) -> list[Consequence]:
 
 
 def describe_refusal(
-    subject: str, obstacles: Iterable[Consequence], label: str = ""
+    subject: str, obstacles: Iterable[Consequence], remedy: str = ""
 ) -> ConsequencesError:
-    """Return the error that names the obstacles, the flag and, if there is one, the label."""
+    """Return the error that names the obstacles and how to accept them, by default with a flag."""
     found = tuple(obstacles)
     lines = [consequence.message for consequence in found[:_SHOWN_MAX]]
     if len(found) > _SHOWN_MAX:
         lines.append(f"and {len(found) - _SHOWN_MAX} more")
-    harms = ",".join(sorted({consequence.harm for consequence in found}))
-    lines.append(f"to accept this, run the swarm command with --accept {harms}{label}")
+    lines.append(f"to accept this, {remedy or f'run the swarm command with {_format_flag(found)}'}")
     return ConsequencesError(
         "\n  ".join([f"{subject} was not changed:", *lines]), convert_consequences(found)
     )
 
 
-def _describe_label(change: Change, obstacles: list[Consequence]) -> str:
-    if change.is_rollback:
-        return ""  # It brings back the labels that there were.
+def _format_flag(obstacles: Iterable[Consequence]) -> str:
+    return f"--accept {','.join(sorted({consequence.harm for consequence in obstacles}))}"
+
+
+def _describe_remedy(change: Change, obstacles: list[Consequence]) -> str:
+    """Say how the client of a change accepts its harm."""
+    client, flag = change.consent.client, _format_flag(obstacles)
+    if change.is_rollback:  # It brings back the labels that there were.
+        return f"run swarm service rollback {flag}" if client is Client.DOCKER else ""
     former = {old.spec.name: old.spec.labels for old, _ in change.pairs if old is not None}
     used = {ACCEPT_LABEL: ",".join(labels.get(ACCEPT_LABEL, "") for labels in former.values())}
     words = ",".join(sorted({format_acceptance(found.harm, used) for found in obstacles}))
     names = sorted({found.service for found in obstacles} - {""})
     whom = f"service{'s' * (len(names) > 1)} {some_of(names)}" if names else "a service"
-    return f", or give {whom} the label {ACCEPT_LABEL}={words} (deploy.labels in a compose file)"
+    label = f"give {whom} the label {ACCEPT_LABEL}={words}"
+    if client is Client.COMMIT:
+        return f"{label}, under deploy.labels in the compose file"
+    if client is Client.DOCKER:
+        return f"{label} (--label or --label-add, or deploy.labels in a compose file)"
+    return f"run the swarm command with {flag}, or {label} (deploy.labels in a compose file)"
 
 
 def admit_change(
@@ -148,7 +164,7 @@ def admit_change(
     findings = find_consequences(change)
     obstacles = list_obstacles(change, findings)
     if obstacles and not only_lists:
-        raise describe_refusal(subject, obstacles, _describe_label(change, obstacles))
+        raise describe_refusal(subject, obstacles, _describe_remedy(change, obstacles))
     for effect in findings.effects:
         effect(tx)
     return findings, obstacles
@@ -165,5 +181,38 @@ def admit_service(
     """Do the same for a request that names one service, and return its warnings."""
     pair = Pair(before.services.get(service_id), tx.services.get(service_id))
     assert pair.new is not None
-    change = Change(before, tx, (pair,), consent or Consent(), is_rollback=is_rollback)
+    consent = consent or Consent()
+    if pair.old is not None and not is_rollback and _only_unmounts(pair.old.spec, pair.new.spec):
+        consent = consent.add([Harm.LEAVE_DATA])
+    change = Change(before, tx, (pair,), consent, is_rollback=is_rollback)
     return admit_change(tx, change, f"service {pair.new.spec.name}")[0].warnings
+
+
+def _only_unmounts(old: ServiceSpec, new: ServiceSpec) -> bool:
+    """Tell whether a request does nothing but remove mounts, which its author must have meant."""
+    had, has = ({(m.source, m.target) for m in s.task.container.mounts} for s in (old, new))
+    if not has < had:
+        return False
+    container = replace(old.task.container, mounts=new.task.container.mounts)
+    task = replace(old.task, container=container, ownership=new.task.ownership)
+    is_same = normalize_template(task) == normalize_template(new.task)
+    return is_same and (old.mode, old.labels) == (new.mode, new.labels)
+
+
+def admit_node_change(
+    view: View, subject: str, found: Iterable[Consequence], consent: Consent, word: str = ""
+) -> list[str]:
+    """Judge a change of nodes or of access to them, and return its warnings.
+
+    `word` is what the label of a changed node needs in order to accept the harm.
+
+    Raises:
+        ConsequencesError: somebody has to accept its harm first.
+    """
+    found = tuple(found)
+    if obstacles := [row for row in found if is_obstacle(view, consent, row)]:
+        remedy = "run the swarm command with --force"
+        if word and consent.client is Client.DOCKER:
+            remedy += f", or docker node update with --label-add {ACCEPT_LABEL}={word}"
+        raise describe_refusal(subject, obstacles, remedy)
+    return [row.message for row in found if row.grade is Grade.NOTICE]

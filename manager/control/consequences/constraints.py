@@ -17,7 +17,6 @@ from manager.control.consequences.mounts import NO_DATA
 from manager.store import Transaction, View
 from manager.store.volumes import following, rows
 from manager.store.volumes.affinity import follow_constraints, homing_for, is_excluded
-from manager.store.volumes.locations import has_volumes
 from manager.store.volumes.missing import is_awaited
 from manager.store.volumes.replicated.rows import is_up, list_data_names, list_local_names
 from manager.store.volumes.resolve import ServiceVolumes, name_usable_node
@@ -48,11 +47,6 @@ def plan_homes(change: Change, old: Service | None, new: Service) -> HomesPlan:
     before, task, name = change.before, new.spec.task, new.spec.name
     if not list_local_names(before, task) or is_global(new.spec.mode):
         return HomesPlan(new.id)
-    if not has_volumes(before, new.spec):  # The cluster does not store bindings yet.
-        from manager.control.specs.disruption import warn_of_left_data  # noqa: PLC0415 -- only then
-
-        texts = warn_of_left_data(before, new, old)
-        return HomesPlan(new.id, None, tuple(_leave(text, name, Grade.REFUSAL) for text in texts))
     cargos = following.list_cargos(before, new)
     homing, left = _find_left(before, old, new, cargos)
     if not left:

@@ -60,11 +60,17 @@ def find_changed_passwords(change: Change) -> Iterator[Consequence]:
         keys = [key for key in had if has.get(key, had[key]) != had[key]]
         mounted = {mount.source for mount in second.mounts}
         for key in keys if keys and _list_filled(change.before, old) & mounted else ():
-            # A flag names the new value, and a secret variable was checked when it was set.
-            is_stored = all(key in parse_variables(c.labels).env for c in (first, second))
-            is_meant = change.deployment is None or change.is_rollback or is_stored
-            grade = Grade.QUESTION if is_meant else Grade.REFUSAL
+            is_named = change.deployment is None or change.is_rollback
+            grade = Grade.QUESTION if is_named else Grade.REFUSAL
+            if not is_named and _has_same_variable(first, second, key):
+                grade = Grade.NOTICE  # It was checked when it was set.
             yield Consequence(Harm.CHANGE_PASSWORD, grade, _describe(new, key), new.spec.name)
+
+
+def _has_same_variable(first: ContainerSpec, second: ContainerSpec, key: str) -> bool:
+    """Tell whether two containers take a password from the same secret variable."""
+    entries = ({text for text in c.env if text.startswith(f"{key}=")} for c in (first, second))
+    return bool(set.intersection(*entries)) and key in parse_variables(second.labels).env
 
 
 def find_replaced_secrets(

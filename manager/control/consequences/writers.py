@@ -18,6 +18,7 @@ from proto.objects import (
     ServiceSpec,
     ownership_of,
 )
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.choices import STOPPED, VOLUME_WRITERS
 from proto.services.consequences import Consequence, Grade, Harm
 from proto.volumes.databases import has_single_writer, is_database_mount, name_program
@@ -26,7 +27,6 @@ from scheduler import suits
 
 def find_second_writers(change: Change) -> Iterator[Consequence]:
     """Yield each new way in which a second task comes to write beside the first."""
-    grade = Grade.QUESTION if change.consent.is_dockers else Grade.REFUSAL
     renamed = set[str]()
     for name, text, is_renamed in _list_leftovers(change):
         renamed.add(name)
@@ -37,7 +37,7 @@ def find_second_writers(change: Change) -> Iterator[Consequence]:
         had = dict(_list_writers(change.before, old)) if old else {}
         for key, text in _list_writers(change.after, new) if name not in renamed else ():
             if key not in had:
-                yield Consequence(Harm.TWO_WRITERS, grade, f"service {name}: {text}", name)
+                yield Consequence(Harm.TWO_WRITERS, Grade.REFUSAL, f"service {name}: {text}", name)
         for source in sorted(
             _list_overlapped(new.spec) - _list_overlapped(old.spec if old else None)
         ):
@@ -47,6 +47,36 @@ def find_second_writers(change: Change) -> Iterator[Consequence]:
             )
             if not change.after.table(ReplicatedVolume).count("name", source):
                 yield Consequence(Harm.TWO_WRITERS, Grade.NOTICE, text, name)
+
+
+def find_taken_volumes(change: Change) -> Iterator[Consequence]:
+    """Yield the volumes that a stack declares as its own and writes to, but another stack has."""
+    for _, new in change.list_changed():
+        stack = new.spec.labels.get(NAMESPACE_LABEL)
+        for mount in new.spec.task.container.mounts:
+            if not (mount.may_keep_writes and _is_declared(new, mount)):
+                continue
+            users = list_users(change.before, mount.source)
+            if any(user.spec.labels.get(NAMESPACE_LABEL) == stack for user in users):
+                continue
+            owners = {
+                user.spec.labels[NAMESPACE_LABEL]
+                for user in filter(change.before.shows, users)
+                for other in user.spec.task.container.mounts
+                if other.source == mount.source and _is_declared(user, other)
+            }
+            if owners:
+                text = (
+                    f"service {new.spec.name} would write to volume {mount.source} of stack "
+                    f"{min(owners)}: give it another name, or declare it external to share it"
+                )
+                yield Consequence(Harm.TWO_WRITERS, Grade.REFUSAL, text, new.spec.name)
+
+
+def _is_declared(service: Service, mount: Mount) -> bool:
+    """Tell a stack's own volume from an external one, which gets no labels."""
+    stack = service.spec.labels.get(NAMESPACE_LABEL)
+    return bool(stack and mount.source) and mount.volume_labels.get(NAMESPACE_LABEL) == stack
 
 
 def _list_leftovers(change: Change) -> Iterator[tuple[str, str, bool]]:

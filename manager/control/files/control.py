@@ -257,7 +257,7 @@ class FileControl(Generic[F]):
 
     def _refuse_superseded(self, view: View, row: F, data: bytes) -> None:
         """Docker's client prints no warning, and Docker itself refuses every other content."""
-        if is_superseded(view, row, data) and view.require_cluster().spec.refuses_harm:
+        if is_superseded(view, row, data) and view.refuses_harm:
             raise PreconditionError(
                 f"{self._kind.noun} {row.spec.name} was updated by hand, and its file would undo "
                 "that: put the new content into the file, or deploy with swarm stack deploy"

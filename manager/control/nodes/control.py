@@ -8,7 +8,7 @@ import msgspec
 
 from manager.control.access.collections import changed_node
 from manager.control.nodes.evictions import (
-    check_evictions,
+    find_evictions,
     settle_nodes,
     warn_of_first_worker,
     warn_of_removal,
@@ -32,6 +32,7 @@ from proto.objects import (
     RemovedNode,
     Service,
 )
+from proto.services.consequences import Consent, Harm, format_acceptance, read_accepted
 from proto.system.pacing import Breaks
 from scheduler import NodeAnswer
 
@@ -79,7 +80,11 @@ class NodeControl:
         return _with_manager_status(node, self._observe_managers())
 
     async def update(
-        self, ref: str, version: int, spec: NodeSpec, *, force: bool = False
+        self,
+        ref: str,
+        version: int,
+        spec: NodeSpec,
+        consent: Consent = Consent(),  # noqa: B008 -- frozen
     ) -> list[str]:
         """Change a node's name, labels, availability or requested role.
 
@@ -92,9 +97,12 @@ class NodeControl:
             NotFoundError: there is no such node.
             InvalidError: the spec breaks a rule, or `ref` fits several nodes.
             PreconditionError: the node is the last manager and would be demoted, its swarmd is
-                too old for a manager, or tasks with local volumes would stop without `force`.
+                too old for a manager.
+            ConsequencesError: tasks with local volumes would stop, and nobody has accepted that.
             SequenceConflictError: a user changed the node since `version`.
         """
+        from manager.control.consequences.check import admit_node_change  # noqa: PLC0415 -- late
+
         check_node_spec(spec)
 
         def change(tx: Transaction) -> list[str]:
@@ -109,7 +117,10 @@ class NodeControl:
                 check_node_level(node.name, engine.feature_level, tx.feature_level)
             before = settle_nodes(tx)
             tx.update(changed, is_asked_for=True)
-            return check_evictions(before, tx, force=force)
+            given = consent.add(read_accepted(spec.labels, node.spec.labels))
+            word = format_acceptance(Harm.STOP_TASKS, node.spec.labels)
+            found = find_evictions(before, tx)
+            return admit_node_change(tx, f"node {node.name}", found, given, word)
 
         return await self._store.update(change)
 

@@ -15,7 +15,6 @@ from manager.store.services.overlap import may_move_first
 from manager.store.volumes.locations import list_data_nodes
 from manager.store.volumes.replicated.rows import list_data_names, list_unsent
 from proto.access.collections import SHARED, SYSTEM
-from proto.errors import PreconditionError
 from proto.monitoring.checks import some_of
 from proto.objects import (
     LocalVolume,
@@ -27,6 +26,7 @@ from proto.objects import (
     is_global,
 )
 from proto.services.choices import DRAIN_ORDER
+from proto.services.consequences import Consequence, Grade, Harm
 from proto.services.restarts import is_moved
 from proto.states import TaskState
 from scheduler import has_eligible, meets_constraints
@@ -48,14 +48,8 @@ class Evictions(NamedTuple):
     moving: list[Service]
 
 
-def check_evictions(old: Mapping[str, Node], after: View, *, force: bool) -> list[str]:
-    """Return warnings that name the services which a change evicts.
-
-    `old` is what `settle_nodes` returned before the change.
-
-    Raises:
-        PreconditionError: tasks with local volumes would stop as a side effect, without `force`.
-    """
+def find_evictions(old: Mapping[str, Node], after: View) -> list[Consequence]:
+    """Return what a change of nodes does to services; `old` is `settle_nodes` before it."""
     new = settle_nodes(after)
     changed = [(old[key], node) for key, node in new.items() if key in old and old[key] != node]
     excluded: dict[str, Service] = {}
@@ -68,12 +62,13 @@ def check_evictions(old: Mapping[str, Node], after: View, *, force: bool) -> lis
             elif is_drained and former.spec.availability is not NodeAvailability.DRAIN:
                 drained[service.id] = service
     evictions = _classify(after, excluded.values(), new.values())
-    if evictions.waiting and not force:
-        raise PreconditionError(
+    found = []
+    if evictions.waiting:
+        text = (
             f"this would stop {_name(after, evictions.waiting)}, whose tasks could no longer use "
-            "the node with their local volumes: move the data or change the services first, or "
-            "run the swarm command with --force to let them wait for that node"
+            "the node with their local volumes: move the data or change the services first"
         )
+        found.append(Consequence(Harm.STOP_TASKS, Grade.PROHIBITION, text))
     evictions = _classify(after, {**excluded, **drained}.values(), new.values())
     staying = [
         s for s in evictions.stopping if s.id not in excluded and _leaves_late(after, s, changed)
@@ -82,7 +77,7 @@ def check_evictions(old: Mapping[str, Node], after: View, *, force: bool) -> lis
     warnings = _describe(after, evictions._replace(stopping=stopping))
     if staying:
         warnings.append(f"tasks of {_name(after, staying)} stay until another node can take them")
-    return warnings
+    return [*found, *(Consequence(Harm.STOP_TASKS, Grade.NOTICE, text) for text in warnings)]
 
 
 def _leaves_late(view: View, service: Service, changed: Iterable[tuple[Node, Node]]) -> bool:

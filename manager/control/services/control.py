@@ -37,7 +37,7 @@ from manager.control.services.task_counts import TaskCounts
 from manager.control.services.update_commands import UpdateOrder, ordered
 from manager.control.specs import service_changes as changes
 from manager.control.specs.authorization import authored, collection_of_spec
-from manager.control.specs.disruption import check_disruption, warn_of_left_data
+from manager.control.specs.disruption import check_disruption
 from manager.control.specs.image_pinning import pinned, source_notes
 from manager.control.specs.oneoffs import skip_needless_run
 from manager.control.specs.registry_auth import AuthSource
@@ -428,7 +428,7 @@ def _create_service(
 
 def _warn_of_data(view: View, service: Service) -> list[str]:
     """Repeat the warnings about the data of a service that an earlier transaction has created."""
-    warnings = warn_of_left_data(view, service, None)
+    warnings: list[str] = []
     if has_volumes(view, service.spec):
         from manager.store.volumes.specs import deployment  # noqa: PLC0415 -- only then
 

@@ -8,16 +8,13 @@ from manager.access.rights import denial
 from manager.control.specs.authorization import volume_names
 from manager.store import View
 from manager.store.images.missing import refuse_missing_image
-from manager.store.volumes.affinity import follow_constraints, homing_for, is_bound, is_excluded
+from manager.store.volumes.affinity import is_bound, is_excluded
 from manager.store.volumes.locations import list_data_nodes
-from manager.store.volumes.replicated.rows import list_local_names
 from proto.access.collections import SYSTEM, collection_of_node
-from proto.objects import Node, Service, is_global, ownership_of
+from proto.objects import Service, is_global, ownership_of
 from proto.states import TaskState
-from scheduler import has_eligible, volumes_on_nodes
+from scheduler import has_eligible
 from scheduler.filters import may_use_node
-
-_NAMED_MAX = 5
 
 
 def check_disruption(view: View, service: Service, former: Service | None) -> list[str]:
@@ -105,36 +102,6 @@ def _warn_of_no_node(view: View, service: Service, former: Service | None) -> li
             f"platform. To undo this, run swarm service rollback {service.spec.name}"
         )
     return [warning]
-
-
-def warn_of_left_data(view: View, service: Service, former: Service | None) -> list[str]:
-    """Say so if a service's new constraints make its tasks start on empty volumes."""
-    task = service.spec.task
-    if not list_local_names(view, task) or is_global(service.spec.mode):
-        return []
-    # Constraints that were added while the service had no volume take effect on its data now.
-    known = service.homing
-    if former is not None and (known is None or volumes_on_nodes(former.spec.task)):
-        known = homing_for(former.spec.task)
-    if known is None:
-        return []
-    homing = follow_constraints(known, task, lambda: list_data_nodes(view, service), view.nodes.get)
-    nodes = list(filter(None, map(view.nodes.get, homing.released)))
-    if not nodes:
-        return []
-    volumes = ", ".join(sorted(volumes_on_nodes(task)))
-    warning = (
-        f"service {service.spec.name}: the new constraints exclude {_name_nodes(view, nodes)}, "
-        f"where the data of volume {volumes} stays; tasks start elsewhere with an empty volume "
-        "unless you have copied it, and a rollback does not bring them back"
-    )
-    return [warning]
-
-
-def _name_nodes(view: View, nodes: list[Node]) -> str:
-    if len(nodes) > _NAMED_MAX or not all(map(view.shows, nodes)):
-        return "a node" if len(nodes) == 1 else f"{len(nodes)} nodes"
-    return "node " + ", ".join(sorted(node.name for node in nodes))
 
 
 def _warn_of_kept_volumes(service: Service, former: Service | None) -> list[str]:

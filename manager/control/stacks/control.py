@@ -38,7 +38,7 @@ from manager.control.stacks.revisions import (
 )
 from manager.control.stacks.rollouts import begin_rollout, check_on_failure
 from manager.control.stacks.specs import SpecChecks
-from manager.control.stacks.variables import fill_secrets
+from manager.control.stacks.variables import fill_secrets, take_consent
 from manager.store import Store, Transaction, View
 from manager.store.git_sources import cancel_deployment, get_source, list_all_deployments
 from manager.store.stacks.revisions import has_objects, revisions_of
@@ -48,7 +48,7 @@ from proto.deployments.projects import WireStoredProject
 from proto.errors import InvalidError, PreconditionError
 from proto.ids import NodeID, ServiceID
 from proto.objects import RegistryAuth, ReplicatedVolume, StackRevision
-from proto.services.consequences import Consent, Consequence
+from proto.services.consequences import Client, Consent, Consequence
 
 if TYPE_CHECKING:
     from manager.trust.review import Review
@@ -245,6 +245,9 @@ class StackControl:
             deployment, named = deployment_in(view), origin
             if steps is not None:
                 named = origin._replace(description=steps.admit(target, deployment))
+                client = Client.AUTOMATIC_ROLLBACK if deployment.restores else Client.COMMIT
+                consent = deployment.consent._replace(client=client)
+                deployment = replace(deployment, consent=consent)
             notes = _restore_volumes(target, deployment) if restores_volumes else []
             outcome = _deploy(
                 target,
@@ -294,6 +297,7 @@ def _deploy(
     """Apply and record a deployment in a transaction that begins at `view`."""
     stack = deployment.stack
     tx.allow_parts()
+    deployment = replace(deployment, consent=take_consent(tx, deployment))
     old = state_of(view, stack)
     applied = apply_deployment(tx, deployment, checks, rng, review)
     homes = applied.together

@@ -27,8 +27,9 @@ from manager.store.stacks.revisions import revisions_of
 from proto.access.collections import ROOT, parse_collection
 from proto.deployments.gitwire import VariablesChange
 from proto.errors import InvalidError, NotFoundError, ResourceExhaustedError
+from proto.levels import FEATURE_LEVEL
 from proto.objects import StackVariables, variables_id
-from proto.services.consequences import Consent
+from proto.services.consequences import Consent, Harm
 from proto.text import printable
 
 VARIABLES_MAX = 500
@@ -40,6 +41,7 @@ STACKS_COLLECTION = "/Stacks"
 """An administrator's new stack from git gets a collection below this one."""
 
 _NAME = re.compile(r"[_a-zA-Z][_a-zA-Z0-9]{0,254}")
+_DEFERRED = frozenset({Harm.CHANGE_PASSWORD, Harm.UNSET_VARIABLE})
 replace = msgspec.structs.replace
 
 
@@ -119,6 +121,8 @@ def change_variables(
         _refuse_new_passwords(tx, stack, change, consent)
     note_use(tx, collection)
     tx.allow_parts()
+    if tx.feature_level == FEATURE_LEVEL and not for_previews:
+        row = replace(row, accepted=tuple(sorted({*row.accepted, *consent.accepted & _DEFERRED})))
     store_variables(tx, _apply(row, change))
     for preview in list_previews(tx, stack) if for_previews else ():
         store_variables(tx, _apply(get_variables(tx, preview.collection, preview.id), change))
@@ -171,7 +175,7 @@ def _apply(row: StackVariables, change: VariablesChange) -> StackVariables:
 def store_variables(tx: Transaction, row: StackVariables) -> None:
     """Store a row of `get_variables`; one without variables is deleted."""
     rows = tx.table(StackVariables)
-    if not row.values and not row.secrets:
+    if not (row.values or row.secrets or row.accepted):
         if row.id in rows:
             tx.delete(StackVariables, row.id)
     elif row.id in rows:
@@ -180,6 +184,16 @@ def store_variables(tx: Transaction, row: StackVariables) -> None:
         raise ResourceExhaustedError(f"{STACKS_MAX} stacks have variables, which is the limit")
     else:
         tx.create(row)
+
+
+def take_consent(tx: Transaction, deployment: Deployment) -> Consent:
+    """Return a deployment's consent, with what was accepted when the variables were changed."""
+    if deployment.restores or not len(tx.table(StackVariables)):
+        return deployment.consent
+    row = get_variables(tx, find_collection(tx, deployment.stack), deployment.stack)
+    if row.accepted:
+        store_variables(tx, replace(row, accepted=()))
+    return deployment.consent.add(map(Harm, row.accepted))
 
 
 def fill_secrets(view: View, deployment: Deployment) -> Deployment:

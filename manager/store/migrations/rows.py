@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from manager.store.transaction import Transaction
+from proto.levels import FEATURE_LEVEL
 from proto.objects import ObservedObject
 from proto.services import oldmessages
 
@@ -27,3 +28,10 @@ def add_asked_versions(tx: Transaction) -> None:
         for row in table:
             if isinstance(row, ObservedObject) and not row.asked_version:
                 tx.update(replace(row, asked_version=row.version))
+
+
+def turn_on_refusals(tx: Transaction) -> None:
+    """Let harm need consent. It runs only once, so that an administrator's later choice stays."""
+    if tx.feature_level == FEATURE_LEVEL:
+        cluster = tx.require_cluster()
+        tx.update(replace(cluster, spec=replace(cluster.spec, refuses_harm=True)))

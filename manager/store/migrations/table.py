@@ -16,6 +16,7 @@ MIGRATIONS: tuple[tuple[int, Callable[[Transaction], None]], ...] = (
     (21, rows.add_causes),
     (21, rows.add_asked_versions),
     (21, encodings.convert_route_secrets),
+    (21, rows.turn_on_refusals),
 )
 """Each migration, after the first level whose states do not need it."""
 

@@ -17,7 +17,7 @@ from manager.backups import placement, requests, settings
 from manager.backups.namesakes import describe_unused
 from manager.backups.sets import find_set, mark_missing, record_volume
 from manager.control.deployments.request import Deployment, WantedService
-from manager.control.nodes.evictions import check_evictions, settle_nodes
+from manager.control.nodes.evictions import find_evictions, settle_nodes
 from manager.control.services.submission import Creation
 from manager.control.stacks.revisions import Origin
 from manager.dispatcher.statuses import write_status
@@ -215,7 +215,7 @@ class Story:
         def change(tx):
             before = settle_nodes(tx)
             (tx.update if settings.version else tx.create)(settings)
-            return check_evictions(before, tx, force=True)
+            return [row.message for row in find_evictions(before, tx)]
 
         return await self.world.store.update(change)
 

@@ -5,7 +5,7 @@ import pytest
 from manager.control.nodes.control import demote_others
 from manager.control.services.control import write_update
 from manager.control.services.submission import Creation
-from proto.errors import DeniedError, PreconditionError
+from proto.errors import ConsequencesError, DeniedError, PreconditionError
 from proto.images.storenames import BUILT, STORE_LABEL
 from proto.objects import (
     GlobalMode,
@@ -20,6 +20,7 @@ from proto.objects import (
     Task,
     TaskStatus,
 )
+from proto.services.consequences import Consent, Harm
 from proto.states import TaskState
 from tests.unit.access.conftest import BANK, SHOP, node_of, replace, spec_of, with_container
 
@@ -45,7 +46,8 @@ async def change_node(world, name, *, force=False, collection="", **fields):
     """Update a node as an administrator, and return the warnings."""
     node = world.view.nodes.get(name)
     spec = replace(node.spec, **fields)
-    return await world.as_("", collection).nodes.update(name, node.version, spec, force=force)
+    consent = Consent().add([Harm.STOP_TASKS] * force)
+    return await world.as_("", collection).nodes.update(name, node.version, spec, consent)
 
 
 @pytest.mark.parametrize("change", [{"role": NodeRole.MANAGER}, {"collection": BANK}])
@@ -54,7 +56,7 @@ async def test_a_node_with_data_is_taken_away_only_by_force(world, change):
     await run(world, "w1", name="db", mounts=DATA)
     await run(world, "w1")
     before = world.view.nodes.get("w1")
-    with pytest.raises(PreconditionError, match=r"would stop service db, .* --force"):
+    with pytest.raises(ConsequencesError, match=r"(?s)would stop service db, .* --force"):
         await change_node(world, "w1", **change)
     assert world.view.nodes.get("w1") == before
     assert await change_node(world, "w1", force=True, **change) == [

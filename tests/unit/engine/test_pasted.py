@@ -185,16 +185,18 @@ def test_entered_variables_add_to_the_stored_ones_in_an_env_file():
     ("memory", "lacking"),
     [
         (StackMemory(), []),
-        (StackMemory(last_used=("TITLE", "URL", "GONE"), is_deployed=True), ["TITLE", "URL"]),
+        (StackMemory(last_used=("TITLE", "URL", "GONE"), is_deployed=True), []),
         (StackMemory(last_used=("KEY",), is_deployed=True), []),
         (StackMemory(is_deployed=True), ["URL"]),
     ],
 )
 def test_a_variable_of_the_last_deployment_is_demanded(memory, lacking):
-    """A default does not stand in for it. Without a record, no variable may become empty."""
+    """The leader is told of it. Without a record, no variable may become empty."""
     result = convert_known(memory, "KEY=k")
     assert [problem.message.split()[2] for problem in result.problems] == lacking
     assert (result.deployment is None) == bool(lacking)
+    if "URL" in memory.last_used:
+        assert result.deployment.substitutions == {"TITLE": "default", "URL": "empty"}
     assert convert_known(memory, "KEY=k\nTITLE=\nURL=").problems == []
 
 

@@ -38,6 +38,7 @@ def load(tmp_path):
         loaded, _ = read_commit(SimpleNamespace(warn=print, line=print), job, Notes([]))
         if loaded.problems:
             raise LoadError(list(loaded.problems), loaded.manifest)
+        load_files.unset = loaded.unset
         return loaded.manifest["services"]
 
     return load_files
@@ -174,12 +175,13 @@ def test_vanished_compose_file_is_refused_unless_forced(load):
         {"compose.yml": WEB % "env_file: env", "env": "KEY"},
     ],
 )
-def test_lost_variable_is_refused_unless_forced(load, files):
+def test_lost_variable_is_reported_to_the_leader(load, files):
     """One that never had a value is no loss."""
-    with pytest.raises(SwarmError, match="lost their values: KEY: "):
-        load(files, last_variables=("KEY", "UNUSED"))
-    assert load(files, last_variables=("KEY",), is_forced=True) == load(files)
-    assert load(files, last_variables=("KEY",), values={"KEY": ""})
+    load(files, last_variables=("KEY", "UNUSED"))
+    assert load.unset == {"KEY": "empty"}
+    for settings in ({}, {"last_variables": ("KEY",), "values": {"KEY": ""}}):
+        load(files, **settings)
+        assert load.unset == {}
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ from manager.control.files.contents import content_of
 from manager.control.stacks.revisions import Origin
 from manager.control.stacks.variables import VARIABLES_MAX, change_variables, read_variables
 from proto.deployments.gitwire import VariablesChange, WireVariable
+from proto.deployments.stacks import Substitution
 from proto.errors import DeniedError, InvalidError, NameConflictError, NotFoundError
 from proto.objects import StackVariables
 from stack.conversion.deployment import objects_of
@@ -13,7 +14,7 @@ from stack.conversion.requests import Conversion
 from stack.loading.manifest import LoadSettings, load
 from stack.variables.dotenv import OptionalDotenv
 from stack.variables.interpolation import Variables
-from stack.variables.stored import StoredVariables, describe_lacking
+from stack.variables.stored import StoredVariables, list_unset
 from tests.unit.access.conftest import BANK, SHOP, replace
 from tests.unit.access.test_stacks import HOST_ROOT, deploy, deployment
 
@@ -100,8 +101,26 @@ def test_shell_and_dotenv_override_stored_variables():
     text = "services: {web: {image: web, environment: {X: '$A $B $C $D ${E:-e}'}}}"
     manifest, variables = load_with(text, shell={"A": "shell"}, dotenv="B=file\nD=${C}!")
     assert manifest["services"]["web"]["environment"] == {"X": "shell file stored stored! e"}
-    (problem,) = describe_lacking(variables, ["A", "E", "GONE"])
-    assert problem.startswith("the variable E is not set, but the last deployment had it")
+    assert list_unset(variables, ["A", "E", "GONE"], (), [text]) == {"E": Substitution.DEFAULT}
+
+
+@pytest.mark.parametrize(
+    ("entry", "is_refused"),
+    [
+        ("X: $DB_PASSWORD", True),
+        ("MYSQL_ROOT_PASSWORD: '${ROOT}'", True),
+        ("X: $JWT_SECRET", True),
+        ("X: '${DB_PASSWORD:-}'", False),
+        ("X: $DB_PASSWORD_FILE", False),
+        ("ALLOW_EMPTY_PASSWORD: $EMPTY", False),
+        ("X: $COMPASS", False),
+    ],
+)
+def test_variable_that_was_never_set_counts_only_as_a_password(entry, is_refused):
+    """Its own name tells, or that of the key which gets it."""
+    text = f"services: {{web: {{image: web, environment: {{{entry}}}}}}}"
+    _, variables = load_with(text, shell={}, dotenv="")
+    assert bool(list_unset(variables, (), (), [text])) is is_refused
 
 
 @pytest.mark.parametrize(

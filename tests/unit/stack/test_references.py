@@ -13,7 +13,7 @@ from stack.loading.manifest import LoadSettings, load
 from stack.variables.dotenv import OptionalDotenv
 from stack.variables.interpolation import Variables
 from stack.variables.secret_references import name_variable_secret
-from stack.variables.stored import StoredVariables, describe_overridden
+from stack.variables.stored import StoredVariables, list_overridden
 
 STORED = StoredVariables({"TITLE": "Shop", "STACK_HOST": "shop.test"}, ["KEY"])
 KEY = "${secret:KEY}"
@@ -108,4 +108,4 @@ def test_overriding_a_secret_variable_is_reported(shell, count):
     """A laptop's password would otherwise replace the real one without a word."""
     variables = Variables(shell, STORED)
     dict(variables.with_references())
-    assert len(describe_overridden(variables, STORED)) == count
+    assert [*list_overridden(variables, STORED, bool).values()].count("secret") == count

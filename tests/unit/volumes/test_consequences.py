@@ -1,5 +1,8 @@
 """The check of consequences: what is refused, asked, or done right instead."""
 
+from functools import partial
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
@@ -38,13 +41,13 @@ from proto.objects import (
 )
 from proto.parsing.names import NAMESPACE_LABEL
 from proto.routing.protections import keep_protections
-from proto.services.consequences import Consent, Harm
+from proto.services.consequences import Client, Consent, Harm
 from proto.states import TaskState
 from tests.unit.access.conftest import SHOP, with_container
 from tests.unit.volumes.conftest import VolumeWorld, service
 
 PGDATA = "/var/lib/postgresql/data"
-ASKING, DOCKER = Consent(asks=True), Consent(is_dockers=True)
+ASKING, DOCKER = Consent(asks=True), Consent(client=Client.DOCKER)
 OWN = {NAMESPACE_LABEL: "shop"}
 
 
@@ -205,13 +208,17 @@ async def test_volume_of_a_stopped_or_removed_service_moves_along(world):
 
 
 async def test_constraint_needs_no_move_for_an_empty_volume_or_a_namesake(world):
-    """A copy that the user has made is used."""
+    """A copy that the user has made is used, once they have confirmed it."""
     await world.deploy(service("db", "rows", on="m1"))
     await world.fill("m1", "rows", VolumeContent.EMPTY)
     assert await world.deploy(service("db", "rows", on="w1")) == ""
     await world.fill("w1", "rows")
     await world.fill("w2", "rows")
-    assert "it uses volume rows on node w2" in await world.deploy(service("db", "rows", on="w2"))
+    moved = service("db", "rows", on="w2")
+    assert "tasks get that of their new node" in (await refused(deploy(world, moved)))[1]
+    assert "it uses volume rows on node w2" in await update(
+        world, moved, accepting(Harm.LEAVE_DATA)
+    )
     assert find_running(world) == ["w2"]
 
 
@@ -225,7 +232,7 @@ async def test_constraint_needs_no_move_for_an_empty_volume_or_a_namesake(world)
     ],
 )
 async def test_constraint_is_refused_if_the_volume_cannot_move(world, case, reason):
-    """The message names the flag and the label, and the flag starts the service empty."""
+    """The message names the label, and the flag starts the service empty."""
     others = [service("app", "rows")] if case == "shared" else []
     await start_on_w1(world, service("db", "rows", on="w1"), *others)
     if case == "down":
@@ -237,9 +244,7 @@ async def test_constraint_is_refused_if_the_volume_cannot_move(world, case, reas
         harms, message = await refused(change)
         assert harms == {Harm.LEAVE_DATA}
         assert f"it cannot move along, since {reason}" in message
-        assert (
-            "--accept leave-data, or give service db the label swarm.accept=leave-data" in message
-        )
+        assert "give service db the label swarm.accept=leave-data" in message
     assert "empty volume" in await update(world, moved, accepting(Harm.LEAVE_DATA))
     assert case == "nowhere" or "w2" in find_running(world)
 
@@ -309,8 +314,8 @@ async def test_no_wildcard_path_or_sharer_opens_a_route_unnoticed(world):
     ):
         assert (await refused(change))[0] == {Harm.OPEN_ROUTE}
     await deploy(world, web, labelled(service("next"), route=f"{closed},weight=1"))
-    hooked = await deploy(world, labelled(web, route=f"{closed} adm.a.test/hook:80"))
-    assert "its new part adm.a.test/hook does not" in hooked.warnings[0]
+    _, message = await refused(deploy(world, labelled(web, route=f"{closed} adm.a.test/hook:80")))
+    assert "its new part adm.a.test/hook does not" in message
 
 
 def test_added_route_keeps_the_protections_that_it_does_not_name():
@@ -365,11 +370,12 @@ async def test_database_never_has_two_tasks_in_an_update(world):
     assert [running.count(world.service(name).id) for name in ("db", "web")] == [1, 2]
 
 
-async def test_second_writer_is_refused_except_for_dockers_clients(world):
+async def test_second_writer_is_refused(world):
     """A sidecar and a volume for each replica are no second writers."""
     await deploy(world, database())
     for change in (
         update(world, database(replicas=2)),
+        update(world, database(replicas=2), DOCKER),
         deploy(world, database(), database("copy")),
         deploy(world, database(), replace(database("job"), mode=ReplicatedJobMode())),
     ):
@@ -380,21 +386,22 @@ async def test_second_writer_is_refused_except_for_dockers_clients(world):
         database("sidecar", args=("archive",)),
         database("each", "r{{.Task.Slot}}", 2),
     )
-    assert "would all write to the database" in await update(world, database(replicas=2), DOCKER)
+    assert "would all write to the database" in await update(
+        world, database(replicas=2), accepting(Harm.TWO_WRITERS)
+    )
     await update(world, labelled(database(replicas=0), stopped="2"))
     await update(world, database(replicas=2))
 
 
 async def test_mount_that_was_added_by_hand_survives_a_deployment(world):
-    """One that the file had and drops is only asked about."""
+    """So does one that the file had."""
     await deploy(world, service("db", on="w1"))
     await update(world, service("db", "rows", on="w1"))
     await world.fill("w1", "rows")
     harms, message = await refused(deploy(world, service("db", on="w1", version=1)))
     assert (harms, "was mounted by hand" in message) == ({Harm.LEAVE_DATA}, True)
     await deploy(world, service("db", "rows", on="w1", version=1))
-    await refused(deploy(world, service("db", "other", on="w1"), consent=ASKING))
-    said = await world.deploy(service("db", "other", on="w1"))
+    _, said = await refused(deploy(world, service("db", "other", on="w1")))
     assert "stays in volume rows, which it no longer mounts" in said
 
 
@@ -411,33 +418,32 @@ async def test_mount_that_was_added_by_hand_stays_so_after_a_rollback(world):
 
 
 async def test_dockers_deployment_cannot_turn_a_projects_volume_into_a_bind_mount(world):
-    """In another stack it can, as in Docker."""
+    """The error says which command keeps the data."""
     bound = with_container(mounts=(Mount(type="bind", source="/home/me/data", target="/data0"),))
     await deploy(world, service("db", "rows"), project=StackProject())
     _, message = await refused(update(world, bound(service("db")), DOCKER))
     assert "deployed with `swarm up`" in message
     await world.remove_stack()
     await deploy(world, service("db", "rows"))
-    await update(world, bound(service("db")), DOCKER)
+    await update(world, labelled(bound(service("db")), accept="leave-data"), DOCKER)
 
 
 @pytest.mark.parametrize(
-    ("kind", "harm", "is_refused"),
+    ("kind", "harm"),
     [
-        (Substitution.SHELL, Harm.OVERRIDE_VARIABLE, False),
-        (Substitution.DOTENV, Harm.OVERRIDE_VARIABLE, True),
-        (Substitution.SECRET, Harm.OVERRIDE_VARIABLE, True),
-        (Substitution.EMPTY, Harm.UNSET_VARIABLE, True),
-        (Substitution.DEFAULT, Harm.UNSET_VARIABLE, False),
+        (Substitution.SHELL, Harm.OVERRIDE_VARIABLE),
+        (Substitution.DOTENV, Harm.OVERRIDE_VARIABLE),
+        (Substitution.SECRET, Harm.OVERRIDE_VARIABLE),
+        (Substitution.EMPTY, Harm.UNSET_VARIABLE),
+        (Substitution.DEFAULT, Harm.UNSET_VARIABLE),
     ],
 )
-async def test_substituted_variable_needs_consent_once(world, kind, harm, is_refused):
-    """Scripts may override a plain variable from the shell."""
+async def test_substituted_variable_needs_consent_once(world, kind, harm):
+    """From a script too."""
     spec, given = service("web"), {"substitutions": {"TAG": kind}}
     assert (await refused(deploy(world, spec, consent=ASKING, **given)))[0] == {harm}
-    if is_refused:
-        await refused(deploy(world, spec, **given))
-    await deploy(world, spec, consent=accepting(harm) if is_refused else Consent(), **given)
+    await refused(deploy(world, spec, **given))
+    await deploy(world, spec, consent=accepting(harm), **given)
     await deploy(world, spec, consent=ASKING, **given)
 
 
@@ -512,7 +518,7 @@ async def test_updated_secret_survives_deployments_and_rollbacks(world):
         assert read() == data
 
 
-async def test_renamed_data_folder_is_refused_and_a_dropped_one_only_asked(world):
+async def test_renamed_data_folder_is_refused_and_so_is_a_dropped_one(world):
     """The new volume would have the laptop's data."""
 
     def project(*names):
@@ -524,7 +530,7 @@ async def test_renamed_data_folder_is_refused_and_a_dropped_one_only_asked(world
     renamed = service("db", "other", on="w1")
     harms, message = await refused(deploy(world, renamed, **project("other")))
     assert (harms, "`name: rows`" in message) == ({Harm.LEAVE_DATA}, True)
-    await deploy(world, service("db", on="w1"), is_dry_run=True, **project())
+    await refused(deploy(world, service("db", on="w1"), is_dry_run=True, **project()))
     await deploy(world, service("db", "rows", on="w1"), is_dry_run=True, **project())
     await deploy(world, renamed, consent=accepting(Harm.LEAVE_DATA), **project("other"))
 
@@ -540,3 +546,14 @@ async def test_public_provider_needs_a_group_or_consent(world):
     refuse_open_sign_in(world.view, google, google, Consent())
     for other in (limited, replace(google, url="https://sso.example.com")):
         refuse_open_sign_in(world.view, None, other, Consent())
+
+
+async def test_automatic_rollback_is_never_refused(world):
+    """One by hand is."""
+    await deploy(world, service("db", on="w1"))
+    await deploy(world, service("db", "rows", on="w1"))
+    await world.fill("w1", "rows")
+    roll_back = partial(world.control.stacks.roll_back, "shop", 1, {}, Origin())
+    assert (await refused(roll_back()))[0] == {Harm.LEAVE_DATA}
+    steps = SimpleNamespace(admit=lambda *_: "", record=lambda *_: None)
+    assert "stays in volume rows" in (await roll_back(steps=steps)).warnings[0]

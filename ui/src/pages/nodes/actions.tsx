@@ -1,4 +1,5 @@
 import { del, get, post } from "@/api/client";
+import { consent } from "@/api/consent";
 import { useResource } from "@/api/resource";
 import type { ClusterNode, Forecast, NodeSpec, UpdateResult } from "@/api/wire";
 import { type Action, openAction } from "@/components/action";
@@ -14,6 +15,7 @@ import { navigate } from "@/router/location";
 import { path } from "@/router/match";
 import { adminOnly } from "@/session/rights";
 import { LABELS_FIELD, nodeReference } from "../common";
+import { useVolumes } from "../volumes/volume";
 
 /** The answer to a change, which is empty unless tasks have to leave a node. */
 type Evicted = UpdateResult | undefined;
@@ -24,7 +26,7 @@ function showWarnings(answer: Evicted): void {
 
 async function update(id: string, change: (spec: NodeSpec) => Partial<NodeSpec>): Promise<void> {
   const { Spec, Version } = await get<ClusterNode>(path`/nodes/${id}`);
-  const query = { version: Version.Index };
+  const query = { version: Version.Index, ...consent() };
   const spec = { ...Spec, ...change(Spec) };
   showWarnings(await post<Evicted>(path`/nodes/${id}/update`, spec, { query }));
 }
@@ -167,6 +169,22 @@ export function editLabels({ ID, Spec }: ClusterNode): void {
   });
 }
 
+/** The volumes of services, which only this node has. */
+function LeftVolumes({ id }: { id: string }) {
+  const { data, error } = useVolumes();
+  if (error) return <Notice tone="warn">Cannot list the volumes of this node: {error}</Notice>;
+  const used = data?.Volumes?.filter((row) => row.NodeID === id && row.Use?.State === "in use");
+  if (!used?.length) return null;
+  const lines = used.map(
+    ({ Name, Use }) => `Volume ${Name} of ${Use?.Services.join(", ") || "another collection"}`,
+  );
+  return (
+    <Notice tone="warn" title="These services lose access to their data">
+      {lines.join("\n")}
+    </Notice>
+  );
+}
+
 export function remove(node: ClusterNode): void {
   const force = node.Status.State !== "down";
   const name = nodeName(node.ID);
@@ -176,6 +194,7 @@ export function remove(node: ClusterNode): void {
     danger: true,
     description: `${force ? "This node is still up. " : ""}It has to join again to come back.`,
     affects: [`Node ${name}, and access to its volumes and containers`, ...tasksOn(node)],
+    preview: () => <LeftVolumes id={node.ID} />,
     command: () => cli("node rm", force && "--force", nodeReference(node.ID)),
     run: async () => {
       showWarnings(await del<Evicted>(path`/nodes/${node.ID}`, { query: { force } }));
