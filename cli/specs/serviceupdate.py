@@ -307,6 +307,7 @@ def _ports(new: Spec, flags: Flags) -> None:
     present = list(map(_port, endpoint.get("Ports") or []))
     removed = {_removed(port, present) for port in ports(flags, "publish-rm")}
     kept = [port for port in present if (port.target, port.protocol, port.mode) not in removed]
+    _check_unpublished(ports(flags, "publish-rm"), kept)
     added = ports(flags, "publish-add")
     if any(port.address for port in added):
         raise InvalidError(
@@ -316,6 +317,17 @@ def _ports(new: Spec, flags: Flags) -> None:
     wanted = dict.fromkeys([*kept, *added])
     order: Callable[[Port], str] = _port_key
     endpoint["Ports"] = [port.engine() for port in sorted(wanted, key=order)]
+
+
+def _check_unpublished(named: list[Port], kept: list[Port]) -> None:
+    """Reject a `--publish-rm` whose number stays published, as its user would not expect."""
+    numbers = {(port.published or port.target, port.protocol) for port in named}
+    for port in kept:
+        if (port.published, port.protocol) in numbers:
+            raise InvalidError(
+                f"port {port.published} would stay published: to remove it, use --publish-rm "
+                f"target={port.target},protocol={port.protocol},mode={port.mode}"
+            )
 
 
 def _removed(port: Port, present: list[Port]) -> tuple[int, str, str]:

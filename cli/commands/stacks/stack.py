@@ -60,6 +60,8 @@ def _up(console: Console, flags: Flags, arguments: list[str]) -> None:
     files = [*flags.many("compose-file"), *flags.many("file")]
     chosen = {"compose": True, "compose-file": files, "detach": flags.is_on("detach")}
     chosen["prune"] = flags.is_on("prune") or flags.is_on("remove-orphans")
+    if not flags.has_any("prune", "remove-orphans"):
+        console.engine.common_query = {**console.engine.common_query, "removeOrphans": "1"}
     chosen["on-failure"] = flags.get("on-failure", OnFailure.REVERT)
     if "project-name" not in flags:
         chosen["arguments"] = arguments  # One may be meant as a service.

@@ -112,7 +112,7 @@ def report_services(
             continue
         if name not in deployed:
             console.warn(
-                f"warning: service {name} is not in the files, or only in an inactive profile: "
+                f"warning: service {name} is of another file, or of an inactive profile: "
                 "--prune removes it"
             )
         elif ports := list(describe_ports(service, node)):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
@@ -125,10 +126,24 @@ async def _run_change(
     return outcome._replace(warnings=(*outcome.warnings, *warnings))
 
 
+async def _add_orphans(request: web.Request, deployment: Deployment) -> Deployment:
+    view = backend_of(request).control().view()
+    omitted = {row.spec.name for row in view.services.find("stack", deployment.stack)}
+    omitted -= {wanted.spec.name for wanted in deployment.services}
+    if not omitted:
+        return deployment
+    from engine.routes.services.orphans import list_orphans
+
+    orphans = await asyncio.to_thread(list_orphans, view, deployment, omitted)
+    return msgspec.structs.replace(deployment, orphans=orphans)
+
+
 async def deploy(request: web.Request) -> web.StreamResponse:
     """Deploy a stack as one change."""
     stacks = backend_of(request).control().stacks
     deployment, is_dry_run = await _deployment_in(request), flag(request, "dryRun")
+    if flag(request, "removeOrphans"):
+        deployment = await _add_orphans(request, deployment)
     origin = _origin(request)._replace(on_failure=_read_on_failure(request))
     change = partial(stacks.deploy, origin=origin)
     kind, _, row_id = principal_of(request).credential.partition(":")
@@ -260,6 +275,7 @@ _ON_FAILURE = {
     "onFailure": "What follows a failed rollout: `pause` (default), `revert` for the old version "
     "of a service without data, or `rollback` for the whole stack."
 }
+_ORPHANS = {"removeOrphans": "With 1, remove the services that the same files no longer have."}
 _VOLUMES = {"volumes": "With 1, replicated volumes return to their data of that revision."}
 _REVISION = {"revision": "The revision's number; by default the previous one that has not failed."}
 ROUTES = (
@@ -275,7 +291,7 @@ ROUTES = (
         audited_query=("dryRun", "accept", "onFailure"),
         doc=Doc(
             "Deploy a stack: all of it, or nothing and an error with all problems.",
-            query=_DRY_RUN | _UPLOADED | _ON_FAILURE | CONSENT_QUERY,
+            query=_DRY_RUN | _UPLOADED | _ORPHANS | _ON_FAILURE | CONSENT_QUERY,
             request=WireDeployment,
             response=WirePlan,
         ),

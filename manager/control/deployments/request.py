@@ -47,7 +47,8 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         external_networks: the names of networks that have to exist already.
         compose_files: the texts by their names, which the revision keeps.
-        prunes: whether other services of the stack are removed.
+        prunes: whether all other services of the stack are removed.
+        orphans: those that are removed in any case.
         restores: the number of the revision that this is made from; 0 if it is no rollback. Its
             specs were accepted once, so they are not validated again, and jobs do not run again.
         warnings: what is to be said to the user in any case.
@@ -82,6 +83,11 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
     paths: PathReports | None = None
     substitutions: Mapping[str, Substitution] = {}
     uploads: tuple[str, ...] = ()
+    orphans: tuple[str, ...] = ()
+
+    def removes(self, service: str) -> bool:
+        """Tell whether a service of the stack is removed, if the deployment does not have it."""
+        return self.prunes or service in self.orphans
 
 
 class Steps(Protocol):

@@ -173,13 +173,13 @@ class _Application:
             self._attempt("config", config.name, self._put_file, Config, config)
         names = {spec.name.lower() for spec in specs}
         others = [service for service in own if service.spec.name.lower() not in names]
-        pruned = others if deployment.prunes else []
+        pruned = [service for service in others if deployment.removes(service.spec.name)]
         self._check_capacity(specs, {service.spec.name for service in pruned})
         for service in pruned:
             delete_service(tx, service)
             retire_service(tx, service)
         self._release_moving_ports(specs)
-        self._put_services([] if deployment.prunes else others)
+        self._put_services([row for row in others if not deployment.removes(row.spec.name)])
         # Only now, since a route may move from one service of the stack to another.
         for spec, former in self._routed:
             self._attempt("service", spec.name, self._check_routes, spec, former)

@@ -176,7 +176,7 @@ def _find_left_data(view: View, deployment: Deployment) -> Iterator[str]:
     places = _list_places(deployment) | set(deployment.replaced_binds)
     for service in sorted(view.services.find("stack", deployment.stack), key=lambda s: s.spec.name):
         name = service.spec.name
-        if name not in wanted and not deployment.prunes:
+        if name not in wanted and not deployment.removes(name):
             continue
         empty = {row.name for row, _ in list_bindings(view, service)} - {
             row.name for row, _ in list_bindings(view, service) if row.content not in _NO_DATA

@@ -113,3 +113,26 @@ def test_terminal_is_asked_once_and_dockers_deployment_undoes_nothing(cluster, t
     for client in (cluster.docker, cluster.swarm):
         refusal = client("m1", "stack", "deploy", *files, check=False)
         assert "would not get its data in volume ports_data-" in refusal.stderr
+
+
+def test_up_removes_only_what_its_own_files_have_dropped(cluster, tmp_path):
+    """And `--publish-rm` does not leave its number published."""
+    service = {"image": "plain:1", "command": "sleep 1000", **FAST}
+
+    def up(file, *options, **services):
+        text = json.dumps({"services": {key: service | keys for key, keys in services.items()}})
+        (tmp_path / file).write_text(text)
+        cluster.swarm("m1", "up", "-d", "--resolve-image=never", "-f", tmp_path / file, *options)
+        names = cluster.swarm("m1", "stack", "services", "own", "--format={{.Name}}").stdout
+        return " ".join(sorted(name.removeprefix("own_") for name in names.split()))
+
+    web, debug = {"ports": ["8090:80"]}, {"profiles": ["debug"]}
+    up("a.yml", "-p", "own", "--profile=debug", web=web, admin={}, old={}, debug=debug)
+    assert up("b.yml", "-p", "own", other={}) == "admin debug old other web"
+    assert up("a.yml", "-p", "own", web=web, old={}, debug=debug) == "debug old other web"
+    assert up("a.yml", "-p", "own", "--prune=false", web=web) == "debug old other web"
+    assert up("a.yml", "-p", "own", web=web) == "other web"
+    update = ("service", "update", "-d", "own_web", "--publish-rm")
+    assert "would stay published" in cluster.swarm("m1", *update, "8090", check=False).stderr
+    cluster.swarm("m1", *update, "target=80,protocol=tcp,mode=ingress")
+    assert not cluster.api("m1", "GET", "/services/own_web")["Endpoint"].get("Ports")
