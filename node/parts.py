@@ -175,6 +175,7 @@ class Parts:
         self.memory_watch = MemoryWatch(self.resources, self.link.switch.describe_now, clock)
         self.volume_watch = VolumeWatch(self.resources, self.link.switch.describe_now, clock)
         self.builds.make_room = self.disk.make_room
+        self.volume_watch.free_caches = cleaner.free_caches
         self._containers = Containers(
             config,
             self.resources,

@@ -135,6 +135,11 @@ def measure_shortage(directory: Path, reserves: float = TRASH_RESERVES) -> int:
     return max(wanted - found.f_bavail * found.f_frsize, int(found.f_ffree < inodes))
 
 
+def is_disk_short(directory: Path) -> bool:
+    """Tell whether the trash in a directory cannot promise to keep a volume."""
+    return directory.is_dir() and measure_shortage(directory) > 0
+
+
 def measure_log_shortage(directory: Path) -> int:
     """Return the same for the logs of removed tasks."""
     return measure_shortage(directory, _KEPT_LOGS_RESERVES)

@@ -89,6 +89,13 @@ class DiskCleaner:
             except SwarmError as error:
                 log.warning("unused_images_not_removed", error=error.message)
 
+    async def free_caches(self) -> bool:
+        """Remove what is due now, and tell whether further images will be due in a moment."""
+        await self.remove_images()
+        await self.trim_build_cache()
+        recent = self._clock.monotonic() - UNUSED_SECONDS_MIN
+        return any(since > recent for since in self._unused_since.values())
+
     async def _remove_images(self) -> None:
         content, in_use = self._images.content, self._parts.resources.images_in_use
         if not any(record.provenance for _, record in content.whole.records()):

@@ -39,6 +39,8 @@ PROBE_SECONDS = 10.0
 ORDERS_SECONDS_MAX = 4.0
 """How long a prune on a worker waits for the leader, before it goes by the last orders."""
 _UPLOADS_SECONDS = 600.0
+_IDLE_UPLOAD_SECONDS = 10.0
+"""If the trash would have to give way, an upload that has paused for so long goes first."""
 # With many volumes, both pauses grow to these multiples of the time that the last look took.
 _LOOK_REST_FACTOR, _PROBE_REST_FACTOR = 20, 200
 
@@ -50,6 +52,7 @@ class VolumeWatch:
         digest: for the node's description; "" without volumes.
         stored: the digest that the cluster has.
         announce: gets the events of the trash.
+        free_caches: removes unused images and the build cache; tells whether more will follow.
     """
 
     def __init__(
@@ -58,6 +61,7 @@ class VolumeWatch:
         """Watch nothing yet; `describe_now` sends the node's description to the managers."""
         self.digest = self.stored = ""
         self.announce: Announce = lambda _action, _entry, _cause: None
+        self.free_caches: Callable[[], Awaitable[bool]] | None = None
         self._hash = self._nonce = ""
         self._orders: VolumeOrders | None = None
         self._asking, self._is_answered = asyncio.Lock(), asyncio.Event()
@@ -105,7 +109,7 @@ class VolumeWatch:
                 TrashedCopies(replicas, _describe_copy),
                 self._clock,
                 announce,
-                self._resources.free_logs,
+                self._free_before_trash,
             )
         return self._keeper
 
@@ -118,22 +122,37 @@ class VolumeWatch:
             self._find_trash()
 
     async def _expire_uploads(self) -> None:
-        volumes = self._resources.volumes
         while True:
-            if is_directory(volumes.root / UPLOADS):
-                from worker.upload.staging import remove_abandoned  # noqa: PLC0415 -- only then
-
-                try:
-                    await asyncio.to_thread(remove_abandoned, volumes, self._clock.wall())
-                except OSError as error:
-                    log.warning("uploads_not_removed", error=reason_of(error))
+            await self._remove_uploads()
             await asyncio.sleep(_UPLOADS_SECONDS)
+
+    async def _remove_uploads(self, idle_seconds: float | None = None) -> bool:
+        """Remove the abandoned uploads, and tell whether others are in progress."""
+        volumes = self._resources.volumes
+        if not is_directory(volumes.root / UPLOADS):
+            return False
+        from worker.upload.staging import remove_abandoned  # noqa: PLC0415 -- only then
+
+        try:
+            now = self._clock.wall()
+            return await asyncio.to_thread(remove_abandoned, volumes, now, idle_seconds)
+        except OSError as error:
+            log.warning("uploads_not_removed", error=reason_of(error))
+            return False
+
+    async def _free_before_trash(self) -> tuple[int, bool]:
+        """Implement `worker.trash.keeper.FreeFirst`."""
+        freed_bytes = await self._resources.free_logs()
+        has_uploads = await self._remove_uploads(_IDLE_UPLOAD_SECONDS)
+        has_images = self.free_caches is not None and await self.free_caches()
+        return freed_bytes, has_uploads or has_images
 
     async def make_room(self, directory: Path, needed_bytes: int, collection: str) -> None:
         """Implement `worker.diskspace.MakeRoom`."""
         if needed_bytes <= spare_bytes(directory):
             return
         keeper = self._find_trash()
+        await self._free_before_trash()
         if (logs := self._resources.kept_logs) is not None:
             trashed = sum(entry.size_bytes for entry in await keeper.list_kept()) if keeper else 0
             await logs.make_room(directory, needed_bytes - spare_bytes(directory), trashed)

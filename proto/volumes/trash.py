@@ -48,6 +48,14 @@ def create_taken_error(name: str, entry_id: str) -> ConflictError:
     )
 
 
+def create_short_error(name: str) -> ConflictError:
+    """Return the error for a removal whose data the trash could not keep."""
+    return ConflictError(
+        f"volume {name} was not removed: its node's disk is nearly full, so the trash cannot keep "
+        "it; free some space, or delete it for good with --purge"
+    )
+
+
 def create_gone_error(reference: str) -> NotFoundError:
     """Return the error for a volume that the trash does not have, or not for the caller."""
     message = f"the trash has no volume {quoted(reference)}: see swarm volume trash ls"

@@ -33,7 +33,8 @@ class WireTrashedVolume(_Wire, frozen=True, kw_only=True):
 class WireTrash(_Wire, frozen=True, kw_only=True):
     """The trash, newest first. For `UnreachableNodes` it has the named volumes last reported.
 
-    `KeptSeconds` is how long a removed volume stays; 0 if the trash is off or a node has none.
+    `KeptSeconds` is how long a removed volume stays; 0 if the trash is off, or the disk of the
+    requested node is too full for it.
     """
 
     volumes: tuple[WireTrashedVolume, ...]
@@ -70,7 +71,7 @@ class TrashPurge(_Wire, frozen=True, kw_only=True):
 class WireRemoval(_Wire, frozen=True, kw_only=True):
     """What a removal or a prune has put into the trash, for a request with `report=1`.
 
-    `IDs` are those in the trash. With `IsDiskShort`, they are about to give way. `Unconfirmed`
+    `IDs` are those in the trash. `IsDiskShort` is set only by nodes of 0.4. `Unconfirmed`
     counts the volumes that a prune has passed over, because no manager has said who uses them.
     """
 

@@ -82,6 +82,7 @@ class TrashList(Message, frozen=True):
     entries: tuple[TrashEntry, ...] = ()
     error: str = ""
     status: int = 0
+    is_disk_short: bool = False
 
 
 TrashOrder = ListTrash | RestoreTrashed | PurgeTrashed

@@ -20,6 +20,7 @@ from proto.ids import TaskID
 from proto.volumes.copies import find_family
 from proto.volumes.trash import create_gone_error
 from proto.volumes.volumereports import NODE_VOLUMES_MAX, RemovalReport, VolumeOrders, VolumeReport
+from worker.diskspace import is_disk_short
 from worker.inventory import copies
 from worker.inventory.messages import (
     DescribeCopy,
@@ -136,7 +137,7 @@ class VolumeInventory:
             match order:
                 case ListTrash():
                     found = () if keeper is None else await keeper.list_kept(order.references)
-                    return TrashList(tuple(found))
+                    return TrashList(tuple(found), is_disk_short=is_disk_short(self._volumes.root))
                 case RestoreTrashed():
                     if keeper is None:
                         raise create_gone_error(order.id)

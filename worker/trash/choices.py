@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from proto.access.collections import is_within
+from proto.access.collections import ROOT, is_within
 from proto.volumes.trash import TrashEntry
 
 ENTRIES_MAX = 5000
@@ -13,10 +13,13 @@ REMEMBERED_MAX = 1000
 """How many removals it remembers without their data."""
 
 
-def choose_for_request(
-    entries: Iterable[TrashEntry], missing_bytes: int, collection: str
+def choose_for_room(
+    entries: Iterable[TrashEntry], missing_bytes: int, collection: str = ROOT
 ) -> list[TrashEntry]:
-    """Return the measured entries that make a collection's request fit; none if all would not."""
+    """Return the measured entries that free so much; none if all would not.
+
+    Those of `collection` go first, and then the oldest. One that is not needed after all stays.
+    """
     chosen: list[TrashEntry] = []
     for entry in sorted(
         entries, key=lambda entry: (not is_within(entry.collection, collection), entry.removed_at)
@@ -24,7 +27,15 @@ def choose_for_request(
         if missing_bytes > 0:
             chosen.append(entry)
             missing_bytes -= entry.size_bytes
-    return chosen if missing_bytes <= 0 else []
+    if missing_bytes > 0:
+        return []
+    needed = []
+    for entry in reversed(chosen):
+        if missing_bytes + entry.size_bytes <= 0:
+            missing_bytes += entry.size_bytes
+        else:
+            needed.append(entry)
+    return needed[::-1]
 
 
 def choose_surplus(entries: Iterable[TrashEntry], count_max: int) -> list[TrashEntry]:

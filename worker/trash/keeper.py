@@ -35,6 +35,9 @@ _RETRY_SECONDS = 300.0
 
 Announce = Callable[[str, TrashEntry, str], None]
 """Is called with an event's action, its entry, and the cause of a purge."""
+FreeFirst = Callable[[], Awaitable[tuple[int, bool]]]
+"""Deletes what can be fetched or sent again. Returns how much it has freed that the file system may
+not show yet, and whether more is about to follow."""
 
 
 class TrashKeeper:
@@ -46,9 +49,9 @@ class TrashKeeper:
         copies: TrashedCopies | None,
         clock: Clock,
         announce: Announce,
-        free_first: Callable[[], Awaitable[int]] | None = None,
+        free_first: FreeFirst | None = None,
     ) -> None:
-        """Do nothing until `keep` is called. `free_first` deletes what is worth less."""
+        """Do nothing until `keep` is called."""
         self._free_first = free_first
         self.trash = Trash(volumes, copies)
         self._volumes = volumes
@@ -97,20 +100,25 @@ class TrashKeeper:
             await self._purge(choices.choose_surplus(kept, choices.ENTRIES_MAX), TOO_MANY)
 
     async def _relieve_disks(self, kept: list[TrashEntry]) -> None:
-        """Some file systems show freed space late, so the sizes count too."""
-        freed_bytes = 0 if self._free_first is None else await self._free_first()
+        """Purge what ends a disk's shortage, or else what ends its being full; nothing in vain."""
         for is_replicated in sorted({entry.is_replicated for entry in kept}):
             first = next(entry for entry in kept if entry.is_replicated is is_replicated)
             root = self.trash.locate(first).parent
-            if (missing := measure_shortage(root) - freed_bytes) <= 0:
+            if measure_shortage(root) <= 0:
                 continue
+            freed_bytes, is_pending = await self._free_first() if self._free_first else (0, False)
             async with self._giving_way:
-                for entry in self._select_on_disk(await self._list(), root):
-                    if missing <= 0 or measure_shortage(root) <= 0:
-                        break
-                    missing -= await jobthread.begin(partial(self._measure, entry))
-                    await self._purge([entry], DISK_SHORT)
-            return
+                entries = await self._list_measured(root)
+                goals = [0 if is_pending else measure_shortage(root), -spare_bytes(root)]
+                found = (choices.choose_for_room(entries, goal - freed_bytes) for goal in goals)
+                if chosen := next(filter(None, found), None):
+                    await self._purge(chosen, DISK_SHORT)
+                    return
+
+    async def _list_measured(self, directory: Path) -> list[TrashEntry]:
+        entries = self._select_on_disk(await self._list(), directory)
+        await jobthread.begin(partial(self._measure_all, entries))
+        return [replace(entry, size_bytes=self._sizes.get(entry.id, 0)) for entry in entries]
 
     def _select_on_disk(self, entries: list[TrashEntry], directory: Path) -> list[TrashEntry]:
         roots = {entry.id: self.trash.locate(entry).parent for entry in entries if entry.is_kept}
@@ -177,11 +185,9 @@ class TrashKeeper:
     async def make_room(self, directory: Path, needed_bytes: int, collection: str) -> None:
         """Implement `worker.diskspace.MakeRoom`; nothing is purged unless the request then fits."""
         async with self._giving_way:
-            entries = self._select_on_disk(await self._list(), directory)
-            await jobthread.begin(partial(self._measure_all, entries))
-            measured = (replace(e, size_bytes=self._sizes.get(e.id, 0)) for e in entries)
+            measured = await self._list_measured(directory)
             missing = needed_bytes - spare_bytes(directory)
-            await self._purge(choices.choose_for_request(measured, missing, collection), REQUEST)
+            await self._purge(choices.choose_for_room(measured, missing, collection), REQUEST)
 
     async def list_kept(self, references: Collection[str] | None = None) -> list[TrashEntry]:
         """Return the entries with some IDs or names; or all, with the sizes that are known soon."""

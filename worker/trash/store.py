@@ -61,6 +61,14 @@ class Trash:
         assert root is not None
         return root / format_directory(entry)
 
+    def keeps(self, volume: Volume) -> bool:
+        """Tell whether a removal of a volume keeps its data."""
+        orders = read_orders(self._volumes)
+        if not orders.trash_seconds or volume.collection in orders.previews:
+            return False
+        is_own = volume.is_local and not volume.options
+        return is_own and _has_data(self._volumes.root / volume.name / DATA)
+
     def put(self, name: str, reason: RemovalReason, *, is_purged: bool = False) -> TrashEntry:
         """Remove a volume that no container uses, and free its name; `finish` must follow.
 
@@ -71,15 +79,12 @@ class Trash:
             volume = self._volumes.inspect(name)
         except RuntimeFailedError:
             volume = Volume(name=name)  # Its record is damaged, which `set_aside` logs.
-        orders = read_orders(self._volumes)
-        is_skipped = is_purged or not orders.trash_seconds or volume.collection in orders.previews
-        is_own = volume.is_local and not volume.options
         entry = TrashEntry(
             id=draw_name(_ID_BYTES),
             name=name,
             reason=reason,
             removed_at=round(get_world().clock.wall(), 3),
-            is_kept=is_own and not is_skipped and _has_data(self._volumes.root / name / DATA),
+            is_kept=not is_purged and self.keeps(volume),
         )
         self._volumes.set_aside(name, format_directory(entry))
         return _add_record(entry, volume)

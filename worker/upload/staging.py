@@ -114,9 +114,15 @@ class Staging:
         tree.remove(self._directory)
 
 
-def remove_abandoned(volumes: VolumeStore, now: float) -> None:
-    """Remove the uploads that nobody has continued, and those from before a reboot."""
+def remove_abandoned(volumes: VolumeStore, now: float, idle_seconds: float | None = None) -> bool:
+    """Remove the uploads that nobody has continued, and those from before a reboot.
+
+    Returns:
+        Whether any is left.
+    """
     root, boot = volumes.root / UPLOADS, procfs.boot_id()
     for directory in list(root.iterdir()) if path_exists(root) else ():
-        if not directory.name.startswith(boot) or directory.stat().st_mtime < now - KEPT_SECONDS:
+        is_idle = directory.stat().st_mtime < now - (idle_seconds or KEPT_SECONDS)
+        if is_idle or not directory.name.startswith(boot):
             tree.remove(directory)
+    return path_exists(root) and any(root.iterdir())

@@ -107,7 +107,8 @@ def _require_trash(console: Console, volumes: Collection[StackVolume]) -> None:
         if not console.engine.get(TRASH_PATH, {"node": node_id or None})["KeptSeconds"]:
             raise CommandError(
                 f"nothing was removed: volume {name} would be deleted for good, since the trash "
-                "is off; run swarm down, and then swarm volume rm"
+                "is off or its disk is nearly full; run swarm down, and then "
+                "swarm volume rm --purge"
             )
 
 

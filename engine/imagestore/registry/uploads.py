@@ -7,6 +7,7 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import wraps
 from http import HTTPStatus
+from pathlib import Path
 
 import aiohttp
 import structlog
@@ -31,6 +32,7 @@ from proto.objects import ImageBlob
 from proto.sessions.managers import ManagerPeer
 from proto.system.waiting import closing
 from worker.diskspace import check_reserve, spare_bytes
+from worker.inventory.messages import ListTrash
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -43,6 +45,9 @@ _SENT_HEADERS = ("Content-Range", "Content-Length")
 _PASSED_HEADERS = ("Content-Type", "Location", "Range", "Docker-Upload-UUID", DIGEST_HEADER)
 
 Step = Callable[[web.Request, Upload], Awaitable[web.StreamResponse]]
+
+_UNWRITTEN_BYTES_MAX = 8 << 20
+"""More than an upload holds in memory."""
 
 
 def _caller(request: web.Request) -> str:
@@ -187,6 +192,18 @@ async def _pieces(request: web.Request) -> AsyncIterator[bytes]:
         raise coded(request, "BLOB_UPLOAD_INVALID", InvalidError(message)) from error
 
 
+async def _make_room_for(
+    request: web.Request, pieces: AsyncIterator[bytes], directory: Path, collection: str
+) -> AsyncIterator[bytes]:
+    """Have the trash give way to the bytes that have arrived, not to those that are announced."""
+    arrived = 0
+    async for piece in pieces:
+        arrived += len(piece)
+        unwritten = min(arrived, _UNWRITTEN_BYTES_MAX)
+        await volume_backend_of(request).make_room(directory, unwritten, collection)
+        yield piece
+
+
 async def _receive(request: web.Request, upload: Upload) -> None:
     """Append the request's body. An upload that a limit or the disk rejects is discarded."""
     repository = view_in(request).repositories.get(writable(request).name)
@@ -199,11 +216,14 @@ async def _receive(request: web.Request, upload: Upload) -> None:
     directory, length = upload.path.parent, request.content_length or 0
     try:
         check(upload.size + length)
+        pieces = _pieces(request)
         if repository is not None and spare_bytes(directory) < length:
-            await volume_backend_of(request).make_room(directory, length, repository.collection)
+            trashed = (await volume_backend_of(request).order_trash(ListTrash(None))).entries
+            length -= sum(max(entry.size_bytes, 0) for entry in trashed)
+            pieces = _make_room_for(request, pieces, directory, repository.collection)
         check_reserve(directory, length)
         with request.app[STREAMS].held():
-            await upload.append(_pieces(request), check)
+            await upload.append(pieces, check)
     except SwarmError as error:
         if not isinstance(error, InvalidError):
             request.app[SHARED].get(Uploads).end(upload)

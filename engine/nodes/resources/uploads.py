@@ -82,7 +82,6 @@ async def begin(request: web.Request) -> web.StreamResponse:
         needed = max(asked.size - received, 0)
         if asked.dry_run:
             return json_response(WireUpload(received, spare_bytes(upload.disk) >= needed))
-        await upload.backend.make_room(upload.disk, needed, upload.collection)
         check_reserve(upload.disk, needed)
         attempt, files = await _run(partial(upload.staging.begin, upload.now()))
     return json_response(WireUpload(received, True, attempt, files))

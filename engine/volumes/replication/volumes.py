@@ -35,10 +35,11 @@ from manager.store.volumes.replicated.rows import find_volume, list_users
 from manager.store.volumes.trash import get_trash_seconds
 from proto.errors import ConflictError, NotFoundError
 from proto.ids import ContainerID
-from proto.objects import DiskState, ReplicatedVolume
+from proto.objects import ReplicatedVolume
 from proto.objects.replication import REPLICATED_DRIVER
 from proto.services.choices import backup_labels_in
 from proto.volumes.replication.options import format_settings, parse_settings
+from proto.volumes.trash import create_short_error
 from proto.volumes.trashwire import WireRemoval
 from worker.volume.record import Volume
 
@@ -159,12 +160,25 @@ async def move(request: web.Request, collection: str) -> web.StreamResponse:
     return await serve_on_leader(request, store, Kind.REPEATABLE)
 
 
+async def _require_space(request: web.Request, name: str) -> None:
+    """Refuse a removal that would be kept, but not by the trash of the volume's owner."""
+    from engine.volumes.trash.nodes import is_short_of_space  # noqa: PLC0415 -- only then
+
+    view = get_store(request).view()
+    trial = Transaction(view, 0.0)
+    row = requests.remove_volume(trial, rights_of(request), name)
+    if can_restore(view, row) and await is_short_of_space(request, view, row.last_owner):
+        raise create_short_error(name)
+
+
 async def remove(request: web.Request) -> web.StreamResponse:
     """Remove a volume that no service mounts; its nodes then remove their copies."""
     name, rights = request.match_info["name"], rights_of(request)
 
     async def store(request: web.Request) -> web.StreamResponse:
         is_purged = flag(request, "purge")
+        if flag(request, "report") and not is_purged:
+            await _require_space(request, name)
         row = await get_store(request).update(
             lambda tx: requests.remove_volume(tx, rights, name, is_purged=is_purged)
         )
@@ -173,11 +187,6 @@ async def remove(request: web.Request) -> web.StreamResponse:
             return web.Response(status=204)
         view = get_store(request).view()
         ids = (row.id,) if can_restore(view, row) else ()
-        owner = view.nodes.get(row.last_owner)
-        disk = None if owner is None else owner.description.disk
-        is_short = disk is not None and disk.state is not DiskState.FILLING
-        return json_response(
-            WireRemoval(ids=ids, kept_seconds=get_trash_seconds(view), is_disk_short=is_short)
-        )
+        return json_response(WireRemoval(ids=ids, kept_seconds=get_trash_seconds(view)))
 
     return await serve_on_leader(request, store, Kind.ONCE)

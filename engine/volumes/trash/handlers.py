@@ -107,7 +107,7 @@ async def list_trash(request: web.Request) -> web.StreamResponse:
     trash = WireTrash(
         volumes=tuple(map(_describe, groups)),
         unreachable_nodes=tuple(silent),
-        kept_seconds=find_kept_seconds(request),
+        kept_seconds=await find_kept_seconds(request, node),
     )
     return json_response(trash)
 

@@ -93,11 +93,25 @@ async def find_entries(
     return found, sorted(node.name for node in nodes if node.id in silent and node.id in shown)
 
 
-def find_kept_seconds(request: web.Request) -> float:
-    """Return for how long a removed volume is kept."""
+async def find_kept_seconds(request: web.Request, node_reference: str) -> float:
+    """Return for how long a removed volume is kept; 0 on a named node whose disk is short."""
     if (view := state_of(request)) is None:
         return read_orders(volume_backend_of(request).volumes).trash_seconds
+    for node in await _list_nodes(request, view, node_reference) if node_reference else ():
+        if await is_short_of_space(request, view, node.id):
+            return 0.0
     return get_trash_seconds(view)
+
+
+async def is_short_of_space(request: web.Request, view: View, node_id: NodeID) -> bool:
+    """Ask a node whether its trash would have to give way; one that is down deletes nothing."""
+    if not is_up(view, node_id):
+        return False
+    answers, _ = await gathered(
+        [view.nodes.get(node_id) or Node(id=node_id)],
+        lambda node: send_order(request, node.id, ListTrash(())),
+    )
+    return any(answer.is_disk_short for answer in answers.values())
 
 
 async def _list_nodes(request: web.Request, view: View, reference: str) -> list[Node]:

@@ -27,10 +27,10 @@ from engine.listing.journal import JOURNAL
 from engine.listing.reports import Removed
 from proto.errors import InUseError
 from proto.objects import RemovalReason
-from proto.volumes.trash import TrashEntry
+from proto.volumes.trash import TrashEntry, create_short_error
 from proto.volumes.trashwire import WireRemoval
 from worker.copying.volumes import find_volume
-from worker.diskspace import measure_shortage
+from worker.diskspace import is_disk_short, spare_bytes
 from worker.files import tree
 from worker.trash.store import Trash
 from worker.volume.orders import read_orders
@@ -52,6 +52,7 @@ async def remove_volume(request: web.Request, volume: Volume) -> web.StreamRespo
     if is_purged:
         rights_of(request).require("volume.purge", volume.collection)
     _refuse_used(request, name)
+    is_purged = is_purged or _judge_space(request, [volume])
     ids = []
     if volume.replica_id:
         replicas = replication_backend_of(request).replicas
@@ -70,13 +71,29 @@ async def remove_volume(request: web.Request, volume: Volume) -> web.StreamRespo
     return json_response(_describe_removal(volumes, [entry.id] if entry.is_kept else ids))
 
 
+def _judge_space(request: web.Request, chosen: Sequence[Volume]) -> bool:
+    """Tell whether to delete volumes at once: Docker's clients expect that to free a full disk.
+
+    Raises:
+        ConflictError: the client counts on the trash, which could not keep one of them.
+    """
+    volumes = volume_backend_of(request).volumes
+    if not is_disk_short(volumes.root):
+        return False
+    if not flag(request, "report"):
+        may_purge = all(rights_of(request).allows("volume.purge", v.collection) for v in chosen)
+        return may_purge and spare_bytes(volumes.root) < 0
+    if kept := next(filter(Trash(volumes).keeps, chosen), None):
+        raise create_short_error(kept.name)
+    return False
+
+
 def _describe_removal(
     volumes: VolumeStore, ids: Sequence[str], unconfirmed: int = 0
 ) -> WireRemoval:
     return WireRemoval(
         ids=tuple(ids),
         kept_seconds=read_orders(volumes).trash_seconds,
-        is_disk_short=bool(ids) and measure_shortage(volumes.root) > 0,
         unconfirmed=unconfirmed,
     )
 
@@ -103,6 +120,7 @@ async def prune_volumes(
     chosen, unconfirmed = await _choose_unused(request, filters, takes_all=takes_all)
     for volume in chosen if is_purged else ():
         rights_of(request).require("volume.purge", volume.collection)
+    is_purged = is_purged or _judge_space(request, chosen)
     trash, removed, freed_bytes = Trash(backend.volumes), list[TrashEntry](), 0
     for start in range(0, len(chosen), _PRUNED_AT_ONCE):
         # A container may have started while other volumes were being measured or deleted.
@@ -160,9 +178,9 @@ def _is_present(volumes: VolumeStore, volume: Volume) -> bool:
 
 
 def _finish(trash: Trash, entries: Iterable[TrashEntry]) -> int:
-    """Complete some removals, and return the size of those volumes."""
+    """Complete some removals, and return how much that has freed."""
     size_bytes = 0
     for entry in entries:
-        size_bytes += tree.size_bytes(str(trash.locate(entry) / DATA))
+        size_bytes += 0 if entry.is_kept else tree.size_bytes(str(trash.locate(entry) / DATA))
         trash.finish(entry)
     return size_bytes

@@ -225,3 +225,17 @@ def test_kept_logs_give_way_before_the_trash(cluster):
     with filled(cluster, "w1", 75 * MIB):
         eventually(lambda: not list_kept())
         assert "spare" in cluster.swarm("w1", "volume", "trash", "ls").stdout
+
+
+def test_removal_that_the_trash_cannot_keep_needs_purge(cluster):
+    """Docker's client is not refused, and a volume that would not end the shortage stays."""
+    for name in ("ours", "dockers"):
+        cluster.swarm("w1", "volume", "create", name)
+        path = cluster.api("w1", "GET", f"/volumes/{name}")["Mountpoint"]
+        cluster.host("w1").exec("touch", f"{path}/a")
+    with filled(cluster, "w1", 60 * MIB):
+        assert "--purge" in cluster.swarm("w1", "volume", "rm", "ours", check=False).stderr
+        assert cluster.api("m1", "GET", "/volumes/v1/trash?node=w1")["KeptSeconds"] == 0
+        cluster.docker("w1", "volume", "rm", "dockers")
+        cluster.swarm("w1", "volume", "rm", "--purge", "ours")
+    cluster.swarm("w1", "volume", "trash", "restore", "dockers")

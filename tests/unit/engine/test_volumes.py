@@ -68,7 +68,7 @@ async def test_prune_takes_what_has_no_name_unless_told_to_take_all(
     pruned = (await served.ask("POST", "/v1.56/volumes/prune")).json()
 
     assert pruned["VolumesDeleted"] == [unnamed]
-    assert pruned["SpaceReclaimed"] >= 5000
+    assert pruned["SpaceReclaimed"] == 0  # It is in the trash.
     assert (await served.ask("POST", "/v1.41/volumes/prune")).json()["VolumesDeleted"] == ["named"]
     assert [one.name for one in volumes.all()] == ["other"]
 

@@ -1,5 +1,6 @@
 """A node's trash on a real directory, and what gives way."""
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,7 @@ from proto.volumes.shadowing import describe_shadowing
 from proto.volumes.trash import TrashEntry
 from proto.volumes.volumereports import VolumeOrders
 from worker.trash import keeper
-from worker.trash.choices import choose_for_request, choose_surplus
+from worker.trash.choices import choose_for_room, choose_surplus
 from worker.trash.store import Trash
 from worker.volume.orders import store_orders
 from worker.volume.store import VolumeStore
@@ -111,7 +112,7 @@ def describe(key, removed_at, **fields):
 def test_request_takes_its_own_collection_first_and_nothing_in_vain(missing, expected):
     """The others go oldest first."""
     entries = [describe("b", 2), describe("a", 1), describe("c", 3, collection="/Shared/shop")]
-    assert "".join(e.id for e in choose_for_request(entries, missing, "/Shared/shop")) == expected
+    assert "".join(e.id for e in choose_for_room(entries, missing, "/Shared/shop")) == expected
 
 
 def test_restarts_of_a_task_do_not_push_a_named_volume_out():
@@ -160,3 +161,33 @@ async def test_volume_removed_under_a_clock_years_behind_survives_a_restart(volu
 def test_only_a_volume_directly_below_a_named_mount_gets_a_warning(mounts, count):
     """The image has a VOLUME at /var/lib/data."""
     assert len(list(describe_shadowing(mounts, ["/var/lib/data"]))) == count
+
+
+@pytest.mark.parametrize(
+    ("shortage", "spare", "is_pending", "left"),
+    [
+        (1 << 19, 1, False, {"new"}),
+        (3 << 20, 1, False, {"old"}),
+        (9 << 20, 1, False, {"old", "new"}),
+        (1 << 19, 1, True, {"old", "new"}),
+        (9 << 20, -1 << 19, True, {"new"}),
+    ],
+    ids=["oldest", "only the needed one", "in vain", "uploads first", "full"],
+)
+async def test_short_disk_takes_only_what_helps(  # noqa: PLR0917 -- a table
+    volumes, monkeypatch, shortage, spare, is_pending, left
+):
+    """`old` has 1 MiB, and `new` 4 MiB."""
+    for name, size in (("old", 1 << 20), ("new", 4 << 20)):
+        fill(volumes, name, size)
+        remove(volumes, name)
+        await asyncio.sleep(0.002)
+    monkeypatch.setattr(keeper, "measure_shortage", lambda _: shortage)
+    monkeypatch.setattr(keeper, "spare_bytes", lambda _: spare)
+
+    async def free_first():
+        return 0, is_pending
+
+    own = keeper.TrashKeeper(volumes, None, SystemClock(), lambda *_: None, free_first)
+    await own._relieve_disks(await own.list_kept())
+    assert {entry.name for entry in await own.list_kept()} == left

@@ -1,4 +1,4 @@
-import { post } from "@/api/client";
+import { get, post } from "@/api/client";
 import { useResource } from "@/api/resource";
 import type { ClusterVolumeList, Volume } from "@/api/wire";
 import { openAction } from "@/components/action";
@@ -37,6 +37,10 @@ export function create(collection: FieldSpec): void {
         name || "NAME",
       ),
     run: async ({ name, node, labels, collection }) => {
+      // The API would take the request for a change of the existing volume.
+      const { Volumes } = await get<ClusterVolumeList>("/volumes", { query: { node } });
+      if (Volumes?.some(({ Name }) => Name === name))
+        throw new Error(`Volume ${name} already exists on ${nodeName(node)}.`);
       await post(
         "/volumes/create",
         { Name: name, Labels: parsePairs(labels) },
