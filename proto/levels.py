@@ -18,6 +18,7 @@ FEATURE_LEVEL = 21
 
 ADDITIONS = frozenset(
     {
+        "BackupSet.access_digest",
         "StackVariables.accepted",
     }
 )

@@ -224,6 +224,8 @@ class BackupSet(Stored, frozen=True):
     stored_bytes: int = 0
     recipient: str = ""
     containers: tuple[str, ...] = ()
+    # Of the state's set: who had which access when a backup was last made due for that.
+    access_digest: str = ""
 
     @property
     def is_bind(self) -> bool:
