@@ -30,11 +30,11 @@ timeout 60 sh -c 'until swarm -H unix:///run/b/docker.sock version >/dev/null; d
 """
 STOP_SECOND_DAEMON = "start-stop-daemon --stop --retry 60 --pidfile /run/b/swarmd.pid"
 REQUEST = """
-for i in $(seq 5000); do
+for i in $(seq 20000); do
     [ ! -e /root/done ] || break
     timeout 20 busybox wget -qO- http://127.0.0.1:8080/ || echo failed
     sleep 0.1
-done </dev/null >/root/answers 2>&1 &
+done </dev/null >>/root/answers 2>&1 &
 """
 
 
@@ -133,9 +133,15 @@ def test_daemons_keep_whole_files_when_an_upgrade_goes_wrong(tmp_path):
         lab.on("w1", "swarm -H unix:///run/b/docker.sock init --listen-addr 0.0.0.0:3377")
         lab.on("w1", f"swarm -H unix:///run/b/docker.sock leave --force; {STOP_SECOND_DAEMON}")
 
+        assert (lab.on("m1", "sort -u /root/answers"), lab.on("m1", TASKS)) == (PAGE, tasks)
+
+        # The way back to 0.4 stops the daemon for the whole installation, which can cost the task.
         lab.on("w1", f"{APT} install --allow-downgrades /root/old.deb")
         assert lab.on("w1", COMMIT).startswith(old)
         lab.on("w1", "test ! -e /usr/lib/swarm/copies")
+        served = ": >/root/answers; sleep 3; sort -u /root/answers"
+        eventually(lambda: lab.on("m1", served) == PAGE, "the page is served")
+        tasks = lab.on("m1", TASKS)
 
         lab.on("m1", f"{APT} install /root/new.deb")
         assert lab.on("m1", COMMIT).startswith(old)
