@@ -127,7 +127,9 @@ def site(commit):
         yield Site(cluster, Recording(commit))
         for host in HOSTS:
             log = cluster.host(host).log
-            assert not log.exists() or "Traceback" not in log.read_text()
+            text = log.read_text() if log.exists() else ""
+            print(text[-4000:])  # For the report of a failure.
+            assert "Traceback" not in text
 
 
 def check_images(site):
