@@ -19,7 +19,9 @@ FEATURE_LEVEL = 21
 ADDITIONS = frozenset(
     {
         "BackupSet.access_digest",
+        "Service.hostnames",
         "StackVariables.accepted",
+        "VolumeBinding.hostnames",
     }
 )
 """What `FEATURE_LEVEL` adds to the stored objects, as `Struct.field`, `Enumeration.VALUE`, or the

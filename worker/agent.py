@@ -738,7 +738,16 @@ class Agent:
         except SwarmError as error:
             log.warning("networks_not_followed", version=update.version, reason=error.message)
 
+    def _adopt_volumes(self, message: AssignmentMessage) -> None:
+        for assignment in (
+            message.assignments if isinstance(message, CompleteAssignments) else message.updated
+        ):
+            machine = self._table.machines.get(assignment.task.id)
+            if machine is not None and (machine.has_process or machine.status.running_at):
+                self._runner.adopt_volumes(assignment)
+
     def _obey(self, message: AssignmentMessage) -> None:
+        self._adopt_volumes(message)
         self._store(message)
         if self._is_shutting_down:
             message = _only_known(message, self._table.machines)

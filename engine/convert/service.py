@@ -54,7 +54,7 @@ def has_replicas(value: Any) -> bool:
 
 def service_spec_to_json(spec: ServiceSpec, *, with_defaults: bool = False) -> Json:
     """Convert the spec of a service, as the client sent it or with Docker's defaults added."""
-    shown = _filled(spec) if with_defaults else spec
+    shown = _hide_additions(_filled(spec) if with_defaults else spec)
     members = as_sent(ServiceSpec, to_json(shown), spec.left_out, with_defaults=with_defaults)
     _container_of(members).setdefault("Isolation", DEFAULT_ISOLATION)
     if spec.endpoint is not None:
@@ -65,6 +65,14 @@ def service_spec_to_json(spec: ServiceSpec, *, with_defaults: bool = False) -> J
     return members
 
 
+def _hide_additions(spec: ServiceSpec) -> ServiceSpec:
+    if not spec.task.container.mounts:
+        return spec
+    from manager.store.volumes.written import hide_additions  # noqa: PLC0415 -- only with mounts
+
+    return hide_additions(spec)
+
+
 def _container_of(spec: Json) -> Json:
     container: Json = spec["TaskTemplate"]["ContainerSpec"]
     return container
@@ -72,7 +80,9 @@ def _container_of(spec: Json) -> Json:
 
 def task_spec_to_json(spec: ServiceSpec) -> Json:
     """Convert the template of a service's tasks, as the client sent it."""
-    members = as_sent(TaskSpec, to_json(spec.task), spec.left_out, above="TaskTemplate.")
+    members = as_sent(
+        TaskSpec, to_json(_hide_additions(spec).task), spec.left_out, above="TaskTemplate."
+    )
     members["ContainerSpec"].setdefault("Isolation", DEFAULT_ISOLATION)
     return members
 

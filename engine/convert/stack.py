@@ -21,7 +21,7 @@ class WireService(msgspec.Struct, frozen=True, rename="pascal", forbid_unknown_f
 
     `RegistryAuth` is a value of the header X-Registry-Auth; without it the stored credentials stay.
     With `KeepImage` a service keeps its digest if its label com.docker.stack.image is unchanged.
-    With `HoldImage` it does so only if it has data.
+    With `HoldImage` it does so only if it has data, and outside a project only for a database.
     In a dry run, image policies skip a service that is `Unbuilt`.
     """
 

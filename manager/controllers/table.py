@@ -104,6 +104,16 @@ def _load_volumes() -> Loop:
     return keep_inventory
 
 
+def _load_paths() -> Loop:
+    from manager.controllers.volumes.paths import keep_paths
+
+    return keep_paths
+
+
+def _has_untied(view: View) -> bool:
+    return bool(view.services.count("untied", True))
+
+
 def _has_volumes(view: View) -> bool:
     is_reported = any(node.description.volumes_digest for node in view.nodes)
     return is_reported or len(view.table(LocalVolume)) + len(view.table(TrashedVolume)) > 0
@@ -175,6 +185,7 @@ BACKUPS = Controller("backups", (BackupTarget,), _load_backups)
 REPLICATION = Controller("replication", (ReplicatedVolume, VolumeOperation), _load_replication)
 FOLLOWING = Controller("following volumes", (Service,), _load_following, is_needed=_has_moving)
 VOLUMES = Controller("volumes", (Node, LocalVolume), _load_volumes, is_needed=_has_volumes)
+PATHS = Controller("paths", (Service,), _load_paths, is_needed=_has_untied)
 SPREADING = Controller("spreading", (Node, Service), _load_spreading, is_needed=_can_spread)
 RUNS = Controller(
     "runs", (Service,), _load_runs, is_needed=lambda view: bool(view.services.keys("run_of"))
@@ -189,6 +200,6 @@ TAGS = Controller(
 CONTROLLERS = (
     *(IMAGES, REGISTRY, SCANNING, STORAGE, CACHE, CERTIFICATES),
     *(ALERTS, LOCAL_ALERTS, BACKUPS, REPLICATION, FOLLOWING, VOLUMES, SPREADING, GIT, TAGS),
-    *(ROLLOUTS, STATUSES),
+    *(ROLLOUTS, STATUSES, PATHS),
     RUNS,
 )

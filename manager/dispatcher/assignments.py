@@ -20,6 +20,7 @@ from manager.allocator.ports import find_taken_ports
 from manager.store.backup_sets import is_isolated
 from manager.store.services.retiring import find_reachable
 from manager.store.tables import UPDATING, View
+from manager.store.volumes.affinity import keeps_volumes
 from manager.store.watch import Change
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.networking.ports import with_allocated_numbers
@@ -103,7 +104,7 @@ def list_republished_tasks(view: View, changes: Iterable[Change]) -> Iterator[Ta
         elif (
             isinstance(change.old, Service)
             and isinstance(change.new, Service)
-            and _with_present_labels(change.old.spec, change.new.spec) is not change.old.spec
+            and _is_amended(change.old, change.new)
         ):
             yield from view.tasks.find("service_id", change.new.id)
         if isinstance(change.new, Service) and (service_id or change.old is None):
@@ -113,6 +114,14 @@ def list_republished_tasks(view: View, changes: Iterable[Change]) -> Iterator[Ta
     for service in view.services.find(*UPDATING) if has_new_ports else ():
         tasks = view.tasks.find("service_id", service.id)
         yield from (task for task in tasks if task.spec_version != service.spec_version)
+
+
+def _is_amended(old: Service, new: Service) -> bool:
+    """Tell whether nodes have to learn of a change that replaces no task."""
+    has_new_mounts = old.spec.task.container.mounts != new.spec.task.container.mounts
+    if has_new_mounts and old.spec_version == new.spec_version:
+        return True
+    return _with_present_labels(old.spec, new.spec) is not old.spec
 
 
 def changed_assignments(view: View, changes: Iterable[Change]) -> Iterator[tuple[NodeID, TaskID]]:
@@ -230,14 +239,20 @@ def _assignment(view: View, task: Task) -> Assignment:
         from manager.store.services.trial_isolation import isolate_spec  # noqa: PLC0415 -- only in a trial
 
         spec = isolate_spec(view, spec)
+    if spec.task.container.mounts:
+        from manager.store.volumes.hostnames import set_hostname  # noqa: PLC0415 -- only then
+
+        spec = set_hostname(view, spec, task)
+    names_volumes = keeps_volumes(view, task.service_id, spec)
     # Most have no ports, and comparing specs takes long.
     has_ports = service and (
         not is_present or (service.spec.endpoint and service.spec.endpoint.ports)
     )
     if service and has_ports and (ports := list_task_ports(view, row.spec, service)):
-        return Assignment(task, spec, ports)
+        return Assignment(task, spec, ports, names_volumes)
     # A node takes the spec's ports if it is given none.
-    return Assignment(task, spec, tuple(map(_close, spec.endpoint.ports if spec.endpoint else ())))
+    closed = tuple(map(_close, spec.endpoint.ports if spec.endpoint else ()))
+    return Assignment(task, spec, closed, names_volumes)
 
 
 def _with_present_labels(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:

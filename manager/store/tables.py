@@ -298,6 +298,14 @@ NODES = TableSpec(
 )
 
 
+def _is_untied(service: Service) -> bool:
+    if not any(mount.type == "bind" for mount in service.spec.task.container.mounts):
+        return False
+    from proto.volumes.hostpaths import HOME_LABEL, list_tied_paths  # noqa: PLC0415 -- only then
+
+    return HOME_LABEL not in service.spec.labels and bool(list_tied_paths(service.spec))
+
+
 def _volume_names(service: Service | ServiceSpecVersion) -> tuple[str, ...]:
     mounts = service.spec.task.container.mounts
     return tuple(sorted({m.source for m in mounts if m.type == "volume" and m.source}))
@@ -335,6 +343,7 @@ SERVICES = TableSpec(
         Index("volume", _volume_names),
         Index("run_of", lambda row: (row.run_of,) if row.run_of else ()),
         Index("moving", lambda row: (True,) if row.homing and row.homing.moves_along else ()),
+        Index("untied", lambda row: (True,) if _is_untied(row) else ()),
         Index("routed", lambda service: (True,) if route_labels(service.spec.labels) else ()),
         Index(
             "route",

@@ -114,7 +114,7 @@ class Transaction(View):
         self._put(table_position(type(row)), None, row)
         self.allow_parts()  # The revision of a stack may be larger than an entry.
 
-    def update(self, row: T, *, is_asked_for: bool = False) -> T:
+    def update(self, row: T, *, is_asked_for: bool = False, is_amendment: bool = False) -> T:
         """Replace the object with the same ID, and return the new one with its version and times.
 
         An object that equals the stored one changes nothing and keeps its version, unless a user
@@ -122,6 +122,7 @@ class Transaction(View):
 
         After an update that a user asked for, or that changed the spec, a client that read the
         object earlier must read it again before it may update it: `asked_version` says since when.
+        That is not so for an amendment, which the leader also makes to the client's next spec.
 
         Raises:
             NotFoundError: there is no object with this ID.
@@ -141,7 +142,11 @@ class Transaction(View):
         updated = msgspec.structs.replace(
             row, version=self.version, created_at=old.created_at, updated_at=self.now
         )
-        if isinstance(updated, ObservedObject) and (is_asked_for or updated.spec != old.spec):
+        if (
+            isinstance(updated, ObservedObject)
+            and not is_amendment
+            and (is_asked_for or updated.spec != old.spec)
+        ):
             updated = msgspec.structs.replace(updated, asked_version=self.version)
         _check_unique(table, updated)
         self._put(position, old, updated)

@@ -13,7 +13,6 @@ from cli.commands.stacks.objects import stack_path
 from cli.commands.stacks.plan import report_plan
 from cli.commands.stacks.preflight import check_before_build
 from cli.commands.stacks.request import (
-    ALWAYS,
     CHANGED,
     deployment_request,
     is_about_build,
@@ -78,7 +77,7 @@ def deploy_commit(
         console.line("This commit changes nothing of the stack")
         return result
     # A commit does not move the tags that it leaves as they are.
-    flags = Flags({"prune": True, "resolve-image": CHANGED if job.last.fingerprint else ALWAYS})
+    flags = Flags({"prune": True, **({"resolve-image": CHANGED} if job.last.fingerprint else {})})
     body, unresolved = deployment_request(
         console, flags, job.stack, loaded, conversion, build=lambda: digests
     )

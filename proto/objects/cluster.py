@@ -511,6 +511,8 @@ class Service(Stored, frozen=True):
     run_of: ServiceID = ServiceID("")
     # Of the last request that has updated it, so that a repetition of that request is recognised.
     request_id: str = ""
+    # The host names that its tasks with data had before, by slot or node, unless they are derived.
+    hostnames: Mapping[str, str] = {}
 
     @property
     def is_skipped(self) -> bool:

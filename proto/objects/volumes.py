@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from enum import StrEnum
 
 from proto.ids import NodeID, ServiceID
@@ -41,6 +42,7 @@ class VolumeBinding(Stored, frozen=True):
         has_run: False while only a deployment has chosen the volume.
         constraints: those of a removed service. Only others make its successor leave the data.
         idle_slots: those that a scale-down had removed when the service was stopped or removed.
+        hostnames: those of a removed service's tasks by slot, which its successor takes.
     """
 
     service_id: ServiceID
@@ -51,6 +53,7 @@ class VolumeBinding(Stored, frozen=True):
     has_run: bool = True
     constraints: tuple[str, ...] = ()
     idle_slots: tuple[int, ...] = ()
+    hostnames: Mapping[str, str] = {}
 
 
 class LocalVolume(Stored, frozen=True):

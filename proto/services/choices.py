@@ -355,7 +355,7 @@ ClientSource = Literal["source", "masquerade", "local"]
 
 
 KEEP_VOLUMES = "swarm.volumes.keep"
-"""The container label with which anonymous volumes get names; see `proto.volumes.anonymous`."""
+"""The container label of Compose mode; `proto.volumes.anonymous` has its values."""
 RUN_LABEL = "swarm.run"
 """The container label of `swarm run`: it runs only with its client. The value is the stack."""
 VOLUME_WRITERS = Choice(

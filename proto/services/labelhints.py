@@ -17,7 +17,8 @@ _NAMES = {
         "autoscale depends.on drain.delay drain.timeout endpoint.affinity file.signal file.update "
         "job.deadline job.once job.overlap job.schedule job.zone placement.strategy priority "
         "publish.address publish.source rebalance.auto route stopped update.canary "
-        "update.max-error-rise update.on-push update.poll update.steps update.timeout versions.kept"
+        "update.max-error-rise update.on-push update.poll update.steps update.timeout "
+        "versions.kept volume.stay"
     ),
     "container": "api.account api.socket devices gpus image.store ipc pid privileged uts "
     f"archives run variables volumes.from volumes.keep {_FOR_BINDS}",

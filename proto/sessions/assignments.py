@@ -35,12 +35,14 @@ class Assignment(msgspec.Struct, frozen=True):
     """A task of this node with the version of its service's spec that it was made from.
 
     `ports` are the spec's with their published numbers as allocated by the manager; when empty,
-    those in the spec are taken. An ingress port with the number 0 is closed.
+    those in the spec are taken. An ingress port with the number 0 is closed. With
+    `names_volumes`, the leader names the anonymous volumes of a task that is rejected for them.
     """
 
     task: Task
     spec: ServiceSpec
     ports: tuple[PortConfig, ...] = ()
+    names_volumes: bool = False
 
 
 class CompleteAssignments(msgspec.Struct, frozen=True, tag=True):

@@ -1,4 +1,4 @@
-"""The labels by which a service keeps its anonymous volumes, and what a node says of them. Pure.
+"""The labels by which services keep their anonymous volumes, and what a node says of them. Pure.
 
 `manager/store/volumes/DESIGN.md` explains the mechanism.
 """
@@ -15,7 +15,6 @@ from proto.errors import ImageVolumesError
 from proto.images.storenames import STORE_LABEL
 from proto.objects import ContainerSpec, TaskStatus
 from proto.parsing.names import clean_target
-from proto.services.choices import KEEP_VOLUMES
 from proto.states import IMAGE_VOLUMES_MISMATCH
 
 PER_REPLICA, SHARED = "replica", "shared"
@@ -32,10 +31,9 @@ IMAGE_VOLUMES_MAX = 32
 _IMAGE_ORIGIN = "image-"
 
 
-def keeps_volumes(container: ContainerSpec) -> bool:
-    """Tell whether the leader names a container's anonymous volumes, or has named some."""
-    is_asked = KEEP_VOLUMES in container.labels or FROM_LABEL in container.labels
-    return is_asked or any(ORIGIN_LABEL in mount.volume_labels for mount in container.mounts)
+def has_named_volumes(container: ContainerSpec) -> bool:
+    """Tell whether the leader has named one of a container's anonymous volumes."""
+    return any(ORIGIN_LABEL in mount.volume_labels for mount in container.mounts)
 
 
 def derive_image_origin(container: ContainerSpec) -> str:

@@ -8,13 +8,14 @@ from collections.abc import Mapping
 from enum import StrEnum
 
 import msgspec
+from msgspec.structs import replace
 
 from proto.ids import NodeID
-from proto.objects import ServiceSpec, is_global
-from proto.services.choices import VOLUME_STAY
+from proto.objects import PortMode, ReplicatedMode, ServiceSpec, is_global
+from proto.services.choices import STOPPED, VOLUME_STAY
 
 HOME_LABEL = "swarm.placement.home"
-"""The service label with the constraint that the leader has added to keep a project together."""
+"""The service label with the constraint that the leader has added to keep it with its paths."""
 PATHS_MAX = 500
 _DOCKER_SOCKETS = frozenset({"/run/docker.sock", "/var/run/docker.sock", "/run/swarm/docker.sock"})
 _SYSTEM = re.compile(
@@ -64,3 +65,49 @@ def list_tied_paths(spec: ServiceSpec) -> set[str]:
 def reads_docker(spec: ServiceSpec) -> bool:
     """Tell whether a service mounts Docker's socket, which shows only one node's containers."""
     return any(m.type == "bind" and m.source in _DOCKER_SOCKETS for m in spec.task.container.mounts)
+
+
+def count_replicas(spec: ServiceSpec) -> int:
+    """Return how many replicas a service has, or gets back when it is started; else 1."""
+    return (
+        (spec.mode.replicas or STOPPED.of(spec.labels))
+        if isinstance(spec.mode, ReplicatedMode)
+        else 1
+    )
+
+
+def asks_for_spread(spec: ServiceSpec) -> bool:
+    """Tell whether a spec wants its replicas on several nodes, and so storage on each of them."""
+    placement, ports = spec.task.placement, spec.endpoint.ports if spec.endpoint else ()
+    has_host_port = any(port.publish_mode is PortMode.HOST for port in ports)
+    is_asked = placement.max_replicas_per_node or placement.spread_preferences or has_host_port
+    return bool(is_asked) and count_replicas(spec) > 1
+
+
+def describe_tie(spec: ServiceSpec) -> str:
+    """Return the end of a sentence that explains the leader's constraint; "" without one."""
+    paths, node = list_tied_paths(spec), spec.labels.get(HOME_LABEL, "").partition("==")[2]
+    return f": its data in {min(paths)} is on node {node}" if paths and node else ""
+
+
+def pin(spec: ServiceSpec, constraint: str) -> ServiceSpec:
+    """Return a spec with a constraint that is marked as the leader's."""
+    spec = unpin(spec)
+    placement = replace(
+        spec.task.placement, constraints=(*spec.task.placement.constraints, constraint)
+    )
+    labels = {**spec.labels, HOME_LABEL: constraint}
+    return replace(spec, labels=labels, task=replace(spec.task, placement=placement))
+
+
+def unpin(spec: ServiceSpec) -> ServiceSpec:
+    """Return a spec without that constraint."""
+    if HOME_LABEL not in spec.labels:
+        return spec
+    labels, constraints = dict(spec.labels), list(spec.task.placement.constraints)
+    if (own := labels.pop(HOME_LABEL)) in constraints:
+        constraints.reverse()
+        constraints.remove(own)
+        constraints.reverse()
+    placement = replace(spec.task.placement, constraints=tuple(constraints))
+    return replace(spec, labels=labels, task=replace(spec.task, placement=placement))

@@ -30,6 +30,7 @@ from proto.errors import (
     NotFoundError,
     ResourceExhaustedError,
     SwarmError,
+    reason_of,
     with_message,
 )
 from proto.ids import ContainerID, ImageID, TaskID, container_id_of
@@ -261,6 +262,23 @@ class Runner:
                 # A plugin, or the deletion of files, may take long.
                 await jobthread.begin(partial(discard_anonymous, self._volumes, volume.name))
 
+    def adopt_volumes(self, assignment: Assignment) -> None:
+        """Give the anonymous volumes of a started container the names that its spec now has."""
+        if not any(m.volume_labels for m in assignment.spec.task.container.mounts):
+            return
+        container_id, templates = (
+            container_id_of(assignment.task.id),
+            Templates(assignment, self._node),
+        )
+        try:
+            for mount in planned_mounts(assignment, ImageConfig(), templates):
+                if mount.volume is not None and not self._volumes.exists(mount.volume.name):
+                    self._volumes.adopt(
+                        mount.volume, ownership_of(assignment.spec.task), container_id
+                    )
+        except (SwarmError, OSError) as error:  # The next task tries again.
+            log.warning("volumes_not_adopted", task_id=assignment.task.id, reason=reason_of(error))
+
     def release_volumes(self, container_id: ContainerID) -> None:
         """Begin to give back the volumes that were mounted for a container without processes.
 
@@ -330,7 +348,7 @@ class Runner:
         else:
             image, pull_error = found
         self._images_held[task_id] = image.id
-        check_kept_volumes(assignment.spec.task.container, image.config)
+        check_kept_volumes(assignment, image.config)
         file_ids = file_ids_of(assignment)
         with self.waits.on(task_id, "its secrets and configs from a manager"):
             contents = await self._cancellable(task_id, self._contents.get(file_ids))

@@ -336,9 +336,13 @@ def planned_mounts(
     return planned_of(mounts, image, container_id_of(assignment.task.id))
 
 
-def check_kept_volumes(spec: ContainerSpec, image: ImageConfig) -> None:
+def check_kept_volumes(assignment: Assignment, image: ImageConfig) -> None:
     """Raise `InvalidError` if the leader has yet to name the volumes of a task's image."""
-    if KEEP_VOLUMES in spec.labels and RUN_LABEL not in spec.labels:
+    spec = assignment.spec.task.container
+    is_kept = assignment.names_volumes or (
+        KEEP_VOLUMES in spec.labels and RUN_LABEL not in spec.labels
+    )
+    if is_kept and (image.volumes or spec.mounts):
         from proto.volumes.anonymous import check_image_volumes  # noqa: PLC0415 -- only then
 
         check_image_volumes(spec, image.volumes)

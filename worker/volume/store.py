@@ -266,7 +266,7 @@ class VolumeStore:
         if known is not None and known.replica_id:
             return _resolve_replicated(request, known, ownership, is_task=user == NOBODY)
         if known is None and user == NOBODY and request.labels:
-            self._adopt(request, ownership)
+            self.adopt(request, ownership)
         driver = request.driver or self._driver_of(request)
         if driver not in {request.driver, LOCAL_DRIVER} and not ownership.has_host_access:
             raise name_taken(request.name)
@@ -293,13 +293,20 @@ class VolumeStore:
             return VolumePath(path=path, record=str(directory))
         return VolumePath(path=volume.path, record=str(directory), is_own=not volume.reaches_host)
 
-    def _adopt(self, request: VolumeRequest, ownership: Ownership) -> None:
-        """Rename the anonymous volume that a mount takes over; its container may still run."""
+    def adopt(
+        self, request: VolumeRequest, ownership: Ownership, owner: ContainerID = NOBODY
+    ) -> None:
+        """Rename the anonymous volume that a mount takes over; its container may still run.
+
+        With `owner`, only a volume of that container is renamed.
+        """
         from proto.volumes.anonymous import parse_adoptions  # noqa: PLC0415 -- only with volumes
 
         name = parse_adoptions(request.labels).get(request.name, "")
         old = self._read(name) if is_volume_name(name) else None
         if old is None or old.reaches_host or not old.access.belongs_to(ownership):
+            return
+        if owner and old.owner not in {owner, NOBODY}:
             return
         # After a crash in the middle of the rename, it already has the new record.
         if old.owner or parse_adoptions(old.labels).get(request.name) == name:

@@ -233,9 +233,8 @@ def _rollback(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 def _remove(console: Console, _flags: Flags, arguments: list[str]) -> None:
     def remove(reference: str) -> None:
-        answer = console.engine.delete(f"/services/{quoted(reference)}", {"report": "1"})
+        console.engine.delete(f"/services/{quoted(reference)}")
         console.line(reference)
-        common.print_warnings(console, answer)
 
     common.each(arguments, remove)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from cli.commands.common import print_warnings
 from cli.connection.transport import filters, quoted
 from cli.errors import CommandError, DaemonError
 from cli.program import Console
@@ -36,8 +35,7 @@ def remove_one(console: Console, noun: str, name: str, identifier: str) -> None:
     console.line(f"Removing {noun} {name}")
     console.flush()
     try:
-        query = {"report": "1"} if noun == "service" else {}
-        print_warnings(console, console.engine.delete(f"/{noun}s/{identifier}", query))
+        console.engine.delete(f"/{noun}s/{identifier}")
     except DaemonError as error:
         if not error.is_not_found:
             raise

@@ -78,7 +78,7 @@ def deployment_request(
         body["Substitutions"] = substitutions
     built = build()
     body["Services"], unresolved = _services(console, flags, stack, specs, built)
-    if loaded.project and not flags.has_any("pull", "resolve-image"):
+    if not flags.has_any("pull", "resolve-image"):
         _hold_images(stack, loaded, body["Services"], built)
     try:
         check_size(stack, body)
@@ -90,7 +90,7 @@ def deployment_request(
 def _hold_images(
     stack: str, loaded: LoadedStack, services: list[Body], built: Mapping[str, str]
 ) -> None:
-    """Let a project's services with data keep their images, unless the file asks for a pull."""
+    """Let services with data keep their images, unless the file asks for a pull."""
     for service in services:
         keys = loaded.manifest["services"][service["Spec"]["Name"].removeprefix(f"{stack}_")]
         if keys["image"] not in built and keys.get("pull_policy", "missing") in _NO_PULL:

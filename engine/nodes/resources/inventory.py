@@ -14,7 +14,6 @@ from manager.store.volumes.anonymous import list_own
 from manager.store.volumes.replicated.rows import find_volume, list_kept_names
 from proto.ids import NodeID, ServiceID
 from proto.objects import ReplicatedMode, Service, ServiceSpec, VolumeContent, is_global
-from proto.services.choices import KEEP_VOLUMES
 from proto.states import TaskState
 
 ASKED_NODES_MAX = 64
@@ -28,12 +27,10 @@ async def refresh_for_specs(
     """Ask for the volumes that specs may take, and the anonymous ones of services that change."""
     view = backend_of(request).control().view()
     specs = list(specs)
-    keeps = any(KEEP_VOLUMES in spec.task.container.labels for spec in specs)
     names = {name for spec in specs for name in _list_new_names(view, spec)}
     nodes = set[NodeID]()
     for service in changed:
-        adopts = keeps and KEEP_VOLUMES not in service.spec.task.container.labels
-        nodes |= _list_anonymous_nodes(view, service, adopts=adopts)
+        nodes |= _list_anonymous_nodes(view, service)
         # One that is still empty may be dropped, replaced or left behind without a question.
         bound = rows.list_bindings(view, service) if _may_leave_volumes(service, specs) else ()
         names.update(row.name for row, _ in bound if row.content is not VolumeContent.DATA)
@@ -81,12 +78,10 @@ def _list_new_names(view: View, spec: ServiceSpec) -> set[str]:
     return {name for name in names if name and find_volume(view, name) is None}
 
 
-def _list_anonymous_nodes(view: View, service: Service, *, adopts: bool) -> set[NodeID]:
+def _list_anonymous_nodes(view: View, service: Service) -> set[NodeID]:
     mounts = service.spec.task.container.mounts
-    if (
-        adopts
-        or any(mount.type == "volume" and not mount.source for mount in mounts)
-        or any(row.target for row, _ in rows.list_bindings(view, service))
+    if any(mount.type == "volume" and not mount.source for mount in mounts) or any(
+        row.target for row, _ in rows.list_bindings(view, service)
     ):
         tasks = view.tasks.find("service_id", service.id)
         return {task.node_id for task in tasks if task.status.state is TaskState.RUNNING}

@@ -65,7 +65,6 @@ from proto.errors import InvalidError, NotFoundError
 from proto.ids import NodeID
 from proto.objects import (
     Listener,
-    LocalVolume,
     RegistryAuth,
     ReplicatedMode,
     Service,
@@ -75,7 +74,6 @@ from proto.services.autoscaling import scaling_rule
 from proto.text import printable, whole_number
 
 if TYPE_CHECKING:
-    from manager.control import Control
     from manager.trust.review import Review
 
 NAME_ATTEMPTS_MAX = 10
@@ -216,6 +214,14 @@ async def _submit(request: web.Request, change: Submission) -> ServiceResult:
 
         await look_up_volumes(request, [services.get(change.ref)])
 
+    notes: list[str] = []
+    if not isinstance(change, Rollback) and any(
+        row.task.container.mounts for row in (change.spec, *(s.spec for s in changed))
+    ):
+        from engine.routes.services.service_data import prepare_change  # noqa: PLC0415 -- only then
+
+        change, notes = await prepare_change(request, change, next(iter(changed), None))
+
     def read_listeners() -> dict[NodeID, tuple[Listener, ...]]:
         facts = backend.facts()
         return {} if facts.listeners is None else {facts.node_id: facts.listeners()}
@@ -224,7 +230,7 @@ async def _submit(request: web.Request, change: Submission) -> ServiceResult:
     submit = partial(services.submit, change, read_listeners=read_listeners, consent=consent)
     result, _ = await with_review(request, submit)  # The result has the review's warnings too.
     specs = [] if isinstance(change, Rollback) else [change.spec]
-    warnings = [*result.warnings, *await check_image_volumes(request, specs, changed)]
+    warnings = [*notes, *result.warnings, *await check_image_volumes(request, specs, changed)]
     return msgspec.structs.replace(result, warnings=warnings)
 
 
@@ -290,28 +296,12 @@ def _new_registry_auth(request: web.Request) -> RegistryAuth | AuthSource | None
         ) from None
 
 
-def _describe_removal(control: Control, reference: str) -> list[str]:
-    """Say where the data of a service's anonymous volumes goes. Docker's answer has no body."""
-    try:
-        view, service = control.view(), control.services.get(reference)
-    except NotFoundError:  # The removal reports that, by the newest state.
-        return []
-    if not view.table(LocalVolume).count("service", service.spec.name):
-        return []
-    from manager.store.volumes.trash import describe_anonymous  # noqa: PLC0415 -- only then
-
-    return describe_anonymous(view, service)
-
-
 async def remove(request: web.Request) -> web.StreamResponse:
     """Remove a service."""
     control = backend_of(request).control()
     reference = request.match_info["id"]
     try:
-        notes = _describe_removal(control, reference) if flag(request, "report") else []
         await control.services.remove(reference)
-        if notes:
-            return json_response({"Warnings": notes})
     except NotFoundError:
         if not attempt_of(request).is_repeat:
             raise

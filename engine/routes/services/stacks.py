@@ -163,7 +163,7 @@ async def deploy(request: web.Request) -> web.StreamResponse:
         await refresh_names(request, deployment.uploads, _list_upload_nodes(request))
     specs = [wanted.spec for wanted in deployment.services]
     mounts = (mount for spec in specs for mount in spec.task.container.mounts)
-    if deployment.project is not None and any(mount.type == "bind" for mount in mounts):
+    if any(mount.type == "bind" for mount in mounts):
         deployment = await _find_paths(request, deployment, None if is_dry_run else change)
     return await _planned(request, partial(change, deployment, is_dry_run=is_dry_run), *specs)
 
@@ -176,7 +176,7 @@ def _list_upload_nodes(request: web.Request) -> list[NodeID]:
 async def _find_paths(
     request: web.Request, deployment: Deployment, change: Callable[..., Awaitable[Outcome]] | None
 ) -> Deployment:
-    """Ask the nodes for a project's absolute paths; with `change`, create those that none has."""
+    """Ask the nodes for a stack's paths; with `change`, create a project's that none has."""
     from engine.nodes.resources.hostpaths import add_paths, create_paths
     from proto.volumes.hostpaths import PathState
 
@@ -184,7 +184,7 @@ async def _find_paths(
     states = (
         found.state for answer in (deployment.paths or {}).values() for found in answer.values()
     )
-    if change is None or PathState.MISSING not in states:
+    if change is None or deployment.project is None or PathState.MISSING not in states:
         return deployment
     trial = await _run_change(
         request,

@@ -8,7 +8,6 @@ from aiohttp import web
 
 from engine.http.requests import backend_of
 from proto.objects import Service, ServiceSpec
-from proto.services.choices import KEEP_VOLUMES
 
 
 async def refresh_volumes(
@@ -21,8 +20,7 @@ async def refresh_volumes(
     from manager.store.volumes.locations import has_volumes  # noqa: PLC0415 -- only on a manager
 
     view = backend_of(request).control().view()
-    keeps = any(KEEP_VOLUMES in spec.task.container.labels for spec in specs)
-    if keeps or any(has_volumes(view, spec) for spec in (*specs, *(row.spec for row in changed))):
+    if any(has_volumes(view, spec) for spec in (*specs, *(row.spec for row in changed))):
         from engine.nodes.resources.inventory import refresh_for_specs  # noqa: PLC0415 -- only then
 
         await refresh_for_specs(request, specs, changed)

@@ -27,6 +27,7 @@ from proto.services.consequences import (
     read_accepted,
 )
 from proto.services.consequencewire import convert_consequences
+from proto.volumes.hostpaths import unpin
 from scheduler.equivalence import normalize_template
 
 _SHOWN_MAX = 50
@@ -63,7 +64,7 @@ def find_consequences(change: Change) -> Findings:
     if not any(s.spec.task.container.mounts or _has_more(change, s) for s in services):
         return Findings(tuple(dict.fromkeys(found)))
     # A service without data loads none of these.
-    from manager.control.consequences import constraints, mounts, passwords, writers  # noqa: PLC0415
+    from manager.control.consequences import constraints, mounts, passwords, spread, writers  # noqa: PLC0415
 
     plans = [constraints.plan_homes(change, old, new) for old, new in change.list_changed()]
     found += (
@@ -73,6 +74,7 @@ def find_consequences(change: Change) -> Findings:
         *mounts.find_dropped_mounts(change),
         *mounts.find_abandoned_folders(change),
         *mounts.find_anonymous_data(change),
+        *spread.find_lost_spread(change),
         *writers.find_second_writers(change),
         *writers.find_taken_volumes(change),
         *passwords.find_changed_passwords(change),
@@ -177,6 +179,7 @@ def admit_service(
     consent: Consent | None,
     *,
     is_rollback: bool,
+    found: Iterable[Consequence] = (),
 ) -> list[str]:
     """Do the same for a request that names one service, and return its warnings."""
     pair = Pair(before.services.get(service_id), tx.services.get(service_id))
@@ -184,7 +187,7 @@ def admit_service(
     consent = consent or Consent()
     if pair.old is not None and not is_rollback and _only_unmounts(pair.old.spec, pair.new.spec):
         consent = consent.add([Harm.LEAVE_DATA])
-    change = Change(before, tx, (pair,), consent, is_rollback=is_rollback)
+    change = Change(before, tx, (pair,), consent, is_rollback=is_rollback, found=tuple(found))
     return admit_change(tx, change, f"service {pair.new.spec.name}")[0].warnings
 
 
@@ -193,6 +196,7 @@ def _only_unmounts(old: ServiceSpec, new: ServiceSpec) -> bool:
     had, has = ({(m.source, m.target) for m in s.task.container.mounts} for s in (old, new))
     if not has < had:
         return False
+    old, new = unpin(old), unpin(new)
     container = replace(old.task.container, mounts=new.task.container.mounts)
     task = replace(old.task, container=container, ownership=new.task.ownership)
     is_same = normalize_template(task) == normalize_template(new.task)

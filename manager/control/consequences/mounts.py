@@ -15,14 +15,13 @@ from manager.store.volumes.anonymous import get_origin
 from manager.store.volumes.replicated.rows import find_mounted
 from manager.store.volumes.slots import has_run
 from manager.store.volumes.specs.anonymous_data import judge_left_data
-from manager.store.volumes.specs.deployment import list_anonymous_losses
 from proto.containers.archives import ARCHIVES_LABEL, parse_archives
 from proto.deployments.projects import is_folder_volume
 from proto.objects import Mount, ReplicatedMode, Service, ServiceSpec, VolumeContent
 from proto.parsing.names import NAMESPACE_LABEL, clean_target
 from proto.services.consequences import Consequence, Grade, Harm
 from proto.volumes.copies import is_copy
-from proto.volumes.databases import is_database_mount, is_database_path
+from proto.volumes.databases import is_database_mount
 from scheduler import volumes_on_nodes
 
 NO_DATA = frozenset({VolumeContent.EMPTY, VolumeContent.MISSING})
@@ -172,16 +171,9 @@ def find_anonymous_data(change: Change) -> Iterator[Consequence]:
     for old, new in change.pairs:
         if old is None or (new is not None and new.spec == old.spec):
             continue
-        is_stopped = new is not None and new.spec.mode == ReplicatedMode(replicas=0)
-        name = new.spec.name if new else ""
-        for target, text in list_anonymous_losses(change.before, old, None if is_stopped else new):
-            is_database = is_database_path(old.spec.task.container, target)
-            grade = Grade.QUESTION if is_database else Grade.NOTICE
-            yield Consequence(Harm.LEAVE_DATA, grade, text, name)
-        if change.deployment is not None:
-            spec = new.spec if new else None
-            judged = judge_left_data(change.before, old, spec, is_rollback=change.is_rollback)
-            for text, is_replaced in judged:
-                grade = Grade.PROHIBITION if is_replaced else Grade.NOTICE
-                message = f"service {old.spec.name}: {text}"
-                yield Consequence(Harm.LEAVE_DATA, grade, message, name)
+        name, spec = (new.spec.name, new.spec) if new else ("", None)
+        for text, is_replaced in judge_left_data(
+            change.before, old, spec, is_rollback=change.is_rollback
+        ):
+            grade = Grade.PROHIBITION if is_replaced else Grade.NOTICE
+            yield Consequence(Harm.LEAVE_DATA, grade, f"service {old.spec.name}: {text}", name)

@@ -31,7 +31,8 @@ from proto.objects import (
     spec_version_id,
 )
 from proto.states import TaskState
-from proto.volumes.anonymous import keeps_volumes
+from proto.volumes.anonymous import has_named_volumes
+from proto.volumes.hostpaths import unpin
 
 FOUND = "changed outside a deployment"
 
@@ -98,7 +99,7 @@ def has_failed(view: View, revision: StackRevision, *, is_replaced: bool = False
             continue
         # The volumes of its image are added to a spec after the deployment.
         is_later = version.created_at > revision.created_at
-        is_amended = is_later and keeps_volumes(service.spec.task.container)
+        is_amended = is_later and has_named_volumes(service.spec.task.container)
         is_new = is_amended or version.created_at == revision.created_at
         if service.is_one_off:
             is_due = view.tasks.count("service_id", service.id) or is_global_run_due(view, service)
@@ -136,7 +137,8 @@ def history_of(view: View, stack: str) -> list[StackRevision]:
 
 def has_same_tasks(old: ServiceSpec, new: ServiceSpec) -> bool:
     """Tell whether the templates of two specs differ by a restart at most."""
-    if keeps_volumes(new.task.container):
+    old, new = unpin(old), unpin(new)
+    if any(m.volume_labels for spec in (old, new) for m in spec.task.container.mounts):
         from manager.store.volumes.anonymous import strip_names  # noqa: PLC0415 -- only then
         from manager.store.volumes.unwritten import mark_all_written  # noqa: PLC0415 -- only then
 

@@ -22,7 +22,6 @@ from proto.objects import (
     NodeAvailability,
     ReplicatedVolume,
     Service,
-    VolumeContent,
     is_global,
 )
 from proto.services.choices import DRAIN_ORDER
@@ -166,7 +165,7 @@ def _warn_of_local(view: View, node: Node) -> Iterator[str]:
         from manager.store.volumes import missing, rows  # noqa: PLC0415 -- only with volumes
 
         users = rows.list_volume_users(view, row)
-        if missing.will_be_awaited(view, row):
+        if users and missing.will_be_awaited(view, row):
             waiting |= {user.id: emptied[user.id] for user in users if user.id in emptied}
         elif not users and missing.is_bound(row) and rights.knows("volume", row.collection):
             orphans.append(row.name)
@@ -176,10 +175,7 @@ def _warn_of_local(view: View, node: Node) -> Iterator[str]:
             "ps --no-trunc shows how to restore these, or to start empty"
         )
     if lost := [service for key, service in emptied.items() if key not in waiting]:
-        yield (
-            f"node {node.name} has the local volumes of {_name(view, lost)}: the tasks start "
-            "elsewhere with empty volumes; no backup or copy of them is known"
-        )
+        yield f"tasks of {_name(view, lost)} go on elsewhere: their volumes here were empty"
     if orphans:
         yield (
             f"node {node.name} has the volumes {some_of(sorted(orphans))} of removed services; no "
@@ -211,21 +207,8 @@ def _describe(view: View, evictions: Evictions) -> list[str]:
         (evictions.waiting, "stop, and wait for the node with their local volumes"),
         (evictions.stopping, "stop, and no other node replaces them"),
         (evictions.moving, "move to other nodes"),
-        (
-            [service for service in evictions.moving if _has_anonymous_data(view, service)],
-            "start there without the data of their anonymous volumes: mount named ones to keep it",
-        ),
     )
     return [f"tasks of {_name(view, found)} {outcome}" for found, outcome in outcomes if found]
-
-
-def _has_anonymous_data(view: View, service: Service) -> bool:
-    return any(
-        row.target and row.content is VolumeContent.DATA and binding.slots
-        for row in view.table(LocalVolume).find("service", service.spec.name)
-        for binding in row.bindings
-        if binding.service_id == service.id
-    )
 
 
 def _name(view: View, services: list[Service]) -> str:

@@ -71,7 +71,7 @@ from scheduler import NodeAnswer
 
 if TYPE_CHECKING:
     from manager.trust.review import Review
-    from proto.services.consequences import Consent
+    from proto.services.consequences import Consent, Consequence
 
 # How many services a transaction lets begin to move their tasks.
 _BEGUN_MAX = 100
@@ -269,7 +269,7 @@ class ServiceControl:
         write = self._prepare(change, review, consent)
 
         def run(tx: Transaction) -> ServiceResult:
-            service, former, effects = write(tx)
+            service, former, effects, _ = write(tx)
             warnings, spec = [*(review.warnings if review else ()), *effects], service.spec
             if not isinstance(change, Rollback):
                 warnings += source_notes(spec, former)
@@ -293,7 +293,12 @@ class ServiceControl:
             before = self._store.head()
             written = write(tx)
             warnings = admit_service(
-                tx, before, written.service.id, consent, is_rollback=is_rollback
+                tx,
+                before,
+                written.service.id,
+                consent,
+                is_rollback=is_rollback,
+                found=written.found,
             )
             return written._replace(warnings=[*warnings, *written.warnings])
 
@@ -409,21 +414,26 @@ class _Written(NamedTuple):
     service: Service
     former: ServiceSpec | None
     warnings: list[str]
+    found: Sequence[Consequence] = ()
 
 
 def _create_service(
     tx: Transaction, service_id: ServiceID, change: Creation, review: Review | None
 ) -> _Written:
+    from manager.control.specs.data import keep_home, name_volumes  # noqa: PLC0415 -- not idle
+
     if change.service_id and (earlier := tx.services.get(service_id)):
         return _Written(earlier, None, _warn_of_data(tx, earlier))
     spec, auth = change.spec, change.registry_auth
     for name in change.spare_names:
         if any(tx.services.find("name", spec.name)):
             spec = msgspec.structs.replace(spec, name=name)
-    owned = authored(tx, pinned(tx, spec), review=review, auth_for=lambda _: auth)
+    spec, notes, found = keep_home(tx, name_volumes(tx, pinned(tx, spec)), None, change.paths)
+    owned = authored(tx, spec, review=review, auth_for=lambda _: auth)
     refuse_disallowed(tx, owned)
     service = changes.created(tx, service_id, owned, version=tx.version, registry_auth=auth)
-    return _Written(service, None, write_creation(tx, service) + warn_of_no_failover(tx, service))
+    notes += write_creation(tx, service) + warn_of_no_failover(tx, service)
+    return _Written(service, None, notes, found)
 
 
 def _warn_of_data(view: View, service: Service) -> list[str]:
@@ -438,21 +448,25 @@ def _warn_of_data(view: View, service: Service) -> list[str]:
 
 
 def _update_service(tx: Transaction, change: Update, review: Review | None) -> _Written:
+    from manager.control.specs.data import keep_home, name_volumes  # noqa: PLC0415 -- not idle
+
     service, spec, auth = find_service(tx, change.ref), change.spec, change.registry_auth
     _check_update(service, spec)
     if is_already_applied(tx, change, service):
         # The store answers only when the earlier attempt is committed.
         return _Written(service, service.spec, [])
     check_version("service", service, change.version)
+    named = name_volumes(tx, pinned(tx, spec, service.spec))
+    kept, notes, found = keep_home(tx, named, service, change.paths)
     owned = authored(
-        *(tx, pinned(tx, spec, service.spec), service.spec),
+        *(tx, kept, service.spec),
         review=review,
         auth_for=partial(changes.auth_after, service, auth),
     )
     refuse_disallowed(tx, with_ownership(spec, owned.task.ownership), service.spec)
     updated = changes.updated(tx, service, owned, version=tx.version, registry_auth=auth)
     updated = msgspec.structs.replace(updated, request_id=change.request_id)
-    return _Written(updated, service.spec, write_update(tx, updated))
+    return _Written(updated, service.spec, notes + write_update(tx, updated), found)
 
 
 def _roll_back_service(tx: Transaction, change: Rollback, review: Review | None) -> _Written:
@@ -470,8 +484,10 @@ def _authored_rollback(
     tx: Transaction, returned: Service, former: Service, review: Review | None
 ) -> Service:
     """Check a rollback like an update. A template with another ownership is a new version."""
+    from manager.control.specs.data import name_volumes  # noqa: PLC0415 -- not idle
+
     spec = authored(
-        *(tx, returned.spec, former.spec),
+        *(tx, name_volumes(tx, returned.spec), former.spec),
         is_rollback=True,
         review=review,
         auth_for=lambda _: returned.registry_auth,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import msgspec
 from msgspec.structs import replace
 
@@ -14,6 +16,9 @@ from proto.images.imagestore import stored_digest
 from proto.images.references import with_tag
 from proto.objects import RegistryAuth, Service, ServiceSpec, TrustPolicy, with_ownership
 
+if TYPE_CHECKING:
+    from proto.volumes.hostpaths import PathReports
+
 
 class Creation(msgspec.Struct, frozen=True):
     """A new service.
@@ -23,12 +28,14 @@ class Creation(msgspec.Struct, frozen=True):
             not create another service. If it is "", the control API draws one.
         registry_auth: the credentials with which nodes pull the image.
         spare_names: if the spec's name is taken, the service gets the first free one of these.
+        paths: what the nodes have at its writable paths; None if they were not asked.
     """
 
     spec: ServiceSpec
     service_id: str = ""
     registry_auth: RegistryAuth | None = None
     spare_names: tuple[str, ...] = ()
+    paths: PathReports | None = None
 
 
 class Update(msgspec.Struct, frozen=True):
@@ -38,6 +45,7 @@ class Update(msgspec.Struct, frozen=True):
         registry_auth: new credentials, or which of the stored ones the service keeps.
         is_repeat: whether an earlier attempt may have made this update.
         request_id: the same for all attempts; "" if the caller makes only one.
+        paths: as in `Creation`.
     """
 
     ref: str
@@ -46,6 +54,7 @@ class Update(msgspec.Struct, frozen=True):
     registry_auth: RegistryAuth | AuthSource | None = AuthSource.SPEC
     is_repeat: bool = False
     request_id: str = ""
+    paths: PathReports | None = None
 
 
 class Rollback(msgspec.Struct, frozen=True):
@@ -89,6 +98,10 @@ def _has_led_to(
     view: View, update: Update, former: ServiceSpec | None, stored: ServiceSpec
 ) -> bool:
     spec = completed_spec(view, with_ownership(update.spec, stored.task.ownership), stored)
+    if stored.task.container.mounts:
+        from manager.store.volumes.written import hide_additions  # noqa: PLC0415 -- only then
+
+        spec, stored = hide_additions(spec), hide_additions(stored)
     if any(mount.is_unwritten for mount in stored.task.container.mounts):
         from manager.store.volumes.unwritten import settle_mounts  # noqa: PLC0415 -- only then
 

@@ -37,6 +37,7 @@ from manager.control.services.control import (
 from manager.control.specs import oneoffs, service_changes
 from manager.control.specs.advice import warn_of_kept_ports, warn_of_spec
 from manager.control.specs.authorization import authored, shown_network
+from manager.control.specs.data import name_volumes
 from manager.control.specs.image_pinning import pinned, source_notes
 from manager.control.specs.registry_auth import AuthSource
 from manager.control.specs.routes import refuse_conflicts, refuse_new_errors
@@ -73,10 +74,9 @@ from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.consequences import Harm
 from proto.services.schedules import schedule_of
 from proto.text import printable
-from proto.volumes.anonymous import keeps_volumes
 
 if TYPE_CHECKING:
-    from manager.control.stacks.together import Homes
+    from manager.control.specs.together import Homes
     from manager.trust.review import Review
 
 F = TypeVar("F", Secret, Config)
@@ -89,7 +89,7 @@ class Applied(NamedTuple):
     Attributes:
         followers: the services of other stacks, or of none, that get new contents of its files.
         project, question: as in `manager.control.stacks.projects.Verdict`.
-        together: the nodes of a project that has bind mounts.
+        together: the nodes of the services that have bind mounts.
     """
 
     followers: list[ServiceID]
@@ -144,6 +144,7 @@ class _Application:
         self._changed_files: list[File] = []
         self._routed: list[tuple[ServiceSpec, ServiceSpec | None]] = []
         self._is_denied = False
+        self._specs = {wanted.spec.name: wanted.spec for wanted in deployment.services}
         self._homes = _plan_homes(tx, deployment)
         self._has_defaults = deployment.project is not None and not deployment.restores
         self._servers = defaults.list_servers(deployment) if self._has_defaults else set()
@@ -361,7 +362,9 @@ class _Application:
         if self._failed and not self._failed.isdisjoint(_references(wanted.spec)):
             return ""
         if service is not None and wanted.holds_image:
-            wanted, note = defaults.hold_image(tx, wanted, service)
+            wanted, note = defaults.hold_image(
+                tx, wanted, service, only_databases=self._deployment.project is None
+            )
             self._warnings += filter(None, [note])
         spec = with_files(tx, merged_spec(wanted, former), self._contents)
         if self._has_defaults and spec.name not in self._servers:
@@ -374,7 +377,7 @@ class _Application:
         elif former is not None:
             # A revision names its networks, so an unchanged template would look like a new one.
             spec = service_changes.completed_spec(tx, spec, former)
-        spec = self._keep_anonymous_volumes(service, spec)
+        spec = name_volumes(tx, spec, self._specs)
         spec = authored(
             *(tx, spec, former),
             is_rollback=bool(self._deployment.restores and former),
@@ -390,19 +393,6 @@ class _Application:
         else:
             self._update_service(service, spec, wanted)
         return ""
-
-    def _keep_anonymous_volumes(self, service: Service | None, spec: ServiceSpec) -> ServiceSpec:
-        specs = (spec, service.spec) if service else (spec,)
-        if not any(keeps_volumes(row.task.container) for row in specs):
-            return spec
-        from manager.store.volumes.specs import anonymous_data  # noqa: PLC0415 -- only then
-
-        tx, is_rollback = self._tx, bool(self._deployment.restores)
-        deployed = {wanted.spec.name: wanted.spec for wanted in self._deployment.services}
-        spec = anonymous_data.name_volumes(tx, spec, deployed)
-        if service is not None and not is_rollback:
-            anonymous_data.check_switch(tx, service, spec)
-        return spec
 
     def _create_service(self, spec: ServiceSpec, wanted: WantedService) -> None:
         tx = self._tx
@@ -499,11 +489,16 @@ class _Application:
 
 def _plan_homes(view: View, deployment: Deployment) -> Homes | None:
     mounts = (mount for row in deployment.services for mount in row.spec.task.container.mounts)
-    if deployment.project is None or not any(mount.type == "bind" for mount in mounts):
+    if not any(mount.type == "bind" for mount in mounts):
         return None
-    from manager.control.stacks.together import plan_homes  # noqa: PLC0415 -- only then
+    from manager.control.specs.together import Request, plan_homes  # noqa: PLC0415 -- only then
 
-    return plan_homes(view, deployment)
+    specs = [wanted.spec for wanted in deployment.services]
+    former = list(view.services.find("stack", deployment.stack))
+    is_project = deployment.project is not None
+    return plan_homes(
+        view, Request(specs, former, deployment.paths, deployment.uploads, is_project)
+    )
 
 
 def _chosen_ports(spec: ServiceSpec) -> set[tuple[str, int]]:

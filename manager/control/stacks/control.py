@@ -347,7 +347,7 @@ def _judge_uploads(
 
 
 def _describe_exposure(view: View, stack: str) -> list[str]:
-    from manager.control.stacks.together import describe_exposure  # noqa: PLC0415 -- only for projects
+    from manager.control.specs.together import describe_exposure  # noqa: PLC0415 -- only for projects
 
     return list(filter(None, [describe_exposure(view, view.services.find("stack", stack))]))
 

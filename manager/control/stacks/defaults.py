@@ -1,4 +1,4 @@
-"""The defaults of a project's services that depend on what is deployed. Pure.
+"""The defaults of services that depend on what is deployed. Pure.
 
 The leader sets them, so a stack from an earlier release keeps its own, whichever client deploys it.
 """
@@ -67,7 +67,9 @@ def has_ended(view: View, service: Service) -> bool:
     return ENDS_ON_EXIT in service.spec.labels and not is_stopped and has_completed(view, service)
 
 
-def hold_image(view: View, wanted: WantedService, service: Service) -> tuple[WantedService, str]:
+def hold_image(
+    view: View, wanted: WantedService, service: Service, *, only_databases: bool
+) -> tuple[WantedService, str]:
     """Keep the digest of a service with data, whose program may not read it in a newer version.
 
     The second value names the newer image. One of the cluster's store is the user's own build.
@@ -77,6 +79,10 @@ def hold_image(view: View, wanted: WantedService, service: Service) -> tuple[Wan
     if name != service.spec.labels.get(IMAGE_LABEL) or "@" in name or stored_digest(old):
         return wanted, ""
     mounts = [m for m in old.mounts if m.keeps_writes]
+    if mounts and only_databases:
+        from proto.volumes.databases import is_database_mount  # noqa: PLC0415 -- only with mounts
+
+        mounts = [mount for mount in mounts if is_database_mount(old, mount)]
     if not mounts:
         return wanted, ""
     from manager.control.consequences.mounts import has_data  # noqa: PLC0415 -- only with mounts
@@ -85,10 +91,37 @@ def hold_image(view: View, wanted: WantedService, service: Service) -> tuple[Wan
         return wanted, ""
     placement = replace(wanted.spec.task.placement, platforms=service.spec.task.placement.platforms)
     spec = replace(wanted.spec, task=replace(wanted.spec.task, placement=placement))
+    flag = "--resolve-image always" if only_databases else "--pull"
     note, digest = "", new.image.partition("@")[2]
     if digest not in {"", old.image.partition("@")[2]}:
         note = (
             f"service {spec.name} has data, so it keeps its image; {name} is now "
-            f"{digest[:_SHORT_DIGEST]}, which --pull deploys"
+            f"{digest[:_SHORT_DIGEST]}, which {flag} deploys"
         )
     return replace(wanted, spec=spec, keeps_image=True), note
+
+
+def hold_database(view: View, spec: ServiceSpec, service: Service) -> tuple[ServiceSpec, str]:
+    """Do the same for an update that `docker stack deploy` has made of a file.
+
+    Any other client starts from the service's spec, in which the API always shows the isolation.
+    """
+    old, new = service.spec.task.container, spec.task.container
+    if (
+        new.isolation
+        or IMAGE_LABEL not in spec.labels
+        or "@" not in old.image
+        or old.image == new.image
+    ):
+        return spec, ""
+    if old.image.partition("@")[0] != new.image.partition("@")[0]:
+        return spec, ""
+    wanted, _ = hold_image(view, WantedService(spec), service, only_databases=True)
+    if not wanted.keeps_image:
+        return spec, ""
+    task = replace(wanted.spec.task, container=replace(new, image=old.image))
+    note = (
+        f"service {spec.name} has a database, so it keeps its image; to upgrade it, run docker "
+        f"service update --image {spec.labels[IMAGE_LABEL]} {spec.name}"
+    )
+    return replace(spec, task=task), note

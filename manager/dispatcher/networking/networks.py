@@ -500,7 +500,12 @@ class NetworkDirectory:
     def _names_of(self, task: Task) -> tuple[str, ...]:
         row = self._view.spec_versions.get(spec_version_id(task.service_id, task.spec_version))
         assert row is not None, "a spec version is kept while a task names it"
-        return container_names(task, row.spec, self._view.nodes.get(task.node_id))
+        spec = row.spec
+        if spec.task.container.mounts:
+            from manager.store.volumes.hostnames import set_hostname  # noqa: PLC0415 -- only then
+
+            spec = set_hostname(self._view, spec, task)
+        return container_names(task, spec, self._view.nodes.get(task.node_id))
 
     def _put_service(self, service: Service, *, is_gone: bool = False) -> set[NetworkID]:
         touched = set()

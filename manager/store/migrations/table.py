@@ -6,13 +6,14 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from manager.store.migrations import bindings, encodings, roles, rows
+from manager.store.migrations import bindings, data, encodings, roles, rows
 from manager.store.transaction import Transaction
 
 MIGRATIONS: tuple[tuple[int, Callable[[Transaction], None]], ...] = (
     (14, bindings.bind_volumes),
     (20, roles.grant_purge),
     (21, bindings.bind_leftover_homes),
+    (21, data.keep_data),
     (21, rows.add_causes),
     (21, rows.add_asked_versions),
     (21, encodings.convert_route_secrets),

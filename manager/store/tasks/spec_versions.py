@@ -8,8 +8,13 @@ is not part of that history.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
 from manager.store.tables import View
 from manager.store.tasks.completion import list_present_versions
+from manager.store.transaction import Transaction
 from proto.ids import ServiceID
 from proto.objects import (
     NANOSECONDS,
@@ -118,3 +123,17 @@ def unused_specs(view: View, service_id: ServiceID) -> list[ServiceSpecVersion]:
 def file_versions_of(spec: ServiceSpec) -> set[str]:
     """Return the IDs of the contents that a spec names."""
     return {file_version_id(*content) for content in contents_of(spec).items()}
+
+
+def amend_in_place(
+    tx: Transaction, service: Service, amend: Callable[[ServiceSpec], ServiceSpec]
+) -> Service:
+    """Change all versions of a service's spec alike, which replaces no task."""
+    for version in sorted(tx.spec_versions.find("service_id", service.id), key=lambda row: row.id):
+        if (spec := amend(version.spec)) != version.spec:
+            tx.allow_parts()
+            tx.update(replace(version, spec=spec))
+    spec, previous = amend(service.spec), service.previous_spec and amend(service.previous_spec)
+    if (spec, previous) == (service.spec, service.previous_spec):
+        return service
+    return tx.update(replace(service, spec=spec, previous_spec=previous), is_amendment=True)

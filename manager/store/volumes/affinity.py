@@ -1,8 +1,8 @@
 """Decides when a task may start without the data of its local volumes. Pure.
 
 The node with a slot's data is its *home*. A task leaves it only if a user has asked for that: by
-removing the node, by the label `swarm.volume.stay=false`, or by adding a constraint that excludes
-the node. A change of the node, of rights or of settings never releases a home: the task waits.
+giving the volume up, by the label `swarm.volume.stay=false`, or by adding a constraint that
+excludes the node. A change of the node, of rights or of settings never releases a home.
 The orchestrator and the control API both ask this module.
 """
 
@@ -10,12 +10,24 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
+from manager.store.tables import View
 from proto.ids import NodeID
-from proto.objects import Homing, Mount, Node, Task, TaskSpec
-from proto.services.choices import VOLUME_STAY
+from proto.objects import BackupJob, Homing, Mount, Node, ServiceSpec, Task, TaskSpec, is_job
+from proto.services.choices import KEEP_VOLUMES, RUN_LABEL, VOLUME_STAY
 from scheduler import volumes_on_nodes
 from scheduler.constraints import parse_constraint
 from scheduler.filters import constraints_of
+
+
+def keeps_volumes(view: View, service_id: str, spec: ServiceSpec) -> bool:
+    """Tell whether anonymous volumes outlive a service's tasks.
+
+    Each run of a job has a new slot, so only one that lends its volumes keeps them.
+    """
+    if is_job(spec.mode):
+        labels = spec.task.container.labels
+        return KEEP_VOLUMES in labels and RUN_LABEL not in labels
+    return service_id not in view.table(BackupJob)
 
 
 def is_bound(spec: TaskSpec) -> bool:

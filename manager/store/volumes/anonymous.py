@@ -12,6 +12,7 @@ from proto.objects import Mount, ServiceSpec
 from proto.parsing.names import NAMESPACE_LABEL, clean_target
 from proto.services.choices import BACKUP_LABEL, KEEP_VOLUMES, VOLUME_STAY, VOLUME_WRITERS
 from proto.volumes.anonymous import (
+    ADOPTS_LABEL,
     DECLARED,
     FROM_LABEL,
     INHERITED,
@@ -41,12 +42,16 @@ def name_mount(spec: ServiceSpec, mount: Mount, origin: str) -> Mount:
     digest = hashlib.sha256(f"{spec.name} {path}".encode()).hexdigest()[:8]
     # Only a name without a template leads the services that share it to one node.
     slot = "1" if spec.task.container.labels.get(KEEP_VOLUMES) == SHARED else "{{.Task.Slot}}"
-    labels = {**mount.volume_labels, ORIGIN_LABEL: origin, VOLUME_WRITERS.label: "one"}
-    # A preview's services have the second label, which keeps their volumes out of backups.
-    labels |= {k: spec.labels[k] for k in (NAMESPACE_LABEL, BACKUP_LABEL) if k in spec.labels}
+    labels = {**_list_defaults(spec), **mount.volume_labels, ORIGIN_LABEL: origin}
     if origin != DECLARED and names_replicated_driver(spec.task):
         labels[VOLUME_STAY.label] = "false"  # An image must not prevent a failover.
     return replace(mount, source=f"{spec.name}_{words}-{digest}-{slot}", volume_labels=labels)
+
+
+def _list_defaults(spec: ServiceSpec) -> dict[str, str]:
+    """A preview's services have `BACKUP_LABEL`, which keeps their volumes out of backups."""
+    passed = {k: spec.labels[k] for k in (NAMESPACE_LABEL, BACKUP_LABEL) if k in spec.labels}
+    return {VOLUME_WRITERS.label: "one", **passed}
 
 
 def set_mounts(spec: ServiceSpec, mounts: Iterable[Mount]) -> ServiceSpec:
@@ -68,10 +73,18 @@ def is_added(mount: Mount) -> bool:
 
 def strip_names(spec: ServiceSpec) -> ServiceSpec:
     """Return a spec as its author wrote it."""
+    defaults = _list_defaults(spec)
+
+    def strip(mount: Mount) -> Mount:
+        labels = {
+            key: value
+            for key, value in mount.volume_labels.items()
+            if key not in {ORIGIN_LABEL, ADOPTS_LABEL} and defaults.get(key) != value
+        }
+        return replace(mount, source="", volume_labels=labels, is_unwritten=False)
+
     written = (mount for mount in spec.task.container.mounts if not is_added(mount))
-    return set_mounts(
-        spec, (replace(m, source="", volume_labels={}) if get_origin(m) else m for m in written)
-    )
+    return set_mounts(spec, (strip(m) if get_origin(m) else m for m in written))
 
 
 def inherit_mounts(spec: ServiceSpec, list_lent: Callable[[str], Sequence[Mount]]) -> ServiceSpec:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from manager.store.transaction import TRANSACTION_CHANGES_MAX, Transaction
 from manager.store.volumes import missing, rows, unwritten
 from manager.store.volumes.affinity import homing_for
+from manager.store.volumes.hostnames import list_hostnames
 from manager.store.volumes.slots import BoundVolume, has_run, list_implied, list_task_volumes
 from proto.ids import NodeID
 from proto.objects import (
@@ -218,7 +219,12 @@ def keep_bindings(tx: Transaction, service: Service) -> None:
         row = rows.get_volume(tx, found.node_id, found.name)
         if rows.find_user(tx, row, binding) and not running.isdisjoint(binding.slots):
             row = replace(row, used_at=tx.now)
-        kept = [replace(binding, constraints=constraints)] if binding.has_run else []
+        hostnames = list_hostnames(tx, service, binding.slots)
+        kept = (
+            [replace(binding, constraints=constraints, hostnames=hostnames)]
+            if binding.has_run
+            else []
+        )
         tx.update(replace(row, bindings=(*(b for b in row.bindings if b != binding), *kept)))
 
 

@@ -11,6 +11,7 @@ from manager.store.tasks.spec_versions import present_version
 from manager.store.tasks.stops import stop_task
 from manager.store.transaction import Transaction
 from manager.store.volumes import anonymous, rows, unwritten
+from manager.store.volumes.affinity import keeps_volumes
 from proto.access.collections import is_within_any
 from proto.ids import NodeID, TaskID, new_id
 from proto.objects import Mount, Service, ServiceSpec, StopReason, Task, TaskStatus, ownership_of
@@ -30,6 +31,8 @@ def note_rejection(tx: Transaction, task: Task) -> None:
     paths, service = find_image_volumes(task.status), tx.services.get(task.service_id)
     own = rows.find_spec(tx, task)
     if paths is None or service is None or own is None:
+        return
+    if not keeps_volumes(tx, service.id, own):
         return
     if derive_image_origin(own.task.container) != derive_image_origin(service.spec.task.container):
         return
@@ -82,7 +85,7 @@ def _amend_service(tx: Transaction, service: Service, spec: ServiceSpec) -> None
     """Store a version in place of the present one; the update and its way back stay as they are."""
     skipped = tx.version if service.is_skipped else service.skipped_version
     amended = replace(service, spec=spec, spec_version=tx.version, skipped_version=skipped)
-    version = present_version(tx.update(amended), is_derived=True)
+    version = present_version(tx.update(amended, is_amendment=True), is_derived=True)
     if (stored := tx.spec_versions.get(version.id)) is not None:
         # This transaction has created it, so no node has seen it or its tasks.
         tx.update(replace(stored, spec=spec))

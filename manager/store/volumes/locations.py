@@ -24,7 +24,6 @@ from proto.objects import (
     is_job,
     spec_version_id,
 )
-from proto.services.choices import KEEP_VOLUMES
 from proto.services.restarts import is_replaced
 from proto.states import TaskState
 from scheduler import volumes_on_nodes
@@ -47,7 +46,7 @@ def note_volume_use(tx: Transaction, old: Task, new: Task) -> None:
 
         note_status(tx, old, new)
     is_rejected = new.status.state is TaskState.REJECTED and not old.status.state.is_terminal
-    if is_rejected and row is not None and KEEP_VOLUMES in row.spec.task.container.labels:
+    if is_rejected and row is not None and new.status.image_volumes is not None:
         from manager.store.volumes.imagevolumes import note_rejection
 
         note_rejection(tx, new)
@@ -84,10 +83,12 @@ def leave_data(tx: Transaction, service: Service) -> None:
 
 def inherit_data(view: View, service: Service) -> Service:
     """Return a new service that leaves a removed one's data only for other constraints than its."""
-    if not volumes_on_nodes(service.spec.task):
+    if not has_volumes(view, service.spec):
         return service
+    from manager.store.volumes.hostnames import inherit_hostnames
     from manager.store.volumes.rows import list_inherited
 
+    service = inherit_hostnames(view, service)
     if not (inherited := list_inherited(view, service)):
         return service
     _, binding = inherited[-1]

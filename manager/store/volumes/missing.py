@@ -1,7 +1,6 @@
 """Decides whether the tasks of a volume that is gone wait for it, and says what has its data. Pure.
 
-They wait if something could bring the data back, and nobody has asked for a fresh start. Once the
-leader has stored that, the wait does not end because the last copy expires.
+They wait if it may have held data or has a copy, and nobody has asked for a fresh start.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from manager.store.transaction import Transaction
 from manager.store.volumes import rows
 from manager.store.volumes.candidates import list_unfinished_copies
 from manager.store.volumes.remedies import Remedy, find_backup, join_remedies, suggest_backup
-from manager.store.volumes.replicated.rows import find_volume
+from manager.store.volumes.replicated.rows import find_volume, list_users
 from manager.store.volumes.trash import is_trashed, list_trashed
 from proto.ids import NodeID
 from proto.objects import (
@@ -42,7 +41,11 @@ def is_gone(view: View, row: LocalVolume) -> bool:
 
 
 def _has_existed(view: View, row: LocalVolume) -> bool:
-    return is_bound(row) and bool(row.volume_created_at) and not find_volume(view, row.name)
+    """A node may be lost before its first report of a volume."""
+    is_denied = row.node_id in view.nodes and row.content is VolumeContent.MISSING
+    was_used = not is_denied and any(b.has_run and b.slots for b in row.bindings)
+    is_known = bool(row.volume_created_at) or was_used
+    return is_bound(row) and is_known and not find_volume(view, row.name)
 
 
 def is_given_up(view: View, row: LocalVolume) -> bool:
@@ -62,7 +65,12 @@ def will_be_awaited(view: View, row: LocalVolume) -> bool:
     """Tell whether that holds as soon as a volume is gone."""
     if not _has_existed(view, row) or is_given_up(view, row):
         return False
-    return row.is_awaited or has_copy(view, row)
+    return row.is_awaited or _may_have_data(row) or has_copy(view, row)
+
+
+def _may_have_data(row: LocalVolume) -> bool:
+    is_unseen = row.content is VolumeContent.UNKNOWN or not row.volume_created_at
+    return is_unseen or row.content is VolumeContent.DATA
 
 
 def has_copy(view: View, row: LocalVolume) -> bool:
@@ -72,7 +80,7 @@ def has_copy(view: View, row: LocalVolume) -> bool:
 
 def is_needed(view: View, row: LocalVolume) -> bool:
     """Tell whether the row of a volume that is gone has to stay for a service that may come."""
-    return is_awaited(view, row) and has_copy(view, row)
+    return is_awaited(view, row) and (has_copy(view, row) or bool(list_users(view, row.name)))
 
 
 def list_copies(view: View, row: LocalVolume) -> list[LocalVolume]:

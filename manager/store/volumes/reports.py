@@ -11,6 +11,7 @@ from manager.store.tables import View
 from manager.store.transaction import Transaction
 from manager.store.volumes import missing, rows
 from manager.store.volumes.bindings import put_volume
+from manager.store.volumes.specs.anonymous_data import adopt_volumes
 from manager.store.volumes.trash import is_trashed
 from manager.store.volumes.unconfirmed import follow_moves
 from proto.ids import NodeID
@@ -68,6 +69,14 @@ def store_report(
     put_volume(tx, row)
     if not row.version:
         follow_moves(tx, row.name)
+    _adopt_anonymous(tx, row)
+
+
+def _adopt_anonymous(tx: Transaction, row: LocalVolume) -> None:
+    """An older node gives a task an anonymous volume without asking for a name."""
+    for binding in row.bindings if row.target else ():
+        if binding.slots and (service := tx.services.get(binding.service_id)) is not None:
+            adopt_volumes(tx, service)
 
 
 def _is_valid(report: VolumeReport) -> bool:
@@ -99,8 +108,10 @@ def store_absence(
     had_data = row.content is VolumeContent.DATA
     row = _mark_missing(row, removals)
     has_vanished = row.removal is None
-    if has_vanished and had_data and not row.is_unconfirmed and missing.is_gone(tx, row):
-        row = replace(row, vanished_at=tx.now)
+    if had_data and missing.is_gone(tx, row) and not missing.is_given_up(tx, row):
+        row = replace(row, is_awaited=True)
+        if has_vanished and not row.is_unconfirmed:
+            row = replace(row, vanished_at=tx.now)
     is_kept = (row.bindings and is_trashed(tx, row)) or (
         has_vanished and missing.is_needed(tx, row)
     )

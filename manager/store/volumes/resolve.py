@@ -25,7 +25,6 @@ from proto.objects import (
     BackupSet,
     Homing,
     LocalVolume,
-    PortMode,
     RemovalReason,
     ReplicatedMode,
     Service,
@@ -39,10 +38,10 @@ from proto.objects import (
 )
 from proto.objects.backups import RESTORE
 from proto.objects.replication import NO_NODE
-from proto.services.choices import KEEP_VOLUMES
 from proto.services.waits import Awaited, Blocks, Wait, await_volume, make_wait
 from proto.states import TaskState
 from proto.volumes.copies import FILE
+from proto.volumes.hostpaths import asks_for_spread
 from scheduler import has_eligible
 from scheduler.filters import may_use_node
 
@@ -78,7 +77,7 @@ class MountRule(Enum):
 
     BOUND = "the slot has had this volume, which still exists and was not given up"
     STARTING = "a task of the slot is about to write to it, and is bound only once it runs"
-    SIBLING = "the replicas of a project share the volume that one of them has"
+    SIBLING = "replicas share the volume that one of them has"
     DEALT = "replicas are spread over the nodes, so each takes a volume that no other has"
     SHARED = "another service uses it now, and services with one name mean the same data"
     BEST = "of the volumes with this name it is the most likely to have the present data"
@@ -166,23 +165,46 @@ class ServiceVolumes:
 
     @cached_property
     def is_together(self) -> bool:
-        """Whether the replicas of a project's service share their volumes, as on one machine.
+        """Whether the replicas share their volumes, and so run on one node.
 
-        Not if its file asks for them to be spread, or if they already are.
+        Not if the spec asks for them to be spread, or if they already are.
         """
         spec = self.service.spec
-        task, ports = spec.task, spec.endpoint.ports if spec.endpoint else ()
-        if KEEP_VOLUMES not in task.container.labels or not isinstance(spec.mode, ReplicatedMode):
+        if not isinstance(spec.mode, ReplicatedMode) or asks_for_spread(spec):
             return False
-        is_spread = task.placement.max_replicas_per_node or task.placement.spread_preferences
-        if is_spread or any(port.publish_mode is PortMode.HOST for port in ports):
-            return False
-        names = {s for s in list_local_names(self.view, task) if not rows.is_template(s)}
+        return bool(self.shared_names) and not self._has_spread_volumes()
+
+    def _has_spread_volumes(self) -> bool:
+        spec, nodes = self.service.spec, dict[str, set[NodeID]]()
+        for entry in (entry for entries in self.bound.values() for entry in entries):
+            if not rows.is_template(entry.source) and self._is_kept(spec.task, entry.volume):
+                nodes.setdefault(entry.source, set()).add(entry.volume.node_id)
+        # A renamed service is as spread as the removed one.
+        for row in (
+            r for name in self.shared_names - nodes.keys() for r in rows.list_named(self.view, name)
+        ):
+            for binding in row.bindings if rows.belongs_to(row, ownership_of(spec.task)) else ():
+                is_removed = binding.service_id not in self.view.services and any(binding.slots)
+                if is_removed and self._is_kept(spec.task, row):
+                    nodes.setdefault(f"{binding.service_id}/{row.name}", set()).add(row.node_id)
+        mounts = spec.task.container.mounts
+        spare = {m.source for m in mounts if m.is_unwritten} - self.shared_names
+        return any(len(found) > 1 for name, found in nodes.items() if name not in spare)
+
+    @cached_property
+    def shared_names(self) -> set[str]:
+        """The volumes that replicas can share only on one node."""
+        task = self.service.spec.task
         # Replicas with a file such as `nginx.conf` are spread.
-        mounts = task.container.mounts
-        names -= {m.source for m in mounts if m.is_unwritten and m.volume_subpath == FILE}
-        held = (row for (_, name), row in self._bindings.items() if name in names)
-        return bool(names) and len({row.node_id for row in held if self._is_kept(task, row)}) <= 1
+        files = {
+            m.source for m in task.container.mounts if m.is_unwritten and m.volume_subpath == FILE
+        }
+        return {
+            name
+            for name in list_local_names(self.view, task) - files
+            if not rows.is_template(name)
+            if all(r.content is not VolumeContent.REMOTE for r in rows.list_named(self.view, name))
+        }
 
     def locate(self, slot: int, spec: ServiceSpec | None = None) -> Location:
         """Return the result of `resolve`, with the message of its wait."""

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import math
 
-from gotext.durations import human_duration
-from manager.store.git_sources import find_preview_in
 from manager.store.tables import View
 from manager.store.transaction import Transaction
-from manager.store.volumes.rows import list_bindings
 from proto.access.collections import ROOT
 from proto.ids import NodeID
-from proto.objects import LocalVolume, Service, TrashedVolume, VolumeContent
+from proto.objects import LocalVolume, TrashedVolume
 from proto.parsing.names import is_volume_name
 from proto.services.choices import VOLUME_TRASH
 from proto.text import printable
@@ -41,27 +38,6 @@ def is_trashed(view: View, row: LocalVolume) -> bool:
 def get_trash_seconds(view: View) -> float:
     """Return for how long the cluster's nodes keep removed volumes."""
     return VOLUME_TRASH.of({} if view.cluster is None else view.cluster.spec.labels)
-
-
-def describe_fate(view: View, node_id: NodeID, collection: str) -> str:
-    """Say what becomes of an anonymous volume that goes with its container, after "it is"."""
-    seconds = get_trash_seconds(view)
-    if node_id not in view.nodes or not seconds or find_preview_in(view, collection):
-        return "deleted"
-    return (
-        f"put into the trash for {human_duration(seconds).lower()} (see swarm volume trash restore)"
-    )
-
-
-def describe_anonymous(view: View, service: Service) -> list[str]:
-    """Say what the removal of a service's tasks does to their anonymous volumes with data."""
-    notes = {
-        f"service {service.spec.name}: the anonymous volume at {row.target} of a removed task is "
-        f"{describe_fate(view, row.node_id, row.collection)}"
-        for row, _ in list_bindings(view, service)
-        if row.target and row.content is VolumeContent.DATA
-    }
-    return sorted(notes)
 
 
 def store_trashed(tx: Transaction, node_id: NodeID, report: RemovalReport) -> None:

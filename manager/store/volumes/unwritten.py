@@ -7,12 +7,13 @@ from collections.abc import Callable, Iterator
 from msgspec.structs import replace
 
 from manager.store.tables import View
+from manager.store.tasks.spec_versions import amend_in_place
 from manager.store.transaction import Transaction
 from manager.store.volumes import anonymous, missing, rows
 from proto.objects import ContainerSpec, LocalVolume, Mount, Service, ServiceSpec, VolumeContent
 from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.choices import KEEP_VOLUMES
-from proto.volumes.anonymous import PER_REPLICA, list_image_origins
+from proto.volumes.anonymous import INHERITED, SHARED, parse_adoptions
 from proto.volumes.copies import find_family, is_copy
 from proto.volumes.databases import is_database_path
 
@@ -90,15 +91,20 @@ def _may_lack_data(container: ContainerSpec, mount: Mount) -> bool:
     """A database writes at once, and the services that borrow a volume need it on their node."""
     if is_database_path(container, mount.target):
         return False
-    is_own = container.labels.get(KEEP_VOLUMES) == PER_REPLICA
-    return is_copy(mount) or (is_own and mount.target in list_image_origins(container))
+    is_own = container.labels.get(KEEP_VOLUMES) != SHARED
+    return is_copy(mount) or (is_own and anonymous.get_origin(mount) not in {"", INHERITED})
 
 
 def _list_volumes(view: View, spec: ServiceSpec, mount: Mount) -> Iterator[LocalVolume]:
     if not rows.is_template(mount.source):
         return iter(rows.list_named(view, mount.source))
     found = view.table(LocalVolume).find("service", spec.name)
-    return (row for row in found if any(b.template == mount.source for b in row.bindings))
+    adopted = set(parse_adoptions(mount.volume_labels).values())
+    return (
+        row
+        for row in found
+        if row.name in adopted or any(b.template == mount.source for b in row.bindings)
+    )
 
 
 def _has_data(view: View, row: LocalVolume) -> bool:
@@ -127,25 +133,17 @@ def note_data(tx: Transaction, row: LocalVolume) -> None:
 
 
 def _mark_written(tx: Transaction, service: Service, source: str) -> None:
-    def mark(spec: ServiceSpec) -> ServiceSpec:
-        return _map_mounts(
-            spec, lambda m: replace(m, is_unwritten=False) if m.source == source else m
-        )
+    def mark(mount: Mount) -> Mount:
+        return replace(mount, is_unwritten=False) if mount.source == source else mount
 
-    for version in sorted(tx.spec_versions.find("service_id", service.id), key=lambda row: row.id):
-        if (spec := mark(version.spec)) is not version.spec:
-            tx.allow_parts()
-            tx.update(replace(version, spec=spec))
-    previous = service.previous_spec and mark(service.previous_spec)
-    if (spec := mark(service.spec)) is not service.spec or previous is not service.previous_spec:
-        tx.update(replace(service, spec=spec, previous_spec=previous))
+    amend_in_place(tx, service, lambda spec: _map_mounts(spec, mark))
 
 
 def list_left(view: View, service: Service) -> Iterator[tuple[LocalVolume, Mount]]:
     """Yield the volumes that got data only as the service went on with a new one in their place."""
     mounts = service.spec.task.container.mounts
     copies = {find_family(mount.source): mount for mount in mounts if is_copy(mount)}
-    images = {m.source: m for m in mounts if m.is_unwritten and anonymous.is_added(m)}
+    images = {m.source: m for m in mounts if m.is_unwritten and anonymous.get_origin(m)}
     for row, binding in rows.list_bindings(view, service) if copies or images else ():
         mount = images.get(binding.template) or copies.get(find_family(row.name))
         if mount is None or row.content is not VolumeContent.DATA or row.node_id not in view.nodes:

@@ -105,7 +105,7 @@ def list_losses(view: View, now: float) -> Iterator[Loss]:
             detail = missing.describe_absence(view, row, lambda key: _name_node(view, key))
             yield Loss(row, services, summary, f"New tasks of {names} wait.", f"It {detail}.")
         else:
-            affects = f"No copy was known, so new tasks of {names} do not get its data."
+            affects = f"New tasks of {names} do not get its data."
             advice = "Check that node's disk and its mounts, and set a backup target."
             yield Loss(row, services, summary, affects, advice)
 

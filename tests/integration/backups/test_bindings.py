@@ -60,15 +60,17 @@ def test_stack_finds_copied_files_and_keeps_them_through_a_rename(cluster):
     assert "w1 in use: shop_postgres, shop_web" in list_volumes(cluster, "shop_data")
 
 
-def test_data_in_an_anonymous_volume_is_named_before_an_update(cluster):
-    """An empty one is not."""
+def test_anonymous_volume_and_host_name_outlast_a_task(cluster):
+    """Another mount cannot take the place of one with data."""
     deploy(cluster, "blog", {"db": {"volumes": ["/data", "/empty"]}})
-    run_in_task(cluster, "blog_db", "echo orders >/data/rows")
+    run_in_task(cluster, "blog_db", "hostname >/data/rows")
+    cluster.swarm("m1", "service", "update", "--force", "blog_db")
+    assert run_in_task(cluster, "blog_db", "cat /data/rows") == run_in_task(
+        cluster, "blog_db", "hostname"
+    )
     said = deploy(cluster, "blog", {"db": {"volumes": ["data:/data"]}}, "--dry-run")
-    assert "the data at /data is in an anonymous volume" in said
-    assert "the data at /empty" not in said
-    checks = cluster.swarm("m1", "doctor", check=False).stdout
-    assert "service blog_db: the anonymous volume at /data" in checks
+    assert "the new mount would replace it" in said
+    assert "the data at /empty is in volume" not in said
 
 
 def test_volumes_of_a_dead_node_are_listed(cluster):

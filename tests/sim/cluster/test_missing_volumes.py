@@ -148,7 +148,7 @@ _UNDONE = {
         "an acknowledged write is lost",
     ),
     "the wait after a prune": (
-        (missing.has_copy, "is_trashed(view, row)", "False"),
+        (missing.is_given_up, "row.removal is RemovalReason.NAME", "True"),
         (4, "scale 1", "rest", "prune keep-shard-2", "scale 2", "rest"),
         "a task starts without its data",
     ),

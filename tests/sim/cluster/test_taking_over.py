@@ -78,7 +78,7 @@ def test_replicas_of_a_route_spread_ten_minutes_after_a_return():
         "off": f"{route} --label swarm.rebalance.auto=false",
         "packed": f"{route} --placement-strategy binpack",
         "stopping": f"{route} --update-order stop-first",
-        "writing": f"{route} --update-order start-first --mount type=volume,target=/scratch",
+        "writing": f"{route} --update-order start-first --mount source=scratch,target=/scratch",
         "unrouted": "--update-order start-first",
     }
     with open_cluster(1) as cluster:

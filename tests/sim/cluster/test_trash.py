@@ -110,14 +110,13 @@ def test_container_in_the_history_holds_no_volume(cluster):
     assert "in use" in cluster.run("n2", "volume rm new").errors
 
 
-@pytest.mark.parametrize("command", ["service rm web", "service scale -d web=0"])
-def test_anonymous_volume_comes_back_with_a_name(cluster, command):
-    """The list says whose it was."""
-    cluster.require("n1", f"{_CREATE} web --mount target=/cache web:1")
+def test_anonymous_volume_comes_back_with_a_name(cluster):
+    """The list says whose it was. Only a job's goes with its task."""
+    cluster.require("n1", f"{_CREATE} web --mode replicated-job --mount target=/cache web:1")
     cluster.wait(5)
     (name,) = set(cluster.require("n2", "volume ls -q").split()) - {"rows"}
     locate(cluster, name).write_text("pages")
-    cluster.require("n1", command)
+    cluster.require("n1", "service rm web")
     cluster.wait(20)
     (row,) = cluster.list("n1", "volume trash ls")
     assert (row["Origin"], row["Reason"], row["Node"]) == (

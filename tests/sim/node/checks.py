@@ -113,8 +113,23 @@ class Spy(Watch):
             if isinstance(new, Task):
                 self.statuses.setdefault(new.id, []).append(new.status)
                 self._check_task(old, new)
-            elif isinstance(old, Task) and is_given(old) and self._has_node(old):
+            elif (
+                isinstance(old, Task)
+                and is_given(old)
+                and self._has_node(old)
+                and not self._is_rejected_for_volumes(old, changes)
+            ):
                 self._bad(old, f"was deleted while {old.status.state.name}")
+
+    def _is_rejected_for_volumes(self, task: Task, changes: tuple[Change, ...]) -> bool:
+        """One transaction stores that status, amends the spec's mounts, and replaces the task."""
+        return task.status.state < _S.READY and any(
+            isinstance(old := change.old, Service)
+            and isinstance(new := change.new, Service)
+            and (new.id, new.asked_version) == (task.service_id, old.asked_version)
+            and new.spec.task.container.mounts != old.spec.task.container.mounts
+            for change in changes
+        )
 
     def _has_node(self, task: Task) -> bool:
         return task.node_id in self.committed_view().nodes

@@ -89,7 +89,7 @@ async def test_drain_and_removal_name_their_services(world):
     (drained,) = await change_node(world, "w1", availability=NodeAvailability.DRAIN)
     assert drained.startswith("tasks of service db stop")
     (removed,) = await world.control.nodes.remove("w1", force=True)
-    assert "of service db: the tasks start elsewhere with empty volumes; " in removed
+    assert removed.startswith("tasks of service db go on elsewhere")
 
 
 async def test_the_first_worker_is_announced_and_counts_from_its_first_session(world):

@@ -103,8 +103,9 @@ def test_conversion_is_repeatable():
     assert view.services.get("db").asked_version
     assert convert(view).change_count == 0
     raised = convert(view, FEATURE_LEVEL)
-    assert (raised.change_count, raised.feature_level) == (1, FEATURE_LEVEL)
     assert (view.refuses_harm, raised.refuses_harm) == (False, True)
+    assert (raised.change_count, raised.feature_level) == (2, FEATURE_LEVEL)
+    assert raised.services.get("db").hostnames
 
 
 def test_state_of_the_previous_release_gets_no_new_permission():

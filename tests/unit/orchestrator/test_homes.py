@@ -117,7 +117,7 @@ def test_a_task_waits_for_the_node_with_its_data(make_world):
 
 
 def test_a_task_begins_elsewhere_if_a_user_wants_that(make_world):
-    """By a label of the volume, another constraint, or the removal of the node."""
+    """By a label of the volume or another constraint, but not by the removal of the node."""
     free = msgspec.structs.replace(DATA, volume_labels={VOLUME_STAY.label: "false"})
     for mount in (free, DATA, DATA):
         world = make_world(replicas=1, nodes=2)
@@ -134,8 +134,11 @@ def test_a_task_begins_elsewhere_if_a_user_wants_that(make_world):
     with_mount(world, DATA)
     restarted(world)
     world.remove_node(1)
-    world.settle()
-    assert [task.node_id for task in world.running()] == ["node0"]
+    for _ in range(10):
+        world.step()
+        world.obey()
+        world.now += 6
+    assert not world.running()
 
 
 def test_a_stopped_service_finds_its_data_again(make_world):

@@ -7,6 +7,7 @@ from manager.orchestrator.wait_listing import list_waits
 from manager.store.volumes.resolve import MountRule, ServiceVolumes
 from proto.objects import (
     NodeState,
+    Placement,
     ResourceRequirements,
     Resources,
     RestartCondition,
@@ -153,7 +154,11 @@ async def test_each_mount_has_the_rule_that_chose_its_volume(world):
     assert find_rule(world.service("db").spec) is MountRule.BOUND
     assert find_rule(app("dump", "1", "rows")) is MountRule.SHARED
     assert find_rule(app("web", "1", "files"), "files") is MountRule.BEST
-    assert find_rule(app("web", "1", "files", replicas=2), "files") is MountRule.DEALT
+    spread = app("web", "1", "files", replicas=2)
+    spread = replace(
+        spread, task=replace(spread.task, placement=Placement(max_replicas_per_node=1))
+    )
+    assert find_rule(spread, "files") is MountRule.DEALT
     assert find_rule(app("web", "1", "other"), "other") is MountRule.NEW
     await world.deploy(app("db", "unhealthy", "wal"))
     assert find_rule(world.service("db").spec, "wal") is MountRule.STARTING

@@ -18,11 +18,20 @@ from manager.orchestrator.storing import state_of, write
 from manager.orchestrator.waits.dependencies import find_start_wait, find_update_wait
 from manager.store.tasks.occupancy import usage_in
 from manager.store.volumes import following
+from manager.store.volumes.missing import give_up
 from manager.store.volumes.replicated.rows import find_pin, is_up
 from manager.store.volumes.reports import store_report
 from manager.store.volumes.rows import get_volume
 from manager.store.volumes.usage import describe_use
-from proto.objects import Mount, NodeStatus, Placement, ReplicatedMode, TaskStatus, VolumeContent
+from proto.objects import (
+    LocalVolume,
+    Mount,
+    NodeStatus,
+    Placement,
+    ReplicatedMode,
+    TaskStatus,
+    VolumeContent,
+)
 from proto.parsing.names import NAMESPACE_LABEL
 from proto.sessions.assignments import StatusUpdate
 from proto.states import TaskState
@@ -37,7 +46,8 @@ def service(name, *sources, on="", replicas=1, mode=None, labels=None, version=0
         Mount(source=source, target=f"/data{i}", volume_labels=labels or {})
         for i, source in enumerate(sources)
     )
-    task = {"placement": Placement(constraints=constraints), **task}
+    most = task.pop("per_node", 0)
+    task = {"placement": Placement(constraints=constraints, max_replicas_per_node=most), **task}
     spec = spec_of(
         name, labels={NAMESPACE_LABEL: "shop"}, image=f"web:{version}", mounts=mounts, task=task
     )
@@ -74,6 +84,13 @@ class VolumeWorld(World):
         """Deploy while volumes cannot be moved, so that constraints leave them."""
         with mock.patch.object(following, "_find_obstacle", return_value="it is pinned"):
             return await self.deploy(*specs)
+
+    async def give_up_node(self, node):
+        """Remove a node, and ask for empty volumes in the place of its own."""
+        await self.control.nodes.remove(node, force=True)
+        for row in list(self.view.table(LocalVolume).find("node_id", node)):
+            await self.store.update(lambda tx, row=row: give_up(tx, row))
+        await self.settle()
 
     async def remove_stack(self):
         """Remove all services."""

@@ -1,16 +1,20 @@
-"""With Compose's meaning, anonymous volumes and those of images are named, and so kept."""
+"""Anonymous volumes and those of images are named, and so kept, whoever sends the spec."""
 
 import pytest
 from msgspec.structs import replace
 
+from engine.convert.service import service_spec_of, service_spec_to_json
 from manager.control.deployments.drift import history_of
+from manager.dispatcher.assignments import complete_assignments
 from manager.dispatcher.statuses import write_status
+from manager.store.migrations.data import keep_data
 from manager.store.volumes.replicated.rows import is_up
 from manager.store.volumes.rows import find_spec
 from manager.store.volumes.slots import list_task_volumes
 from manager.store.volumes.unwritten import list_left
 from proto.containers.archives import ARCHIVES_LABEL, Archive, format_archives
 from proto.errors import ImageVolumesError, InvalidError
+from proto.ids import container_id_of
 from proto.objects import (
     GlobalMode,
     Mount,
@@ -25,7 +29,7 @@ from proto.services.dependencies import DEPENDS_ON, RUNS_ONCE
 from proto.sessions.assignments import StatusUpdate
 from proto.states import TaskState
 from proto.volumes.anonymous import FROM_LABEL, check_image_volumes, parse_adoptions
-from tests.unit.access.conftest import SHOP
+from tests.unit.access.conftest import SHOP, with_container
 from tests.unit.serving.conftest import ServingWorld, app
 
 NEVER = RestartPolicy(condition=RestartCondition.NONE)
@@ -33,6 +37,8 @@ NEVER = RestartPolicy(condition=RestartCondition.NONE)
 
 class _ImageWorld(ServingWorld):
     """An image with the tag `1-a-b` has the volumes /a and /b; `node` stands for the node's ID."""
+
+    is_old = False  # whether the nodes check only the tasks of projects
 
     def read_version(self, task):
         return find_spec(self._latest, task).task.container.image.partition(":")[2]
@@ -44,7 +50,7 @@ class _ImageWorld(ServingWorld):
             is_due = task.status.state is TaskState.ASSIGNED and is_up(tx, task.node_id)
             paths = container.image.replace("node", task.node_id).split("-")[1:]
             try:
-                if is_due and KEEP_VOLUMES in container.labels:
+                if is_due and (KEEP_VOLUMES in container.labels or not self.is_old):
                     check_image_volumes(container, paths)
             except ImageVolumesError as error:
                 status = TaskStatus(
@@ -193,27 +199,95 @@ async def test_naming_a_volume_is_refused_with_a_working_remedy(world):
     assert "is left behind" in await world.deploy(_kept("1", replicas=2))
 
 
-async def test_switch_adopts_the_volumes_of_containers(world):
-    """A rollback to the other meaning keeps them."""
+def _plain(version, *mounts, **rest):
+    return with_container(mounts=mounts)(app("db", version, **rest))
+
+
+def _read_back(world):
+    return service_spec_to_json(world.service("db").spec)
+
+
+async def _send(world, body):
+    row = world.service("db")
+    await world.control.services.update(row.id, row.version, service_spec_of(body))
+    await world.settle()
+
+
+async def test_client_sees_its_own_spec_and_can_send_it_again(world):
+    """The volumes stay through an update and a rollback of the service."""
+    spec = _plain("1-data", Mount(target="/own", volume_labels={"a": "b"}))
+    await world.control.services.create(spec)
+    await world.settle()
+    await world.fill_volumes()
+    volumes, body = world.list_volumes(), _read_back(world)
+    assert (len(volumes), body) == (2, service_spec_to_json(spec))
+    await _send(world, body)
+    assert world.take_events() == ["start db 1-data"]
+    body["TaskTemplate"]["ContainerSpec"]["Image"] = spec.task.container.image.replace("1-", "2-")
+    await _send(world, body)
+    assert (world.list_running("db"), world.list_volumes()) == (["2-data"], volumes)
+    row = world.service("db")
+    await world.control.services.update(row.id, row.version, row.spec, rollback=True)
+    await world.settle()
+    assert (world.list_running("db"), world.list_volumes()) == (["1-data"], volumes)
+    body["TaskTemplate"]["ContainerSpec"]["Mounts"] += [{"Source": "new", "Target": "/data"}]
+    with pytest.raises(InvalidError, match="would replace it"):
+        await _send(world, body)
+
+
+async def _run_unnamed(world):
+    world.is_old = True
     await world.deploy(app("db", "1-data", on="w2"))
-    await world.fill("w2", "a" * 64, target="/data", task_id=world.list_tasks("db")[0].id)
-    with pytest.raises(InvalidError, match="deploy once without that mount"):
-        await world.deploy(_kept("1-data", Mount(source="data", target="/data")))
-    assert "deleted" not in await world.deploy(_kept("1-data"))
+    await world.deploy(app("db", "1-data"))
+    (task,) = world.list_tasks("db")
+    await world.fill("w2", "a" * 64, target="/data", task_id=task.id)
+    await world.settle()
+    return task
+
+
+def _read_hostname(world):
+    (task,) = world.list_tasks("db")
+    found = complete_assignments(world.view, task.node_id).assignments
+    return next(one.spec.task.container.hostname for one in found if one.task.id == task.id)
+
+
+async def test_volume_of_a_running_container_is_adopted_without_a_restart(world):
+    """The next tasks get it with the host name, also after a failed update or a removal."""
+    first = await _run_unnamed(world)
     (volume,), (mount,) = world.list_volumes(), world.list_mounts()
     assert parse_adoptions(mount.volume_labels) == {volume.removeprefix("w2/"): "a" * 64}
-    await world.roll_back()
-    assert world.list_volumes() == [volume]
-
-
-async def test_failed_switch_starts_no_task_without_the_data(world):
-    """The update pauses instead of returning to a spec without names."""
-    await world.deploy(app("db", "1-data", on="w2"))
-    await world.fill("w2", "a" * 64, target="/data", task_id=world.list_tasks("db")[0].id)
+    assert not mount.is_unwritten
+    await world.deploy(app("db", "1-data"))
+    assert world.take_events() == ["start db 1-data"]
+    with pytest.raises(InvalidError, match="would replace it"):
+        await world.deploy(_kept("1-data", Mount(source="data", target="/data")))
     await world.deploy(_kept("crashes-data", update=UpdateConfig(failure_action="rollback")))
-    assert world.list_running("db") == []
-    await world.roll_back()
-    assert (world.list_running("db"), len(world.list_volumes())) == (["1-data"], 1)
+    assert (world.list_running("db"), world.list_volumes()) == (["1-data"], [volume])
+    assert _read_hostname(world) == container_id_of(first.id)[:12]
+    world.is_old = False
+    await world.remove_stack()
+    await world.deploy(app("db", "1-data"))
+    assert (world.list_volumes(), _read_hostname(world)) == (
+        [volume],
+        container_id_of(first.id)[:12],
+    )
+
+
+async def test_host_name_outlasts_tasks_and_a_rename(world):
+    """A service without data has Docker's, and the upgrade keeps that of a running task."""
+    await world.deploy(app("db", "1"))
+    assert _read_hostname(world) == ""
+    data = Mount(source="data", target="/var/lib/rabbitmq")
+    await world.deploy(_plain("1", data))
+    derived = _read_hostname(world)
+    await world.lose_tasks()
+    assert _read_hostname(world) == derived != ""
+    own = container_id_of(world.list_tasks("db")[0].id)[:12]
+    await world.store.update(keep_data)
+    await world.deploy(_plain("2", data))
+    assert _read_hostname(world) == own
+    await world.deploy(replace(_plain("2", data), name="queue"))
+    assert world.service("queue").hostnames == {"1": own}
 
 
 async def test_restricted_user_keeps_volumes(world):

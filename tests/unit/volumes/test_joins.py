@@ -68,7 +68,7 @@ async def test_doctor_names_what_depends_on_the_only_worker(alone):
 
 
 async def test_kept_service_is_updated_stopped_and_started_there(alone):
-    """Further replicas go to the worker."""
+    """Further replicas run with its volume."""
     await join(alone)
     await alone.update("alice", name="db", change=with_container(env=("A=1",)))
     for replicas in (0, 1, 3):
@@ -76,7 +76,7 @@ async def test_kept_service_is_updated_stopped_and_started_there(alone):
         await alone.update("alice", name="db", change=lambda spec, m=mode: replace(spec, mode=m))
         await alone.settle()
         await alone.mark_nodes()
-    assert alone.locate("db") == ["m1", "w1", "w1"]
+    assert alone.locate("db") == ["m1"] * 3
 
 
 async def test_no_other_service_gets_onto_the_manager(alone):

@@ -1,4 +1,4 @@
-"""Tasks wait for a volume that is gone, as long as something has its data."""
+"""Tasks wait for a volume that is gone, until somebody asks for an empty one."""
 
 import pytest
 from msgspec.structs import replace
@@ -81,10 +81,24 @@ async def test_task_waits_after_node_rm_until_a_user_has_chosen(world, choice):
     assert world.locate("db")[0] in {"m1", "w2"}
 
 
-async def test_task_starts_empty_after_node_rm_if_nothing_has_the_data(world):
+async def test_task_waits_after_node_rm_without_any_copy(world):
+    """Also under another name."""
+    await run_on_w1(world, is_backed_up=False)
+    assert "wait for their volumes" in await remove_node(world)
+    assert EMPTY in world.locate("db")[0]
+    await world.deploy(service("pg", "rows"))
+    await world.store.update(lambda tx: forget_orphan(tx, "w1/rows"))
+    await world.settle()
+    assert EMPTY in world.locate("pg")[0]
+    await start_empty(world)
+    assert world.locate("pg") == ["m1"]
+
+
+async def test_empty_volume_is_not_awaited_after_node_rm(world):
     """The removal says so."""
     await run_on_w1(world, is_backed_up=False)
-    assert "start elsewhere with empty volumes" in await remove_node(world)
+    await world.fill("w1", "rows", VolumeContent.EMPTY)
+    assert "go on elsewhere" in await remove_node(world)
     assert world.locate("db") == ["m1"]
 
 
@@ -168,14 +182,14 @@ async def test_prune_after_the_removal_of_the_service_is_a_fresh_start(world):
     assert await restart(world) == "w1"
 
 
-async def test_vanished_volume_without_a_copy_is_reported_for_a_day(world):
-    """Its task starts empty."""
+async def test_vanished_volume_without_a_copy_is_awaited(world):
+    """Its disk may only be unmounted."""
     await run_on_w1(world, is_backed_up=False)
     await lose(world)
-    assert await restart(world) == "w1"
-    assert "warning: Volume rows has vanished from node w1" in world.check()
-    world.now += 86_400
-    assert world.check() == ""
+    assert EMPTY in await restart(world)
+    assert "waiting for volume rows, which is missing on node w1" in world.check()
+    await start_empty(world)
+    assert (world.locate("db"), world.check()) == (["w1"], "")
 
 
 async def test_task_that_was_placed_before_the_loss_was_known_is_replaced(world):

@@ -103,8 +103,7 @@ async def test_restore_after_node_rm_goes_to_the_service(world):
     for node in ("w2", ""):
         await world.leave(service("db", "rows", on=node))
     await back_up(world, "w2")
-    await world.control.nodes.remove("w2", force=True)
-    await world.settle()
+    await world.give_up_node("w2")
     with pytest.raises(ConflictError, match="have a new volume on m1"):
         await restore(world, node="w1")
     assert await restore(world) == ("w2", "m1")
@@ -116,8 +115,7 @@ async def test_restore_after_node_rm_does_not_take_the_backup_of_the_empty_volum
     for place in ("w2", ""):
         await world.deploy(service("db", "rows", on=place))
     await back_up(world, "w2")
-    await world.control.nodes.remove("w2", force=True)
-    await world.settle()
+    await world.give_up_node("w2")
     await back_up(world, "m1", created_at=world.now)
     with pytest.raises(InvalidError, match="--id w2 for that of w2"):
         await restore(world, node=node)

@@ -79,8 +79,7 @@ async def test_node_rm_does_not_lead_back_to_an_outdated_volume(world):
     for node in ("m1", "w1", ""):
         await world.leave(service("db", "rows", on=node))
     assert world.read_use("m1", "rows") == ("left behind", "db")
-    await world.control.nodes.remove("w1", force=True)
-    await world.settle()
+    await world.give_up_node("w1")
     assert world.locate("db") == ["w2"]
     await world.deploy(service("db", "rows", replicas=2))
     assert world.locate("db") == ["w2", "w2"]
@@ -98,7 +97,7 @@ async def test_constraint_to_an_outdated_volume_says_so(world):
 async def test_replicas_of_a_renamed_service_keep_their_volumes(world, source):
     """The slots were placed in another order than a new service's would be."""
     for replicas, node in enumerate(("w2", "!m1", ""), 1):
-        await world.deploy(service("db", source, replicas=replicas, on=node))
+        await world.deploy(service("db", source, replicas=replicas, on=node, per_node=1))
     await world.deploy(service("postgres", source, replicas=3))
     assert world.locate("postgres") == ["w2", "w1", "m1"]
 
@@ -153,12 +152,23 @@ async def test_split_volume_is_announced_kept_and_named_by_the_doctor(world):
     assert world.check() == f"warning: {split}"
 
 
-async def test_replicas_stay_spread(world):
-    """On one node there is nothing to say."""
-    assert await world.deploy(service("a", "one", replicas=3, on="w1")) == ""
-    said = await world.deploy(service("b", "files", replicas=3), service("c", "files"))
+async def test_replicas_run_with_their_volume(world):
+    """Unless their spec asks for one on each node."""
+    await world.deploy(service("a", "one"))
+    assert await world.deploy(service("a", "one", replicas=3)) == ""
+    assert world.locate("a") == ["m1"] * 3
+    said = await world.deploy(service("b", "files", replicas=3, per_node=1), service("c", "files"))
     assert "the replicas of b are spread" in said
     assert sorted(world.locate("b")) == ["m1", "w1", "w2"]
+
+
+async def test_spread_replicas_stay_spread(world):
+    """Also with another image, another number or a further volume."""
+    await world.deploy(service("b", "files", replicas=3, per_node=1))
+    nodes = world.locate("b")
+    await world.deploy(service("b", "files", version=1))
+    await world.deploy(service("b", "files", "more", replicas=3, version=2))
+    assert world.locate("b") == nodes
 
 
 async def test_global_service_attracts_nothing(world):
@@ -219,6 +229,7 @@ async def test_rename_without_prune_is_refused(world):
 
 async def test_service_starts_again_with_the_slot_that_a_scale_down_has_kept(world):
     """The first slot's node was down then."""
+    await world.deploy(service("db", "rows", replicas=2, per_node=1))
     await world.deploy(service("db", "rows", replicas=2))
     await world.change_node("m1", NodeState.DOWN)
     await world.settle()

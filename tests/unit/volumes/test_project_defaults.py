@@ -4,10 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 from manager.control.deployments.request import Deployment, WantedService
+from manager.control.stacks.defaults import hold_database
 from manager.control.stacks.revisions import Origin
 from proto.deployments.stacks import IMAGE_LABEL
 from proto.errors import InvalidError
-from proto.objects import RestartCondition, StackProject, VolumeContent
+from proto.objects import Mount, RestartCondition, StackProject, VolumeContent
 from proto.services.portaddresses import (
     ADDRESSES_LABEL,
     check_addresses,
@@ -49,6 +50,29 @@ async def test_only_a_service_with_data_keeps_its_image(world):
     assert list_digits() == ["1", "2", "2"]
     await deploy(world, *newer)
     assert list_digits() == ["2", "2", "2"]
+
+
+async def test_outside_a_project_only_a_database_keeps_its_image(world):
+    """Also with `docker stack deploy`, but not with a client that has read the spec back."""
+    mounts = (Mount(source="rows", target="/var/lib/postgresql/data"),)
+    specs = [
+        with_container(mounts=mounts)(service("db", on="w1")),
+        service("app", "files", on="w1"),
+    ]
+    for digit in "12":
+        await deploy(
+            world, *(resolved(spec, digit) for spec in specs), project=None, holds_image=True
+        )
+        await world.fill("w1", "rows")
+        await world.fill("w1", "files")
+    assert [world.service(spec.name).spec.task.container.image[-1] for spec in specs] == ["1", "2"]
+    held, note = hold_database(world.view, newer := resolved(specs[0], "2"), world.service("db"))
+    assert (held.task.container.image[-1], "service update --image postgres db" in note) == (
+        "1",
+        True,
+    )
+    asked = with_container(isolation="default")(newer)
+    assert hold_database(world.view, asked, world.service("db")) == (asked, "")
 
 
 async def test_existing_service_keeps_its_restart_policy(world):

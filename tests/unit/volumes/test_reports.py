@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from manager.backups.coverage import list_excluded
 from manager.store.volumes.reports import forget_orphan, store_absence, store_report
 from proto.objects import LocalVolume, VolumeContent
 from proto.volumes.volumereports import VolumeReport
@@ -95,16 +94,3 @@ async def test_rows_of_a_removed_node_go_when_nothing_needs_them(world):
     await world.control.nodes.remove("w1", force=True)
     await world.store.batch([row.id for row in world.view.table(LocalVolume)], forget_orphan)
     assert sorted(row.id for row in world.view.table(LocalVolume)) == ["m1/rows", "w1/pages"]
-
-
-async def test_data_in_an_anonymous_volume_is_named(world):
-    """A change that replaces no task has no warning."""
-    await world.deploy(service("db"))
-    await world.fill("m1", "a" * 64, target="/var/lib/db", task_id=world.list_tasks("db")[0].id)
-    what = "service db: the anonymous volume at /var/lib/db"
-    assert list_excluded(world.view) == [what]
-    assert what in world.check()
-    assert await world.deploy(service("db", on="m1")) == ""
-    said = await world.deploy(service("db", version=1))
-    assert f"the data at /var/lib/db is in an anonymous volume ({'a' * 64} on node m1)" in said
-    assert "it is put into the trash" in await world.deploy(service("db", version=1, replicas=0))

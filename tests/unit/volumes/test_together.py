@@ -1,7 +1,10 @@
-"""What was written for one machine stays on one node."""
+"""Services stay on the node with the paths that they write to."""
 
 import pytest
 
+from engine.convert.service import service_spec_of, service_spec_to_json
+from manager.control.services.submission import Creation
+from manager.control.specs.together import find_untied_node, tie_service
 from proto.objects import Mount, NodeState, Placement, StackProject
 from proto.services.choices import KEEP_VOLUMES
 from proto.services.consequences import Harm
@@ -38,6 +41,62 @@ async def test_services_go_to_the_newest_data_and_stay(world):
     assert world.locate("pg") == ["w2"]
     assert not outcome.missing_paths
     assert "/srv/db is gone from node w2" in outcome.warnings[0]
+
+
+def stack_deploy(world, *specs, state=PathState.DATA):
+    """Deploy a stack whose path all nodes have."""
+    return deploy(world, *specs, paths={node: {PATH: PathReport(state)} for node in NODES})
+
+
+async def test_single_service_stays_with_its_path_and_shows_no_constraint(world):
+    """Sending its spec again changes nothing."""
+    spec = mounting("db")
+    paths = {"w1": {PATH: PathReport(PathState.DATA)}, "m1": {PATH: PathReport(PathState.EMPTY)}}
+    await world.control.services.submit(Creation(spec, paths=paths))
+    await world.settle()
+    row = world.service("db")
+    body = service_spec_to_json(spec)
+    assert service_spec_to_json(row.spec) == body
+    await world.control.services.update(row.id, row.version, service_spec_of(body))
+    assert (world.locate("db"), world.service("db").spec_version) == (["w1"], row.spec_version)
+    await world.change_node("w1", NodeState.DOWN)
+    await world.settle()
+    assert "its data in /srv/db is on node w1" in world.locate("db")[0]
+
+
+async def test_empty_path_ties_nothing_until_it_has_data(world):
+    """That replaces no task, and neither does the next deployment."""
+    await stack_deploy(world, mounting("db"), state=PathState.EMPTY)
+    (first,) = world.locate("db")
+    await world.change_node(first, NodeState.DOWN)
+    await world.settle()
+    (task,), row = world.list_tasks("db"), world.service("db")
+    assert find_untied_node(world.view, row) == task.node_id != first
+    await world.store.update(lambda tx: tie_service(tx, row.id, task.node_id))
+    await stack_deploy(world, mounting("db"))
+    assert (world.list_tasks("db"), world.service("db").spec_version) == ([task], row.spec_version)
+    await world.change_node(task.node_id, NodeState.DOWN)
+    await world.settle()
+    assert set(world.locate("db")).isdisjoint(NODES)
+
+
+async def test_spread_service_has_to_choose_before_it_gets_storage(world):
+    """Afterwards it stays spread."""
+    await deploy(world, service("web", replicas=3))
+    harms, text = await refused(deploy(world, service("web", "files", replicas=3)))
+    assert (harms, "would gather on one to share files" in text) == ({Harm.STOP_TASKS}, True)
+    assert (await refused(stack_deploy(world, mounting("web", replicas=3))))[0] == {Harm.STOP_TASKS}
+    await stack_deploy(world, mounting("web", replicas=3, per_node=1))
+    await stack_deploy(world, mounting("web", replicas=3, version=1))
+    assert sorted(world.locate("web")) == sorted(NODES)
+    assert not find_untied_node(world.view, world.service("web"))
+
+
+async def test_services_on_their_own_nodes_may_use_the_same_path(world):
+    """Each has its own files."""
+    await stack_deploy(world, mounting("a", on="w1"))
+    await stack_deploy(world, mounting("a", on="w1"), mounting("b", on="w2"))
+    assert world.locate("a", "b") == ["w1", "w2"]
 
 
 async def test_missing_path_is_created_only_if_no_node_can_have_it(world):

@@ -1,17 +1,22 @@
-"""Carries the anonymous volumes of a stack's services through a deployment. Pure."""
+"""Carries the anonymous volumes of services through each change of their specs. Pure."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from manager.store import Transaction, View
+from manager.store.tables import View
+from manager.store.tasks.spec_versions import amend_in_place
+from manager.store.transaction import Transaction
 from manager.store.volumes import anonymous, rows
+from manager.store.volumes.affinity import keeps_volumes
 from manager.store.volumes.bindings import bind_slot
+from manager.store.volumes.hostnames import record_hostnames
 from manager.store.volumes.resolve import name_usable_node
 from manager.store.volumes.slots import BoundVolume
-from proto.errors import PreconditionError
+from manager.store.volumes.unwritten import settle_mounts
+from proto.access.collections import is_within_any
 from proto.ids import TaskID
 from proto.objects import (
     LocalVolume,
@@ -22,36 +27,48 @@ from proto.objects import (
     VolumeContent,
     ownership_of,
 )
-from proto.parsing.names import NAMESPACE_LABEL, clean_target
-from proto.services.choices import KEEP_VOLUMES
+from proto.parsing.names import clean_target
 from proto.volumes.anonymous import (
     ADOPTS_LABEL,
     DECLARED,
+    INHERITED,
     derive_image_origin,
     parse_adoptions,
 )
 
 
-def name_volumes(view: View, spec: ServiceSpec, deployed: Mapping[str, ServiceSpec]) -> ServiceSpec:
-    """Return a spec with names for its anonymous volumes; `deployed` has all specs by name."""
+def name_volumes(
+    view: View, spec: ServiceSpec, deployed: Mapping[str, ServiceSpec] | None = None
+) -> ServiceSpec:
+    """Return a spec with names for its anonymous volumes.
 
-    def list_lent(name: str) -> list[Mount]:
-        return anonymous.list_own(_name_own(view, deployed[name])) if name in deployed else []
+    `deployed` has all specs of a deployment by name. Without it, borrowed volumes stay.
+    """
 
-    return anonymous.inherit_mounts(_name_own(view, spec), list_lent)
+    def name(own: ServiceSpec) -> ServiceSpec:
+        service = next(view.services.find("name", own.name), None)
+        if service is None or not view.shows(service):
+            return _name_own(view, own, own, ())
+        return _name_own(view, own, service.spec, _list_unnamed(view, service))
 
-
-def _name_own(view: View, spec: ServiceSpec) -> ServiceSpec:
-    """Name a service's own volumes. One that has a name keeps it, also under the other meaning."""
-    stack = view.services.find("stack", spec.labels.get(NAMESPACE_LABEL, ""))
-    service = next((row for row in stack if row.spec.name == spec.name), None)
-    former = (
-        {clean_target(m.target): m for m in anonymous.list_own(service.spec)} if service else {}
+    if deployed is None:
+        named = name(spec)
+        written = (m for m in named.task.container.mounts if not anonymous.is_added(m))
+        borrowed = (m for m in spec.task.container.mounts if anonymous.get_origin(m) == INHERITED)
+        return anonymous.set_mounts(spec, (*written, *borrowed, *anonymous.list_own(named)))
+    return anonymous.inherit_mounts(
+        name(spec), lambda key: anonymous.list_own(name(deployed[key])) if key in deployed else []
     )
-    named = {clean_target(mount.target) for mount in anonymous.list_own(spec)} | former.keys()
+
+
+def _name_own(
+    view: View, spec: ServiceSpec, present: ServiceSpec, unnamed: Sequence[tuple[LocalVolume, Task]]
+) -> ServiceSpec:
+    """Name a service's own volumes, with those that `present` has and that containers own."""
+    former = {clean_target(mount.target): mount for mount in anonymous.list_own(present)}
+    if not keeps_volumes(view, "", spec) and not former:
+        return spec
     spec = anonymous.strip_names(spec)
-    keeps = KEEP_VOLUMES in spec.task.container.labels
-    unnamed = list(_list_unnamed(view, service)) if service and keeps else []
 
     def name(mount: Mount, origin: str) -> Mount:
         mount, path = anonymous.name_mount(spec, mount, origin), clean_target(mount.target)
@@ -66,11 +83,7 @@ def _name_own(view: View, spec: ServiceSpec) -> ServiceSpec:
         return replace(mount, volume_labels=labels) if text else mount
 
     written = (
-        name(mount, DECLARED)
-        if mount.type == "volume"
-        and not mount.source
-        and (keeps or clean_target(mount.target) in named)
-        else mount
+        name(mount, DECLARED) if mount.type == "volume" and not mount.source else mount
         for mount in spec.task.container.mounts
     )
     origins = {
@@ -105,19 +118,39 @@ def list_adopted(spec: ServiceSpec) -> dict[str, tuple[str, str]]:
     }
 
 
+def adopt_volumes(tx: Transaction, service: Service) -> None:
+    """Name the volumes that a service's containers own. Their node renames them as they run on."""
+    ownership, unnamed = ownership_of(service.spec.task), _list_unnamed(tx, service)
+    if not unnamed or not keeps_volumes(tx, service.id, service.spec):
+        return
+    if not is_within_any(ownership.collection, ownership.volumes):
+        return
+    service = amend_in_place(
+        tx,
+        record_hostnames(tx, service, only_new=True),
+        lambda spec: settle_mounts(tx, _adopt_into(tx, spec, unnamed), spec),
+    )
+    bind_adopted(tx, service)
+
+
+def _adopt_into(
+    view: View, spec: ServiceSpec, unnamed: Sequence[tuple[LocalVolume, Task]]
+) -> ServiceSpec:
+    borrowed = (m for m in spec.task.container.mounts if anonymous.get_origin(m) == INHERITED)
+    named = _name_own(view, spec, spec, unnamed)
+    return anonymous.set_mounts(spec, (*named.task.container.mounts, *borrowed))
+
+
 def bind_adopted(tx: Transaction, service: Service) -> None:
-    """Lead each slot to the node that will rename its anonymous volume, with no way back."""
+    """Lead each slot to the node that renames its anonymous volume."""
     adopted, collection = list_adopted(service.spec), ownership_of(service.spec.task).collection
     for row, task in _list_unnamed(tx, service) if adopted else ():
         if row.name in adopted:
             name, source = adopted[row.name]
             volume = rows.get_volume(tx, row.node_id, name, collection)
-            tx.allow_parts()
-            bind_slot(tx, service, BoundVolume(task.slot, source, volume))
-    previous = service.previous_spec
-    if adopted and previous is not None and not anonymous.list_own(previous):
-        # Its tasks would start with empty volumes. A rollback of the stack keeps the names.
-        tx.update(replace(service, previous_spec=None, previous_spec_version=0))
+            if not any(task.slot in binding.slots for binding in volume.bindings):
+                tx.allow_parts()
+                bind_slot(tx, service, BoundVolume(task.slot, source, volume))
 
 
 def judge_left_data(
@@ -125,25 +158,20 @@ def judge_left_data(
 ) -> Iterator[tuple[str, bool]]:
     """Yield what a change does to those volumes, and whether another mount replaces the data."""
     mounts = {clean_target(m.target): m for m in spec.task.container.mounts} if spec else {}
-    if spec and list_adopted(spec).keys() - list_adopted(service.spec).keys():
-        text = (
-            "its anonymous volumes get names and keep their data; if this update fails, it pauses "
-            "until you deploy again or run `swarm stack rollback`"
-        )
-        yield text, False
     told = set[str]()
     for old, row, task in _list_filled(view, service):
+        name = rows.expand_for_task(view, old.source, service.spec, task)
         is_mounted = spec and any(
-            rows.expand_for_task(view, m.source, spec, task) == row.name for m in mounts.values()
+            rows.expand_for_task(view, m.source, spec, task) == name for m in mounts.values()
         )
         if is_mounted or old.target in told:
             continue
         told.add(old.target)
         node = name_usable_node(view, service.spec.task, row.node_id)
-        where = f"the data at {old.target} is in volume {row.name} on node {node}"
+        where = f"the data at {old.target} is in volume {name} on node {node}"
         new = mounts.get(clean_target(old.target))
         if new is not None and new.type != "tmpfs" and not is_rollback:
-            remedy = f'to keep it, mount a top-level volume with `name: "{old.source}"` there'
+            remedy = f'to keep it, mount the volume with `name: "{old.source}"` there'
             yield f"{where}, and the new mount would replace it: {remedy}", True
         else:
             yield f"{where}, which is left behind", False
@@ -153,22 +181,6 @@ def _list_filled(view: View, service: Service) -> Iterator[tuple[Mount, LocalVol
     own = anonymous.list_own(service.spec)
     for row, task in _list_places(view, service) if own else ():
         for mount in own if row.content in {VolumeContent.DATA, VolumeContent.UNKNOWN} else ():
-            if rows.expand_for_task(view, mount.source, service.spec, task) == row.name:
+            name = rows.expand_for_task(view, mount.source, service.spec, task)
+            if row.name in {name, parse_adoptions(mount.volume_labels).get(name)}:
                 yield mount, row, task
-
-
-def check_switch(view: View, service: Service, spec: ServiceSpec) -> None:
-    """Refuse to begin keeping volumes if data that containers own now cannot be adopted."""
-    if KEEP_VOLUMES not in spec.task.container.labels:
-        return
-    mounts = {clean_target(mount.target): mount for mount in spec.task.container.mounts}
-    adopted = list_adopted(service.spec)
-    for row, _ in _list_unnamed(view, service):
-        mount = mounts.get(clean_target(row.target))  # None if files are mounted there.
-        is_replaced = mount is None or (mount.type != "tmpfs" and not anonymous.get_origin(mount))
-        if is_replaced and row.content is VolumeContent.DATA and row.name not in adopted:
-            raise PreconditionError(
-                f"the data at {row.target} is in an anonymous volume, and the new mount would "
-                "replace it: to keep it, deploy once without that mount; to delete it, run "
-                f"`swarm service rm {spec.name}` first"
-            )

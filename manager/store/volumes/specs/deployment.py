@@ -16,8 +16,7 @@ from manager.store.volumes.replicated.rows import (
 )
 from manager.store.volumes.resolve import ServiceVolumes, name_usable_node
 from manager.store.volumes.sharing import list_nodes, list_peers, list_shared_data
-from manager.store.volumes.specs.anonymous_data import bind_adopted, list_adopted
-from manager.store.volumes.trash import describe_anonymous, describe_fate
+from manager.store.volumes.specs.anonymous_data import bind_adopted
 from manager.store.volumes.usage import format_last_use
 from proto.ids import NodeID
 from proto.monitoring.checks import some_of
@@ -28,11 +27,9 @@ from proto.objects import (
     ServiceSpec,
     VolumeContent,
     is_job,
-    ownership_of,
 )
-from proto.states import TaskState
 from proto.volumes.databases import has_single_writer
-from scheduler import Difference, difference_of, must_be_replaced, suits
+from scheduler import suits
 
 _NOTES_MAX = 10
 _IDENTIFYING_FIELDS = ("mounts", "command", "args", "env")
@@ -76,7 +73,7 @@ def note_scale_down(tx: Transaction, former: Service, service: Service) -> list[
     tasks = tx.tasks.find("service_id", service.id)
     waiting = sorted(t.slot for t in tasks if t.home and not t.node_id and t.slot <= new.replicas)
     if not waiting or not list_local_names(tx, service.spec.task):
-        return describe_anonymous(tx, former)
+        return []
     warning = (
         f"service {service.spec.name}: replicas that do not run are removed first, so it may go on "
         f"without the volumes of replica {waiting[0]}; these are kept, and return when you scale up"
@@ -220,36 +217,3 @@ def _find_split(view: View, peers: list[Service]) -> str:
     return (
         "their constraints keep them apart" if possible and not set.intersection(*possible) else ""
     )
-
-
-def list_anonymous_losses(
-    view: View, former: Service, service: Service | None
-) -> list[tuple[str, str]]:
-    """Return the paths that `warn_of_anonymous` is about, each with its warning."""
-    difference = difference_of(former.spec, service.spec) if service else Difference.TEMPLATE
-    if is_job(former.spec.mode) or difference is Difference.NONE:
-        return []
-    wanted = (service or former).spec.task
-    replaced = {
-        task.node_id
-        for task in view.tasks.find("service_id", former.id)
-        if task.status.state is TaskState.RUNNING
-        and must_be_replaced(task, difference, wanted, view.nodes.get(task.node_id))
-    }
-    places: dict[str, list[str]] = {}
-    adopted = list_adopted(service.spec) if service else {}
-    for row, binding in rows.list_bindings(view, former):
-        has_data = row.content is VolumeContent.DATA and row.node_id in replaced
-        if row.target and binding.slots and has_data and row.name not in adopted:
-            node = name_usable_node(view, wanted, row.node_id)
-            places.setdefault(row.target, []).append(f"{row.name} on node {node}")
-    collection = ownership_of(former.spec.task).collection
-    ends = sorted({describe_fate(view, node_id, collection) for node_id in replaced})
-    fate = "new tasks start without it, and it is" if service else "it is"
-    texts = {
-        target: f"service {former.spec.name}: the data at {target} is in an anonymous volume "
-        f"({some_of(found)}); {fate} {' or '.join(ends)} when the old task's container goes: "
-        f"mount a named volume at {target} to keep such data"
-        for target, found in places.items()
-    }
-    return sorted(texts.items())

@@ -22,13 +22,13 @@ _SETTINGS = f'[[registry]]\nlocation = "{DOMAIN}"\ninsecure = true'.encode()
 class Registry(MockRegistry):
     """All repositories have the same tags."""
 
-    def add_image(self, tag, command, layers=()):
+    def add_image(self, tag, command, layers=(), **settings):
         """Return the descriptor of a new image. All images share their first layer."""
         layers = [layer({"base": b""}), *(layers or [layer({"command": command.encode()})])]
         config = {
             "architecture": "amd64",
             "os": "linux",
-            "config": {"Cmd": command.split()},
+            "config": {"Cmd": command.split(), **settings},
             "rootfs": {"type": "layers", "diff_ids": list(map(digest, layers))},
         }
         packed = (gzip.compress(data, 0, mtime=0) for data in layers)

@@ -1,34 +1,65 @@
-"""Keeps the services of a project on one node where it was written for one machine. Pure.
+"""Keeps services on the node with the paths that they write to. Pure.
 
 The services that mount a written path form a group, and so does a project in which one reads
 Docker's socket. Each gets a constraint for the group's node, which `HOME_LABEL` marks as ours. So
 placement and waits need no rule of their own, and a task on that node keeps running.
+
+A single task whose paths are empty is not tied yet; `tie_service` does that once they hold data.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-
-from msgspec.structs import replace
+from typing import NamedTuple
 
 from manager.access.caller import rights_in
-from manager.control.deployments.request import Deployment
-from manager.store import View
+from manager.store import Transaction, View
+from manager.store.tasks.spec_versions import amend_in_place
 from manager.store.volumes.locations import list_data_nodes
 from manager.store.volumes.replicated.rows import list_data_names, list_mounted
 from manager.store.volumes.rows import list_named
 from manager.store.volumes.slots import has_run
 from proto.errors import InvalidError
-from proto.ids import NodeID
+from proto.ids import NodeID, ServiceID
 from proto.monitoring.checks import some_of
-from proto.objects import Node, Service, ServiceSpec, TaskSpec, is_global
+from proto.objects import BackupJob, Node, Service, ServiceSpec, TaskSpec, is_global, is_job
+from proto.services.choices import VOLUME_STAY
 from proto.services.consequences import Consequence, Grade, Harm
 from proto.states import TaskState
 from proto.text import printable
-from proto.volumes.hostpaths import HOME_LABEL, PathReport, PathState, list_paths, reads_docker
+from proto.volumes.databases import is_database_mount
+from proto.volumes.hostpaths import (
+    HOME_LABEL,
+    PathReport,
+    PathReports,
+    PathState,
+    asks_for_spread,
+    count_replicas,
+    list_paths,
+    list_tied_paths,
+    pin,
+    reads_docker,
+    unpin,
+)
 from scheduler import eligible, suits
 from scheduler.constraints import parse_constraint
+
+
+class Request(NamedTuple):
+    """The specs that a deployment or a change of one service asks for.
+
+    Attributes:
+        former: the services that they replace or join.
+        paths, uploads: as in `Deployment`.
+        is_project: whether they were written for one machine, whose missing paths are created.
+    """
+
+    specs: Sequence[ServiceSpec]
+    former: Sequence[Service]
+    paths: PathReports | None = None
+    uploads: Sequence[str] = ()
+    is_project: bool = False
 
 
 @dataclass
@@ -47,34 +78,83 @@ class Homes:
 
     def apply(self, spec: ServiceSpec) -> ServiceSpec:
         """Return a spec with the constraint for its group's node, and without a former one."""
-        spec = _unpin(spec)
-        if (constraint := self.constraints.get(spec.name)) is None:
-            return spec
-        placement = spec.task.placement
-        placement = replace(placement, constraints=(*placement.constraints, constraint))
-        labels = {**spec.labels, HOME_LABEL: constraint}
-        return replace(spec, labels=labels, task=replace(spec.task, placement=placement))
+        constraint = self.constraints.get(spec.name)
+        return unpin(spec) if constraint is None else pin(spec, constraint)
 
 
-def _unpin(spec: ServiceSpec) -> ServiceSpec:
-    if HOME_LABEL not in spec.labels:
-        return spec
-    labels, constraints = dict(spec.labels), list(spec.task.placement.constraints)
-    if (own := labels.pop(HOME_LABEL)) in constraints:
-        constraints.remove(own)
-    placement = replace(spec.task.placement, constraints=tuple(constraints))
-    return replace(spec, labels=labels, task=replace(spec.task, placement=placement))
-
-
-def plan_homes(view: View, deployment: Deployment) -> Homes:
-    """Choose a node for each group of a project."""
-    specs = [_unpin(row.spec) for row in deployment.services if not is_global(row.spec.mode)]
-    answers = (deployment.paths or {}).values()
+def plan_homes(view: View, request: Request) -> Homes:
+    """Choose a node for each group of services."""
+    specs = [unpin(spec) for spec in request.specs if _may_be_tied(spec)]
+    answers = (request.paths or {}).values()
     shared = {path for found in answers for path in found if found[path].state is PathState.SHARED}
     homes = Homes()
-    for members in _list_groups(specs, shared):
-        _Group(view, deployment, members, shared).place(homes)
+    for members in _list_groups(specs, shared, is_project=request.is_project):
+        _Group(view, request, members, shared).place(homes)
     return homes
+
+
+def _may_be_tied(spec: ServiceSpec) -> bool:
+    is_free = is_global(spec.mode) or spec.labels.get(VOLUME_STAY.label) == "false"
+    return not is_free and not asks_for_spread(spec)
+
+
+def _list_last_nodes(view: View, service: Service) -> set[NodeID]:
+    """Return where the slots of a service have run last, or else where they are starting."""
+    tasks = sorted(view.tasks.find("service_id", service.id), key=lambda task: task.created_at)
+    tasks = [task for task in tasks if task.node_id in view.nodes]
+    used = list(filter(has_run, tasks)) or [t for t in tasks if not t.status.state.is_terminal]
+    if is_job(service.spec.mode):
+        used = used[-1:]
+    used.sort(key=lambda task: task.status.state is TaskState.RUNNING)
+    return set({task.slot: task.node_id for task in used}.values())
+
+
+def find_untied_node(view: View, service: Service) -> NodeID:
+    """Return the one node on which an untied service has used its paths; "" if there is none."""
+    spec, tasks = service.spec, list(view.tasks.find("service_id", service.id))
+    if HOME_LABEL in spec.labels or not (list_tied_paths(spec) and _may_be_tied(spec)):
+        return NodeID("")
+    if service.run_of or service.id in view.table(BackupJob) or not any(map(has_run, tasks)):
+        return NodeID("")
+    nodes = _list_last_nodes(view, service)
+    if count_replicas(spec) > 1:  # Replicas that a failure has gathered are still spread.
+        nodes |= {t.node_id for t in tasks if has_run(t) or not t.status.state.is_terminal}
+    node = view.nodes.get(min(nodes)) if len(nodes) == 1 else None
+    return node.id if node is not None and suits(spec.task, node) else NodeID("")
+
+
+def needs_tie(spec: ServiceSpec, found: Mapping[str, PathReport]) -> bool:
+    """Tell whether a service's paths on its node hold data. A database writes at once."""
+    states = {found[path].state for path in list_tied_paths(spec) if path in found}
+    return PathState.DATA in states or (PathState.EMPTY in states and _has_database(spec))
+
+
+def tie_service(tx: Transaction, service_id: ServiceID, node_id: NodeID) -> None:
+    """Keep a service on the node where its paths have got data, which replaces no task."""
+    service = tx.services.get(service_id)
+    if service is None or find_untied_node(tx, service) != node_id:
+        return
+    node, paths = tx.nodes.get(node_id), list_tied_paths(service.spec)
+    assert node is not None
+    constraint = _format_constraint(tx, node)
+
+    def tie(spec: ServiceSpec) -> ServiceSpec:
+        is_alike = paths & list_tied_paths(spec) and _may_be_tied(spec) and suits(spec.task, node)
+        return pin(spec, constraint) if is_alike else spec
+
+    amend_in_place(tx, service, tie)
+
+
+def _has_database(spec: ServiceSpec) -> bool:
+    container = spec.task.container
+    return any(m.type == "bind" and is_database_mount(container, m) for m in container.mounts)
+
+
+def _format_constraint(view: View, home: Node) -> str:
+    """A host name outlasts a restore of the cluster and a new join, and an ID does not."""
+    name = home.description.hostname
+    is_unique = sum(node.description.hostname.lower() == name.lower() for node in view.nodes) == 1
+    return f"node.hostname=={name}" if is_unique and name else f"node.id=={home.id}"
 
 
 def _overlap(first: str, second: str) -> bool:
@@ -86,7 +166,9 @@ def _list_readers(specs: Iterable[ServiceSpec]) -> list[ServiceSpec]:
     return [spec for spec in specs if reads_docker(spec) and not spec.task.placement.constraints]
 
 
-def _list_groups(specs: Sequence[ServiceSpec], shared: set[str]) -> list[list[ServiceSpec]]:
+def _list_groups(
+    specs: Sequence[ServiceSpec], shared: set[str], *, is_project: bool
+) -> list[list[ServiceSpec]]:
     mounted = {
         spec.name: paths for spec in specs if (paths := list_paths(spec, only_written=False))
     }
@@ -95,7 +177,7 @@ def _list_groups(specs: Sequence[ServiceSpec], shared: set[str]) -> list[list[Se
         {name for name, paths in mounted.items() if any(_overlap(path, own) for own in paths)}
         for path in sorted(written)
     ]
-    if _list_readers(specs) and len(specs) > 1:
+    if is_project and _list_readers(specs) and len(specs) > 1:
         links.append({spec.name for spec in specs if not spec.task.placement.constraints})
     groups: list[set[str]] = []
     for link in links:
@@ -106,24 +188,22 @@ def _list_groups(specs: Sequence[ServiceSpec], shared: set[str]) -> list[list[Se
 
 class _Group:
     def __init__(
-        self, view: View, deployment: Deployment, specs: list[ServiceSpec], shared: set[str]
+        self, view: View, request: Request, specs: list[ServiceSpec], shared: set[str]
     ) -> None:
-        self._view, self._specs, self._reports = view, specs, deployment.paths
+        self._view, self._specs, self._reports = view, specs, request.paths
+        self._request, self._shared = request, shared
         self._paths = sorted({p for s in specs for p in list_paths(s, only_written=True)} - shared)
         mounted = {mount.source for spec in specs for mount in spec.task.container.mounts}
-        self._uploads = mounted.intersection(deployment.uploads)
+        self._uploads = mounted.intersection(request.uploads)
         names = {spec.name for spec in specs}
         self._names = some_of(sorted(names))
-        stack = view.services.find("stack", deployment.stack)
         # A renamed service has its paths under its former name.
-        self._former = [s for s in stack if s.spec.name in names or self._list_used(s.spec)]
+        self._former = [
+            s for s in request.former if s.spec.name in names or self._list_used(s.spec)
+        ]
 
     def _list_used(self, spec: ServiceSpec) -> set[str]:
-        return (
-            set()
-            if is_global(spec.mode)
-            else list_paths(spec, only_written=True) & set(self._paths)
-        )
+        return list_tied_paths(spec) & set(self._paths)
 
     def _read(self, node_id: NodeID, path: str) -> PathReport | None:
         return (self._reports or {}).get(node_id, {}).get(path)
@@ -142,26 +222,24 @@ class _Group:
             except InvalidError:
                 return set()  # A user has edited the label.
             return {node.id for node in self._view.nodes if constraint.matches(node)}
-        tasks = sorted(
-            filter(has_run, self._view.tasks.find("service_id", service.id)),
-            key=lambda t: t.created_at,
-        )
-        running = {task.node_id for task in tasks if task.status.state is TaskState.RUNNING}
-        return {
-            key for key in running or {t.node_id for t in tasks[-1:]} if key in self._view.nodes
-        }
+        return _list_last_nodes(self._view, service)
 
     def place(self, homes: Homes) -> None:
         """Add the group's constraints to a plan, or the reason why it gets none."""
         users = [service for service in self._former if self._list_used(service.spec)]
-        readers = [service for service in self._former if _list_readers([_unpin(service.spec)])]
+        readers = [service for service in self._former if _list_readers([unpin(service.spec)])]
         holding = users or (self._former if readers else [])
         known = {node_id for service in holding for node_id in self._list_nodes(service)}
-        if len(known) > 1:
+        is_apart = len(known) > 1 or not any(map(self._fits, self._view.nodes))
+        if len(known) > 1 and self._request.is_project:
             homes.notes.append(
                 f"the tasks of {self._names} run on several nodes, each with its own files and "
                 "containers; constrain them to one node to keep them together"
             )
+        if is_apart and len(self._specs) > 1:
+            self._place_apart(homes)
+            return
+        if len(known) > 1 or not self._is_tied(users):
             return
         home = self._view.nodes.get(next(iter(known), ""))
         is_kept = home is not None and (users or eligible(TaskSpec(), [home]))
@@ -185,10 +263,37 @@ class _Group:
         new = [
             p
             for p in self._paths
-            if p not in bound - moved and self._has(home.id, p, PathState.MISSING)
+            if self._request.is_project
+            and p not in bound - moved
+            and self._has(home.id, p, PathState.MISSING)
         ]
         homes.missing += [(home.id, tuple(new))] if new else []
         self._pin(homes, home, new)
+
+    def _place_apart(self, homes: Homes) -> None:
+        """Keep each service of a group that cannot be together with its own files."""
+        for spec in (spec for spec in self._specs if list_tied_paths(spec) - self._shared):
+            own = [service for service in self._former if service.spec.name == spec.name]
+            _Group(self._view, self._request._replace(former=own), [spec], self._shared).place(
+                homes
+            )
+
+    def _is_tied(self, users: Sequence[Service]) -> bool:
+        """Tell whether the paths hold data, or have to be on one node before they do."""
+        if any(HOME_LABEL in service.spec.labels for service in users):
+            return True
+        answers = (self._reports or {}).values()
+        states = [found[p].state for found in answers for p in self._paths if p in found]
+        was_spread = any(count_replicas(s.spec) != 1 and not self._list_nodes(s) for s in users)
+        if was_spread and states.count(PathState.DATA) > len(self._paths):
+            return False
+        if self._request.is_project or PathState.DATA in states:
+            return True
+        names = {spec.name for spec in (*self._specs, *(service.spec for service in users))}
+        is_shared = len(names) > 1 or count_replicas(self._specs[0]) > 1
+        mounts = (mount for spec in self._specs for mount in spec.task.container.mounts)
+        exists = PathState.EMPTY in states or any(m.bind_create_mountpoint for m in mounts)
+        return exists and (is_shared or any(map(_has_database, self._specs)))
 
     def _keep_constraints(self, homes: Homes) -> None:
         """Without a node that fits, no service leaves the one that it has had."""
@@ -243,8 +348,11 @@ class _Group:
         others = [n for n in self._view.nodes if n.id != home.id and rights.may_schedule(n)]
         for path in (p for p in self._paths if p not in bound and self._reports is not None):
             shown = printable(path, 300)
+            taken = self._list_taken(path)
             holders = sorted(
-                node.name for node in others if self._has(node.id, path, PathState.DATA)
+                node.name
+                for node in others
+                if node.id not in taken and self._has(node.id, path, PathState.DATA)
             )
             silent = sorted(node.name for node in others if self._read(node.id, path) is None)
             if self._has(home.id, path, PathState.DATA):
@@ -263,16 +371,26 @@ class _Group:
                     f"create that path on the node where {self._names} should run",
                 )
 
+    def _list_taken(self, path: str) -> set[NodeID]:
+        """Return the nodes on which a path is that of a service outside this group."""
+        own = {spec.name for spec in (*self._specs, *(service.spec for service in self._former))}
+        return {
+            node_id
+            for service in self._view.services
+            if service.spec.name not in own and path in list_paths(service.spec, only_written=True)
+            for node_id in self._list_nodes(service)
+            | {
+                t.node_id
+                for t in self._view.tasks.find("service_id", service.id)
+                if is_global(service.spec.mode)
+            }
+        }
+
     def _refuse(self, homes: Homes, text: str) -> None:
         homes.consequences.append(Consequence(Harm.LEAVE_DATA, Grade.REFUSAL, text))
 
     def _pin(self, homes: Homes, home: Node, created: list[str]) -> None:
-        # A host name outlasts a restore of the cluster and a new join, and an ID does not.
-        name = home.description.hostname
-        is_unique = (
-            sum(node.description.hostname.lower() == name.lower() for node in self._view.nodes) == 1
-        )
-        constraint = f"node.hostname=={name}" if is_unique and name else f"node.id=={home.id}"
+        constraint = _format_constraint(self._view, home)
         had = {s.spec.name: s.spec.labels.get(HOME_LABEL) for s in self._former}
         homes.constraints |= dict.fromkeys((spec.name for spec in self._specs), constraint)
         if any(had.get(spec.name) != constraint for spec in self._specs) or created:
@@ -280,6 +398,7 @@ class _Group:
             reasons = [f"which has {shown}"] * bool(shown) + [
                 f"where {spec.name} sees the others through Docker's socket"
                 for spec in _list_readers(self._specs)[:1]
+                if self._request.is_project
             ]
             made = (
                 f"; {some_of([printable(p, 300) for p in created])} is created" if created else ""
