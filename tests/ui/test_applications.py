@@ -115,9 +115,10 @@ def test_a_member_edits_a_compose_file_and_keeps_its_variables(site, new_tab):
     assert alice.act("Remove TITLE") == "swarm stack env rm shop TITLE"
     alice.link("Edit").click()
     alice.button("Review plan").click()
-    problems = alice.main.get_by_role("list", name="Problems")
-    expect(problems).to_contain_text("TITLE is not set, but the last deployment had it")
+    expect(alice.dialog).to_contain_text("TITLE is not set, but the last deployment had it")
+    expect(alice.dialog.get_by_role("button", name="Deploy anyway")).to_be_visible()
     faults += faults_of(alice, "editor-lacking")
+    alice.dialog.get_by_role("button", name="Cancel").click()
     alice.main.get_by_label("Variables").fill("TITLE=Evening")
     alice.button("Review plan").click()
     expect(alice.dialog).to_contain_text('+ environment.VERSION: "Evening"')
