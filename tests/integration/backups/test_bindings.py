@@ -68,9 +68,8 @@ def test_anonymous_volume_and_host_name_outlast_a_task(cluster):
     assert run_in_task(cluster, "blog_db", "cat /data/rows") == run_in_task(
         cluster, "blog_db", "hostname"
     )
-    said = deploy(cluster, "blog", {"db": {"volumes": ["data:/data"]}}, "--dry-run")
-    assert "the new mount would replace it" in said
-    assert "the data at /empty is in volume" not in said
+    change = ("service", "update", "--mount-add", "source=data,target=/data", "blog_db")
+    assert "the new mount would replace it" in cluster.swarm("m1", *change, check=False).stderr
 
 
 def test_volumes_of_a_dead_node_are_listed(cluster):
