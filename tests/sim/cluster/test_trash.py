@@ -104,7 +104,9 @@ def test_prune_passes_over_the_volume_of_a_stopped_service(cluster, is_cut_off):
 
 def test_container_in_the_history_holds_no_volume(cluster):
     """Its service goes on with another one."""
-    cluster.require("n1", "service update -d --mount-add source=new,target=/rows db")
+    cluster.require(
+        "n1", "service update -d --accept leave-data --mount-add source=new,target=/rows db"
+    )
     cluster.wait(30)
     cluster.require("n2", "volume rm rows")
     assert "in use" in cluster.run("n2", "volume rm new").errors

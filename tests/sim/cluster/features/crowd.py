@@ -88,7 +88,7 @@ class Crowd(Feature):
         good = {key: values[0] for key, values in _FIELDS.items()} | {"image": "web:3"}
         services = {name: good | {"replicas": count} for name, count in self._started.items()}
         (file := self.cluster.root / "crowd.yml").write_text(_compose(services))
-        self.cluster.require(manager, f"{_DEPLOY} -c {file} crowd")
+        self.cluster.require(manager, f"{_DEPLOY} --accept leave-data -c {file} crowd")
 
     def check(self, _manager):
         for name, count in self._started.items():

@@ -65,7 +65,7 @@ class Data(Feature):
         names = self.cluster.require(manager, "service ls --format {{.Name}}").split()
         self._names = sorted(set(names) & set(_NAMES))
         for name in self._names:
-            options = "-d --no-resolve-image --force --replicas 1 --image web:3"
+            options = "-d --no-resolve-image --force --replicas 1 --image web:3 --accept leave-data"
             template = self.cluster.inspect_service(manager, name)["Spec"]["TaskTemplate"]
             for mount in template["ContainerSpec"].get("Mounts", [])[1:]:
                 options += f" --mount-rm {mount['Target']}"
