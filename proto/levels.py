@@ -18,7 +18,9 @@ FEATURE_LEVEL = 21
 
 ADDITIONS = frozenset(
     {
+        "BackupKeys.is_successor",
         "BackupSet.access_digest",
+        "BackupTarget.same_disk_nodes",
         "Service.hostnames",
         "StackVariables.accepted",
         "VolumeBinding.hostnames",

@@ -38,7 +38,8 @@ Former nodes ({", ".join(answer["FormerNodes"])}):
 Jobs:
   Unfinished jobs run again; scheduled runs that were missed since the backup are skipped.
 Backups and alerts:
-  If the cluster has a backup target, both are paused until you run swarm backup-target takeover.
+  Both resume, but backups wait if the target has newer ones than this file knows. Those, and
+  deployments from git, resume with swarm backup-target takeover.
 Join tokens:
   The old tokens are no longer valid; swarm join-token shows the new ones.
 Clients ({clients}):

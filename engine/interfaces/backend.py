@@ -97,6 +97,7 @@ class RestoreRequest(msgspec.Struct, frozen=True):
         ignored: addresses at which, by the operator's word, no manager of that cluster answers.
         former: the state with all former nodes, if `view` lacks some that must not answer.
         labels: those of the new manager.
+        is_trial: whether the original cluster goes on.
     """
 
     view: View
@@ -104,6 +105,7 @@ class RestoreRequest(msgspec.Struct, frozen=True):
     ignored: frozenset[str] = frozenset()
     former: View | None = None
     labels: Mapping[str, str] = {}
+    is_trial: bool = False
 
 
 class InitRequest(msgspec.Struct, frozen=True, kw_only=True):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -85,10 +86,7 @@ def _describe_omitted(row: BackupSet) -> str:
     owner = f"container {some_of(row.containers)}: " if row.containers else ""
     if row.obstacle:
         return f"{owner}{row.title}: {row.obstacle}"
-    if row.is_bind:
-        advice = f"label the container {BACKUP_INCLUDE_LABEL}=PATH, or {BACKUP_EXCLUDE_LABEL}"
-    else:
-        advice = f"label the volume {ENABLED.label}=true, or false"
+    advice = f"label the container {BACKUP_INCLUDE_LABEL}=PATH, or {BACKUP_EXCLUDE_LABEL}"
     return f"{owner}{row.title} ({advice})"
 
 
@@ -133,6 +131,15 @@ def _list_running(view: View, service: Service) -> Iterator[tuple[Task, Node]]:
         )
         if is_running and (node := view.nodes.get(task.node_id)) is not None:
             yield task, node
+
+
+def describe_unasked(row: BackupSet) -> str:
+    """Say how a user agrees to the first backup of a very large path, or leaves it out."""
+    return (
+        f"to back it up from now on, run swarm volume backup --node {row.node_name} "
+        f"{shlex.quote(row.name)}; to leave it out, add its path in the container to the service's "
+        f"label {BACKUP_EXCLUDE_LABEL}"
+    )
 
 
 def is_wanted_mount(mount: Mount) -> bool:

@@ -12,7 +12,7 @@ from manager.backups.drills.schedule import list_due_drills, record_drill
 from manager.backups.moments import has_same_schedule, list_together
 from manager.backups.sets import find_schedule, read_policy
 from manager.store import Transaction, View
-from manager.store.backup_sets import awaits_takeover, get_target
+from manager.store.backup_sets import get_target, is_read_only
 from manager.store.interruptions.lifecycle import is_awaited
 from proto.errors import PreconditionError, ResourceExhaustedError
 from proto.ids import new_id
@@ -57,7 +57,7 @@ def require_target(view: View, kind: str) -> None:
     """Raise `PreconditionError` unless the cluster may do a kind of job."""
     if get_target(view) is None:
         raise PreconditionError("the cluster has no backup target: see swarm backup-target set")
-    if awaits_takeover(view) and kind not in {RESTORE, VERIFY, DRILL}:
+    if is_read_only(view) and kind not in {RESTORE, VERIFY, DRILL}:
         raise PreconditionError(READ_ONLY)
 
 
@@ -78,7 +78,7 @@ def queue_job(tx: Transaction, row: BackupSet, job: BackupJob) -> BackupJob:
 
 def find_due(view: View, now: float, rng: random.Random) -> Iterator[tuple[BackupSet, BackupJob]]:
     """Yield the jobs that the schedules ask for, at most one for each set that has none."""
-    if get_target(view) is None or awaits_takeover(view):
+    if get_target(view) is None or is_read_only(view):
         return
     open_jobs = list_open(view)
     busy = {job.set_id for job in open_jobs if job.kind != DRILL}  # A drill may wait for hours.

@@ -10,20 +10,29 @@ from manager.access.places import collection_of_service
 from manager.backups.coverage import find_unlisted, list_excluded
 from manager.backups.damage import describe_damage, list_damaged
 from manager.backups.drills.schedule import is_drilled
-from manager.backups.jobs import READ_ONLY, has_missed
+from manager.backups.jobs import has_missed
 from manager.backups.retention import find_last_good
+from manager.backups.samedisk import describe_same_disk
 from manager.backups.sets import find_schedule
 from manager.doctor.lapses import BACKUP_GRACE_SECONDS
+from manager.git.tags import find_polled_tag
 from manager.store import View
-from manager.store.backup_sets import awaits_takeover, get_target, is_isolated
+from manager.store.backup_sets import (
+    awaits_takeover,
+    get_target,
+    is_isolated,
+    is_read_only,
+    is_trial,
+)
 from proto.ids import NodeID
 from proto.monitoring.checks import Check, some_of
-from proto.objects import BackupSet
+from proto.objects import BackupSet, StackSource
 from proto.objects.backups import CLUSTER_SET_ID
 
 FAILED, LATE, INCONSISTENT = "backup-failed", "backup-late", "backup-inconsistent"
 UNVERIFIED, UNLISTED, AWAITED = "backup-damaged", "backup-missing", "restore-waiting"
-_DRILL_FAILED = "drill-failed"
+SAME_DISK, _DRILL_FAILED = "backup-same-disk", "drill-failed"
+TAKEOVER_ADVICE = "If the original is gone for good, run swarm backup-target takeover."
 
 
 class Problem(NamedTuple):
@@ -43,15 +52,31 @@ def find_problems(view: View, now: float) -> Iterator[Problem]:
     """Yield the problems of all sets, and of the volumes that have none."""
     if get_target(view) is None:
         return
+    yield from find_target_problems(view)
     for row in sorted(view.table(BackupSet), key=lambda row: (row.name, row.id)):
         yield from find_set_problems(view, row, now)
-    for service, node in () if awaits_takeover(view) else find_unlisted(view):
+    for service, node in () if is_read_only(view) else find_unlisted(view):
         yield Problem(
             *(UNLISTED, f"{service.id}/{node.id}", f"service/{service.spec.name}"),
             *(collection_of_service(service), node.id),
             f"The volumes of service {service.spec.name} on {node.name} are not backed up",
             "Their data is lost with that node.",
             "Run swarm backup-target run to see why.",
+        )
+
+
+def find_target_problems(view: View) -> Iterator[Problem]:
+    """Yield the problems of the target itself. A trial may read a copy of it on its own disk."""
+    if not is_trial(view) and (what := describe_same_disk(view)):
+        yield Problem(
+            rule=SAME_DISK,
+            identity="target",
+            subject="backup",
+            collection="/",
+            node_id=NodeID(""),
+            summary=f"The backup target {what}",
+            affects="A failure of that disk destroys the data and its backups.",
+            advice="Move the backups to another machine with swarm backup-target set.",
         )
 
 
@@ -87,7 +112,7 @@ def find_set_problems(view: View, row: BackupSet, now: float) -> Iterator[Proble
         advice = f"Fix this, and run swarm backup-target drill {row.name}".rstrip()
         yield describe(_DRILL_FAILED, summary, f"{advice}.", "A real restore may fail too.")
     schedule = find_schedule(view, row)
-    if schedule is None or awaits_takeover(view):
+    if schedule is None or is_read_only(view):
         return
     due_at = schedule.latest(now - BACKUP_GRACE_SECONDS) or 0.0
     if row.error:
@@ -146,19 +171,34 @@ def _advise_removal(row: BackupSet) -> str:
     )
 
 
+def describe_pause(view: View) -> str:
+    """Say what a restored cluster does not do until a takeover; "" if nothing waits for one."""
+    if is_trial(view):
+        what = "It makes no backups, deploys nothing from git, and sends no alerts or heartbeat."
+        isolation = (
+            " It is a trial: its tasks reach nothing outside, and it orders no certificates."
+        )
+        return what + isolation * is_isolated(view)
+    if is_read_only(view):
+        return (
+            "It deploys nothing from git, and makes no backups while a volume awaits its restore, "
+            "or if the target is away or has newer backups than it knows."
+        )
+    if awaits_takeover(view) and (
+        len(view.table(StackSource)) or any(map(find_polled_tag, view.services))
+    ):
+        return "It deploys nothing from git or from polled tags."
+    return ""
+
+
 def check_backups(view: View, now: float) -> Iterator[Check]:
     """Yield the checks of `swarm doctor`."""
-    if awaits_takeover(view):
-        what = "This cluster was restored: it makes no backups, and sends no alerts or heartbeat."
-        if is_isolated(view):
-            what += (
-                " It is a trial: its tasks reach nothing outside, and it orders no certificates."
-            )
-        yield Check("backups", "warning", what, f"{READ_ONLY.partition(': ')[2].capitalize()}.")
+    if what := describe_pause(view):
+        yield Check("backups", "warning", f"This cluster was restored. {what}", TAKEOVER_ADVICE)
     problems = list(find_problems(view, now))
     for problem in problems:
         yield Check("backups", "warning", f"{problem.summary.removesuffix('.')}.", problem.advice)
-    if (target := get_target(view)) is None or awaits_takeover(view):
+    if (target := get_target(view)) is None or is_read_only(view):
         return
     for row in sorted(view.table(BackupSet), key=lambda row: (row.name, row.id)):
         if (damaged := list_damaged(row)) and not row.verify_error:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -10,6 +9,7 @@ from msgspec.structs import replace
 
 from gotext.timestamps import rfc3339
 from gotext.units import human_size
+from manager.backups.binds import find_restore_task, find_users
 from manager.backups.coverage import list_excluded
 from manager.backups.damage import describe_skipped
 from manager.backups.moments import choose_recovery_backup, list_recovery_warnings
@@ -103,7 +103,7 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
     _merge_records(tx, records)
     follow_records(tx, state, records)
     binds = [r for r in tx.table(BackupSet) if r.is_bind and r.is_present and r.node_id not in kept]
-    for row in binds:
+    for row in (row for row in binds if not row.entries):
         mark_gone(tx, row)
     newest = {
         (row.node_id, row.name): row
@@ -111,13 +111,18 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
         if row.name and row.is_present and row.node_id not in kept
     }
     present = [row for row in tx.table(BackupSet) if row.name and row.is_present]
+    present = [row for row in present if not row.is_bind]
     outdated = [r for r in list_outdated(tx, present) if newest.get((r.node_id, r.name)) == r]
     for row in outdated:
         del newest[row.node_id, row.name]
         tx.update(replace(row, is_present=False, is_awaited=False, users=()))
     for row in newest.values():
         if row.entries:
-            users = tuple(list_current_users(tx, row.node_id, row.name, row.users))
+            users = (
+                find_users(state, row)
+                if row.is_bind
+                else tuple(list_current_users(tx, row.node_id, row.name, row.users))
+            )
             awaited = replace(row, is_awaited=True, destination=NodeID(""), users=users)
             tx.update(replace(awaited, failures=0, error=""))
     lost = [node for node in state.nodes if node.id not in kept]
@@ -135,7 +140,9 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
         role=NodeRole.MANAGER,
     )
     view = tx.to_view()
-    steps, warnings = _describe_volumes(view, list(newest.values()), own)
+    steps, warnings = _describe_volumes(
+        view, list(filter(None, (view.table(BackupSet).get(r.id) for r in newest.values()))), own
+    )
     own_set, preferred = choose_state(records)
     first = _describe_state(state, own_set, entry or preferred, lost, has_images=has_images)
     plan = RecoveryPlan(
@@ -145,7 +152,7 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
         is_isolated=is_isolated,
         warnings=(
             *warnings,
-            *_describe_binds(binds),
+            *sorted(f"no backup of {row.title}" for row in binds if not row.entries),
             *(f"no backup of {what}" for what in list_excluded(view)),
         ),
     )
@@ -239,16 +246,6 @@ def _describe_isolation(view: View) -> Iterator[str]:
             yield f"start no task of service {service.spec.name}, since {reason}"
 
 
-def _describe_binds(rows: Sequence[BackupSet]) -> list[str]:
-    return [
-        f"{row.title} is not restored: get its files with swarm volume restore --node "
-        f"{row.node_name} --to NAME {shlex.quote(row.name)}"
-        if row.entries
-        else f"no backup of {row.title}"
-        for row in sorted(rows, key=lambda row: (row.name, row.node_name))
-    ]
-
-
 def _describe_outdated(rows: Sequence[BackupSet]) -> list[str]:
     return [
         f"leave out volume {row.name} of {row.node_name}, since services had another of this name "
@@ -271,7 +268,7 @@ def _describe_volumes(
             continue
         entry = choose_recovery_backup(view, row)
         where = "on this node"
-        if unfit := [s.spec.name for s in services if is_excluded(s.spec.task, own)]:
+        if unfit := [s.spec.name for s in services if is_excluded(find_restore_task(view, s), own)]:
             where = f"when a node meets the constraints of service {unfit[0]}"
         elif unfit := [s.spec.name for s in services if _needs_worker(view, s)]:
             where = "on a worker, or here after swarm access update --schedule-on-managers"
@@ -279,7 +276,8 @@ def _describe_volumes(
             where = "when a node joins that has no volume of this name"
         names |= set() if unfit else {row.name}
         taken = f"{rfc3339(int(entry.taken_at))}, {human_size(entry.size_bytes)}"
-        steps.append(f"restore volume {row.name} of {row.node_name} ({taken}) {where}")
+        kind, condition = ("path", ", if it is missing or empty") if row.is_bind else ("volume", "")
+        steps.append(f"restore {kind} {row.name} of {row.node_name} ({taken}) {where}{condition}")
         if entry.damage:
             warnings.append(f"{row.title} has only damaged backups, so its restore will fail")
         elif skipped := describe_skipped(row, entry):

@@ -127,6 +127,10 @@ def request_backup(tx: Transaction, rights: Rights, choice: VolumeChoice, job_id
     if row.obstacle:
         raise PreconditionError(f"{row.title} cannot be backed up: {row.obstacle}")
     job = _find_queued(tx, row, BACKUP) or BackupJob(id=job_id, kind=BACKUP)
+    if row.is_bind:  # To name a path is to agree to its size.
+        job = replace(job, name=row.name)
+        if job.version:
+            tx.update(job)
     return _queue_for(tx, rights, "backup.create", row, job)
 
 
@@ -164,6 +168,9 @@ def plan_restore(
     """Return the backup and the destination of a restore that the user may ask for."""
     require_target(view, RESTORE)
     row, entry = _choose_backup(view, rights, choice, node)
+    if row.is_bind and not choice.to and (home := view.nodes.get(row.destination)) is not None:
+        rights.require("backup.restore", row.collection, f"volume {row.name}")
+        return row, entry, home  # Another backup for the restore of a cluster.
     if row.is_bind and (not choice.to or choice.force):
         raise InvalidError(
             f"the backup of {row.title} is restored into a new volume: name it with --to, and "
@@ -347,9 +354,16 @@ def cancel_restore(tx: Transaction, rights: Rights, choice: VolumeChoice) -> lis
         remove_helper(tx, job.id)
         end_job(tx, job.id, CANCELLED, is_failed=True)
     if row.is_awaited:
-        mark_gone(tx, replace(row, is_awaited=False))
-        give_up(tx, get_volume(tx, row.node_id, row.name))
+        _give_up(tx, replace(row, is_awaited=False))
     return jobs
+
+
+def _give_up(tx: Transaction, row: BackupSet) -> None:
+    if row.is_bind:
+        mark_gone(tx, replace(row, users=(), destination=NodeID("")))
+    else:
+        mark_gone(tx, row)
+        give_up(tx, get_volume(tx, row.node_id, row.name))
 
 
 def cancel_job(tx: Transaction, job_id: str) -> None:

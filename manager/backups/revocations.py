@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.store import Transaction, View
-from manager.store.backup_sets import awaits_takeover
+from manager.store.backup_sets import is_read_only
 from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     AccessSettings,
@@ -49,7 +49,7 @@ def compute_access_digest(view: View) -> str:
 def has_unsaved_access(view: View, now: float) -> bool:
     """Tell whether access has changed since the last backup of the state was made due."""
     row = view.table(BackupSet).get(CLUSTER_SET_ID)
-    if row is None or view.feature_level < FEATURE_LEVEL or awaits_takeover(view):
+    if row is None or view.feature_level < FEATURE_LEVEL or is_read_only(view):
         return False
     # A backup that is running may have read the state already.
     is_busy = any(job.is_open for job in view.table(BackupJob).find("set_id", row.id))

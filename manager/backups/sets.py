@@ -52,7 +52,8 @@ def list_services(view: View, row: BackupSet) -> list[Service]:
     return [
         service
         for service in filter(None, services)
-        if any(
+        if row.is_bind
+        or any(
             name == row.name or "{{" in name
             for task in list_templates(view, service)
             for name in list_kept_names(task)
@@ -65,7 +66,9 @@ def find_schedule(view: View, row: BackupSet) -> Schedule | None:
     target, policy = get_target(view), read_policy(row)
     if target is None or not row.is_present or row.is_awaited or row.obstacle:
         return None
-    is_used = row.id == CLUSTER_SET_ID or bool(list_services(view, row))
+    # The labels of a bind mount say how it is backed up, and it has none if it is not.
+    has_users = row.labels if row.is_bind else row.containers or list_services(view, row)
+    is_used = row.id == CLUSTER_SET_ID or bool(has_users)
     is_enabled = is_used if policy.is_enabled is None else policy.is_enabled
     return parse_schedule(policy.schedule or target.schedule) if is_enabled else None
 
@@ -117,7 +120,9 @@ def record_volume(
     names = facts.containers[:USERS_MAX]
     containers = tuple(printable(name, _NAME_CHARACTERS_MAX) for name in names)
     if row is None:
-        if not (users or containers or is_wanted or facts.labels.get(ENABLED.label) == "true"):
+        is_labelled = facts.labels.get(ENABLED.label) == "true"
+        is_included = bool(facts.labels) if is_bind_name(facts.name) else is_labelled
+        if not (users or containers or is_wanted or is_included):
             return
         row = create_set(tx, rng, facts.name)
     # The tasks of a stopped service are gone, and it still belongs to the volume.

@@ -14,7 +14,7 @@ from manager.backups.jobs import CANCELLED, READ_ONLY, VERIFY_SECONDS, end_job, 
 from manager.backups.sets import create_set
 from manager.backups.tasks import remove_helper, restart_isolated
 from manager.store import Transaction, View
-from manager.store.backup_sets import awaits_takeover, get_keys, get_target
+from manager.store.backup_sets import get_keys, get_target, is_read_only
 from proto.errors import ConflictError, InvalidError, PreconditionError
 from proto.ids import new_id
 from proto.objects import BackupJob, BackupKeys, BackupSet, BackupTarget
@@ -109,7 +109,7 @@ def choose_keys(
         if not keys.is_restored:
             check_owner(marker, keys)
         return keys
-    if awaits_takeover(view):
+    if is_read_only(view):
         raise PreconditionError(READ_ONLY)
     if not is_empty and former is None:
         raise ConflictError(
@@ -177,7 +177,7 @@ def _replace_keys(tx: Transaction, keys: BackupKeys) -> None:
 
 def queue_rewrites(tx: Transaction, rng: random.Random) -> None:
     """Queue a manual prune, which only replaces records, for each set whose record is outdated."""
-    if get_target(tx) is None or awaits_takeover(tx):
+    if get_target(tx) is None or is_read_only(tx):
         return
     tx.allow_parts()
     queued = {job.set_id for job in list_rewrites(tx) if job.state == QUEUED}
@@ -215,7 +215,7 @@ def remove_target(tx: Transaction) -> None:
         tx.delete(BackupTarget, target.id)
 
 
-def mark_restored(tx: Transaction) -> None:
+def mark_restored(tx: Transaction, *, is_trial: bool) -> None:
     """Keep a restored cluster from disturbing its original, which may still run."""
     keys = get_keys(tx)
     if keys is None:
@@ -225,7 +225,8 @@ def mark_restored(tx: Transaction) -> None:
         remove_helper(tx, job.id)
         tx.delete(BackupJob, job.id)
     if get_target(tx) is not None:
-        tx.update(replace(keys, is_restored=True))
+        is_successor = not (is_trial or keys.is_isolated)
+        tx.update(replace(keys, is_restored=True, is_successor=is_successor))
     _forget_snapshots(tx)
 
 
@@ -239,6 +240,26 @@ def adopt_recipient(tx: Transaction, records: Sequence[BackupSet]) -> None:
     target, recipient = get_target(tx), find_recipient(records)
     if target is not None and recipient:
         tx.update(replace(target, recipient=recipient))
+
+
+def may_resume(view: View) -> bool:
+    """Tell whether a restored cluster is ready to make backups, if the target agrees."""
+    keys = get_keys(view)
+    if keys is None or get_target(view) is None or not (keys.is_restored and keys.is_successor):
+        return False
+    return not view.table(BackupSet).count("is_awaited", True)
+
+
+def has_unknown_records(view: View, records: Iterable[str]) -> bool:
+    """Tell whether another cluster has written one of some records since the restored ones."""
+    known = (parse_record_number(row.record) for row in view.table(BackupSet))
+    return max(map(parse_record_number, records), default=0) > max(known, default=0)
+
+
+def release_deployments(tx: Transaction) -> None:
+    """Let a restored cluster deploy from git and from polled tags again."""
+    if (keys := get_keys(tx)) is not None and keys.is_successor:
+        tx.update(replace(keys, is_successor=False))
 
 
 def take_over(tx: Transaction, owner: str) -> None:

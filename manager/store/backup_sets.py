@@ -23,12 +23,21 @@ def get_keys(view: View) -> BackupKeys | None:
 
 
 def awaits_takeover(view: View) -> bool:
-    """Tell whether this is a restored cluster whose original may still run.
+    """Tell whether this is a restored cluster that must deploy nothing from git or polled tags."""
+    keys = get_keys(view)
+    return keys is not None and (keys.is_restored or keys.is_successor)
 
-    It must not write to the target, send alerts or a heartbeat, or deploy anything by itself.
-    """
+
+def is_read_only(view: View) -> bool:
+    """Tell whether this is a restored cluster that must not write to the target yet."""
     keys = get_keys(view)
     return keys is not None and keys.is_restored
+
+
+def is_trial(view: View) -> bool:
+    """Tell whether this is a copy beside its original, which sends the alerts and the heartbeat."""
+    keys = get_keys(view)
+    return keys is not None and keys.is_restored and not keys.is_successor
 
 
 def is_isolated(view: View) -> bool:

@@ -116,7 +116,7 @@ async def restore(
     if len(view.table(BackupKeys)):
         from manager.backups import settings  # noqa: PLC0415 -- only with a target
 
-        await store.update(settings.mark_restored)
+        await store.update(lambda tx: settings.mark_restored(tx, is_trial=request.is_trial))
     if volumes := [row.id for row in view.table(LocalVolume) if row.node_id in view.nodes]:
         from manager.store.volumes.unconfirmed import mark_unconfirmed  # noqa: PLC0415 -- only with volumes
 

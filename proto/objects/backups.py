@@ -31,6 +31,7 @@ class BackupTarget(Stored, frozen=True):
         schedule: a cron expression in UTC, for the cluster and for volumes without their own.
         stall_seconds: how long a job may make no progress; 0 for the default.
         drill_schedule: a cron expression in UTC; "" if drills run only on request.
+        same_disk_nodes: the managers on which it is a directory on a disk with their data.
     """
 
     id: str = TARGET_ID
@@ -45,6 +46,7 @@ class BackupTarget(Stored, frozen=True):
     schedule: str = ""
     stall_seconds: float = 0.0
     drill_schedule: str = ""
+    same_disk_nodes: tuple[NodeID, ...] = ()
 
     @override
     def __repr__(self) -> str:
@@ -73,9 +75,11 @@ class BackupKeys(Stored, frozen=True):
         key: encrypts the records in the target.
         lineage: identifies the content of a target, wherever that is copied.
         owner: this cluster writes to a target only while the marker there has this text.
-        is_restored: whether the state is from a backup, and no administrator has taken over.
+        is_restored: whether the state is from a backup, and the cluster only reads the target.
         former: the targets that the cluster can return to, the last one first.
         is_isolated: whether it is a trial whose tasks and proxy must reach nothing outside.
+        is_successor: whether it was restored to replace its original, and no administrator has
+            taken over. It sends alerts, and becomes the target's writer without a command.
     """
 
     id: str = KEYS_ID
@@ -88,6 +92,7 @@ class BackupKeys(Stored, frozen=True):
     is_restored: bool = False
     former: tuple[FormerTarget, ...] = ()
     is_isolated: bool = False
+    is_successor: bool = False
 
     @override
     def __repr__(self) -> str:
@@ -156,7 +161,7 @@ class BackupSet(Stored, frozen=True):
     """The backups of one volume, or of the cluster's state and images: one restic repository.
 
     A volume's identity is its node, its name and the time of its creation. A bind mount has its
-    path on the node as its name, no time, and no `users`.
+    path on the node as its name, no time, and `users` only while it awaits its restore.
 
     Attributes:
         directory: the name of its repository and its records in the target.
@@ -252,7 +257,8 @@ class BackupJob(Stored, frozen=True):
         is_manual: whether a user has asked for it.
         allowed: the subtrees of collections in which that user may do it.
         entry_id: the backup to restore or remove, or the one that was made.
-        node_id, name: the volume that a restore fills.
+        node_id, name: the volume that a restore fills. A backup has a `name` if a user has asked
+            for this very path, whatever its size.
         message: its present step, or its result.
     """
 

@@ -26,6 +26,7 @@ class Harm(StrEnum):
     REVERT_SECRET = "revert-secret"  # noqa: S105 -- a kind
     OPEN_PORT = "open-port"
     OPEN_SIGN_IN = "open-sign-in"
+    SAME_DISK = "same-disk"
 
 
 class Grade(IntEnum):

@@ -109,12 +109,15 @@ class WireBackupStatus(_Wire, frozen=True, kw_only=True):
 
     `IsIsolated` is true in a trial whose tasks reach nothing outside. `Omitted` describes the bind
     mounts and the volumes of standalone containers that are neither backed up nor opted out.
-    `Excluded` has all data that is not backed up, for administrators.
+    `Excluded` has all data that is not backed up, for administrators. `Paused` says what a restored
+    cluster does not do until a takeover. `IsOnSameDisk` if the target is on a disk with the data.
     """
 
     has_target: bool
     is_restored: bool
     is_isolated: bool = False
+    is_on_same_disk: bool = False
+    paused: str = ""
     omitted: tuple[str, ...] = ()
     excluded: tuple[str, ...] = ()
 
@@ -122,7 +125,7 @@ class WireBackupStatus(_Wire, frozen=True, kw_only=True):
 class WireTarget(_Wire, frozen=True, kw_only=True):
     """The target without its credentials; `URL` is "" if there is none.
 
-    While `IsRestored`, the cluster only reads the target, and sends no alerts. `Former` has the
+    While `IsRestored`, the cluster only reads the target. `Former` has the
     URLs of the targets that it has left and can return to, the last one first.
     """
 
@@ -157,12 +160,16 @@ class WireJob(_Wire, frozen=True, kw_only=True):
 
 
 class Coverage(_Wire, frozen=True, kw_only=True):
-    """What is backed up, and what is not; `Unknown` are the nodes that could not be asked."""
+    """What is backed up, and what is not; `Unknown` are the nodes that could not be asked.
+
+    `Warnings` are about the target itself.
+    """
 
     included: tuple[str, ...] = ()
     excluded: tuple[str, ...] = ()
     unknown: tuple[str, ...] = ()
     jobs: tuple[WireJob, ...] = ()
+    warnings: tuple[str, ...] = ()
 
 
 class VolumeChoice(_Wire, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -241,7 +248,8 @@ class RecoveryPlan(_Wire, frozen=True, kw_only=True):
 
     `States` describes all backups of the state, newest first. `Recipient` is the public key that
     the chosen one has for new backups. `ImagesError` names images that have not come back.
-    `IsIsolated` if its tasks and its proxy reach nothing outside.
+    `IsTrial` if it is a copy beside the original, and `IsIsolated` if its tasks and its proxy then
+    reach nothing outside.
     """
 
     steps: tuple[str, ...] = ()
@@ -251,3 +259,4 @@ class RecoveryPlan(_Wire, frozen=True, kw_only=True):
     recipient: str = ""
     images_error: str = ""
     is_isolated: bool = False
+    is_trial: bool = False

@@ -7,7 +7,7 @@ In backups, a bind mount has its path on the node where a volume has its name.
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from proto.errors import InvalidError
@@ -25,12 +25,17 @@ from proto.volumes.backuplabels import (
     parse_policy,
 )
 
+UNASKED_BYTES_MAX = 10 * 10**9
+"""The first backup of a larger path needs a user's consent."""
 _POLICY_LABELS = (METHOD.label, SCHEDULE_LABEL, KEEP_LABEL, LIMIT_LABEL)
 _WITHOUT_DATA = ("/dev/", "/proc/", "/run/", "/sys/", "/var/run/")
 
 
 class DataMount(NamedTuple):
-    """A writable bind mount that is not opted out; `labels` are {} unless it is backed up."""
+    """A writable bind mount that is not opted out; `labels` are {} unless it is backed up.
+
+    They have `ENABLED` only if a label has asked for that.
+    """
 
     source: str
     target: str
@@ -57,8 +62,13 @@ def merge_labels(spec: ServiceSpec) -> dict[str, str]:
     return backup_labels_in(spec.task.container.labels) | backup_labels_in(spec.labels)
 
 
-def list_data_mounts(mounts: Iterable[Mount], labels: Mapping[str, str]) -> Iterator[DataMount]:
-    """Yield the bind mounts that may hold data, with the labels that a volume would have."""
+def list_data_mounts(
+    mounts: Iterable[Mount], labels: Mapping[str, str], tied: Container[str] = ()
+) -> Iterator[DataMount]:
+    """Yield the bind mounts that may hold data, with the labels that a volume would have.
+
+    The paths in `tied` are backed up without a label.
+    """
     included = _read_paths(labels, BACKUP_INCLUDE_LABEL)
     excluded = _read_paths(labels, BACKUP_EXCLUDE_LABEL)
     policy = {key: labels[key] for key in _POLICY_LABELS if key in labels}
@@ -68,7 +78,9 @@ def list_data_mounts(mounts: Iterable[Mount], labels: Mapping[str, str]) -> Iter
         if target in included:
             yield DataMount(source, target, {ENABLED.label: "true", **policy})
         elif mount.keeps_writes and target not in excluded and not is_dataless:
-            yield DataMount(source, target, {})
+            yield DataMount(
+                source, target, {METHOD.label: PAUSE, **policy} if source in tied else {}
+            )
 
 
 def check_bind_method(labels: Mapping[str, str]) -> None:

@@ -178,6 +178,8 @@ def set_up_backups(tab, folder):
     expect(tab.dialog.get_by_role("alert")).to_contain_text(str(folder / "target"))
     (folder / "target").mkdir()
     tab.dialog.locator("button[type=submit]").click()
+    expect(tab.dialog).to_contain_text("is on the same disk")
+    tab.dialog.locator("button[type=submit]").click()
     expect(tab.dialog).to_contain_text("The target has passed its test")
     faults += faults_of(tab, "backup-tested")
     tab.dialog.get_by_role("button", name="Done").click()

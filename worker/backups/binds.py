@@ -9,6 +9,7 @@ from pathlib import Path
 from proto.errors import ConflictError
 from proto.volumes.bindlabels import list_data_mounts
 from worker.copying.messages import VolumeFacts
+from worker.inventory.hostpaths import is_remote
 from worker.runtime.linux.procfs import list_mounts_below
 from worker.task.summary import ContainerSummary
 
@@ -43,3 +44,14 @@ def find_bind_content(name: str) -> Path:
     if not path.name:
         raise ConflictError("it is the root of the node")
     return path
+
+
+def list_untied(paths: Iterable[str], state_dir: Path) -> tuple[str, ...]:
+    """Return those of some paths that cannot have a service's data on this node; blocks."""
+
+    def is_untied(path: Path) -> bool:
+        if is_remote(str(path)) or path.resolve().is_relative_to(state_dir.resolve()):
+            return True
+        return path.exists() and not (path.is_dir() or path.is_file())
+
+    return tuple(path for path in paths if is_untied(Path(path)))

@@ -16,6 +16,8 @@ from proto.text import system_reason
 from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
 from worker.runtime.api import RESTORE_PREFIX
 
+TOO_LARGE = "it has more than"
+
 
 class ReadMarker(Message, frozen=True):
     """Asks a manager for the marker of a target that is a directory; the result is `Text`."""
@@ -27,7 +29,8 @@ class TakeBackup(Message, frozen=True, kw_only=True):
     """Backs up the volume with this name and time of creation; the result is `Snapshot`.
 
     From `BIND_BACKUPS_LEVEL` on, `name` may be the path of a bind mount.
-    `parent` is an earlier snapshot whose unchanged files are not read again.
+    `parent` is an earlier snapshot whose unchanged files are not read again. A path with more
+    than `size_bytes_max`, unless that is 0, fails with a message that begins with `TOO_LARGE`.
     """
 
     name: str
@@ -38,6 +41,7 @@ class TakeBackup(Message, frozen=True, kw_only=True):
     parent: str
     limit_seconds: float
     command: str
+    size_bytes_max: int = 0
 
 
 class TakeBackups(Message, frozen=True):
@@ -53,6 +57,8 @@ class TakeBackups(Message, frozen=True):
 
 class RestoreBackup(Message, frozen=True, kw_only=True):
     """Fills a volume; the result is `Restored`. Repeating it with the same `job_id` does nothing.
+
+    If `name` is a path, that is filled only if it is missing or empty. Nodes of 0.4 cannot do this.
 
     Attributes:
         collection, labels: those of a volume that has to be created.
@@ -160,10 +166,14 @@ class Snapshot(Message, frozen=True, kw_only=True):
 
 
 class Restored(Message, frozen=True):
-    """The volume that was filled, and whether another one has its former content."""
+    """The volume that was filled, and whether another one has its former content.
+
+    `is_skipped` if it is a path that has files, which stay as they are.
+    """
 
     volume: VolumeFacts
     has_former: bool
+    is_skipped: bool = False
 
 
 class Drilled(Message, frozen=True):

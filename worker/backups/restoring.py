@@ -141,21 +141,28 @@ async def _show_writes(session: Session, restic: Restic, total_bytes: int) -> No
 
 
 async def _fetch_files(session: Session, restic: Restic, order: RestoreBackup) -> None:
-    host, is_sparse = session.host, await restores_holes()
+    host = session.host
     staging = host.agent.volumes.create(
         name_staging_volume(order.job_id), now=host.clock.wall(), labels=UNSCHEDULED
     )
     target = Path(staging.path).with_name("incoming")
+    await fetch_snapshot(session, restic, order, target)
+    _find_content(target).rename(staging.path)
+
+
+async def fetch_snapshot(
+    session: Session, restic: Restic, order: RestoreBackup, target: Path
+) -> None:
+    """Restore and verify the files of a backup in a new directory."""
+    is_sparse = await restores_holes()
     options = ("--no-lock", "--verify", *(("--sparse",) if is_sparse else ()))
     session.begin_step("fetching and verifying the files")
     await until_first(
         restic.run("restore", *options, "--target", str(target), order.snapshot),
         _show_writes(session, restic, order.size_bytes),
     )
-    content = _find_content(target)
     if not is_sparse:
-        await run_on_disk(partial(dig_holes, content))
-    content.rename(staging.path)
+        await run_on_disk(partial(dig_holes, _find_content(target)))
 
 
 def _find_content(target: Path) -> Path:

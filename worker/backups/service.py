@@ -21,13 +21,16 @@ from proto.channel.sockets import Channel
 from proto.clock import Clock
 from proto.errors import SwarmError, UnavailableError
 from proto.objects import VolumeUser
+from proto.objects.backups import is_bind_name
 from proto.services.choices import BACKUP_LABEL
 from proto.system.waiting import until_first
 from proto.volumes.copies import COPY_LABEL
 from worker.agent import Agent
 from worker.backups import messages as m
-from worker.backups.binds import describe_binds
+from worker.backups.binds import describe_binds, list_untied
+from worker.backups.disks import shares_disk
 from worker.backups.drilling import Drills
+from worker.backups.paths import restore_path
 from worker.backups.restic import find_missing_program
 from worker.backups.restoring import discard_staging, restore_backup
 from worker.backups.session import Attachment, Host, Session
@@ -111,8 +114,7 @@ class VolumeBackups:
         host = session.host
         match order:
             case ListVolumes():
-                volumes = await jobthread.begin(partial(_list_with_data, host))
-                return _list_volumes(host, volumes)
+                return await _take_inventory(host, order)
             case m.ReadMarker():
                 return Text(await jobthread.begin(Path(order.path, MARKER_NAME).read_text))
             case m.TakeBackup():
@@ -123,6 +125,9 @@ class VolumeBackups:
                     for name in ("", *(part.name for part in order.orders)):
                         await locks.enter_async_context(self._lock(name))
                     return await take_backups(session, order)
+            case m.RestoreBackup() if is_bind_name(order.name):
+                async with self._lock(order.name):
+                    return await restore_path(session, order)
             case m.RestoreBackup():
                 async with self._lock(order.name), self._lock(m.name_staging_volume(order.job_id)):
                     volume = await restore_backup(session, order)
@@ -139,6 +144,20 @@ class VolumeBackups:
 
     def _lock(self, name: str) -> asyncio.Lock:
         return self._locks.setdefault(name, asyncio.Lock())
+
+
+async def _take_inventory(host: Host, order: ListVolumes) -> Inventory:
+    volumes = await jobthread.begin(partial(_list_with_data, host))
+    inventory = _list_volumes(host, volumes)
+    if order.paths:
+        untied = partial(list_untied, order.paths, host.state_dir)
+        inventory = replace(inventory, untied=await jobthread.begin(untied))
+    if order.target:
+        data = [str(host.state_dir), *order.paths]
+        data += [v.path for v in volumes if v.is_local and not v.reaches_host]
+        is_shared = await jobthread.begin(partial(shares_disk, order.target, data))
+        inventory = replace(inventory, is_target_on_data_disk=is_shared)
+    return inventory
 
 
 def _describe(volume: Volume, users: tuple[VolumeUser, ...]) -> VolumeFacts:

@@ -8,6 +8,8 @@ refuses a restore. `watch_space` ends one that turns out to be larger.
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import math
 import os
 from collections.abc import Iterator
 from functools import partial
@@ -112,10 +114,24 @@ def _describe_lack(
     )
 
 
-def _measure_tree(path: Path) -> int:
-    top = os.open(path, tree.DIRECTORY_FLAGS)
+def is_larger(path: Path, size_bytes: int) -> bool:
+    """Tell whether a directory or file has more than a size; it blocks only until it knows."""
+    if not path.is_dir():
+        return _measure_file(path.stat()) > size_bytes
+    return _measure_tree(path, size_bytes) > size_bytes
+
+
+def _measure_file(status: os.stat_result) -> int:
+    return min(status.st_size, status.st_blocks * _BLOCK_BYTES) // max(status.st_nlink, 1)
+
+
+def _measure_tree(path: Path, enough_bytes: float = math.inf) -> int:
+    top, total = os.open(path, tree.DIRECTORY_FLAGS), 0
     try:
-        return sum(tree.walked(top, _measure_files))
+        for size in tree.walked(top, _measure_files, crosses_mounts=False):
+            if (total := total + size) > enough_bytes:
+                break
+        return total
     finally:
         os.close(top)
 
@@ -126,5 +142,5 @@ def _measure_files(directory: int, below: list[str]) -> Iterator[int]:
             if entry.is_dir(follow_symlinks=False):
                 below.append(entry.name)
             else:
-                status = entry.stat(follow_symlinks=False)
-                yield min(status.st_size, status.st_blocks * _BLOCK_BYTES) // status.st_nlink
+                with contextlib.suppress(FileNotFoundError):  # A task has deleted it meanwhile.
+                    yield _measure_file(entry.stat(follow_symlinks=False))

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from gotext.units import human_size
 from proto.access.collections import is_within
 from proto.channel.messages import Failed
 from proto.errors import ConflictError, RuntimeFailedError, SwarmError
@@ -26,9 +27,17 @@ from worker.backups.activity import (
 )
 from worker.backups.binds import find_bind_content
 from worker.backups.commands import run_command
-from worker.backups.messages import Snapshot, Snapshots, TakeBackup, TakeBackups, describe_failure
+from worker.backups.messages import (
+    TOO_LARGE,
+    Snapshot,
+    Snapshots,
+    TakeBackup,
+    TakeBackups,
+    describe_failure,
+)
 from worker.backups.restic import VANISHED, Outcome, Restic, copy_stream
 from worker.backups.session import LOOK_SECONDS, Host, Session
+from worker.backups.space import is_larger
 from worker.backups.spool import Spool
 from worker.copying.freezer import freeze_containers
 from worker.copying.volumes import find_obstacle
@@ -49,7 +58,9 @@ async def take_backup(session: Session, order: TakeBackup) -> Snapshot:
         SwarmError: there is no snapshot that may count.
     """
     host = session.host
-    _find_content(host, order)
+    content = _find_content(host, order)
+    if (most := order.size_bytes_max) and await run_on_disk(partial(is_larger, content, most)):
+        raise ConflictError(f"{TOO_LARGE} {human_size(most)}, and nobody has agreed to that")
     restic, now = session.open_restic(order.password), host.clock.wall()
     if order.method == DUMP:
         return replace(await _save_dump(session, restic, order), taken_at=now)

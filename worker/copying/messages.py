@@ -11,9 +11,15 @@ from proto.objects import VolumeUser
 
 
 class ListVolumes(Message, frozen=True):
-    """Asks for `Inventory`. `level` is the cluster's feature level; only nodes of 0.4 read it."""
+    """Asks for `Inventory`. `level` is the cluster's feature level; only nodes of 0.4 read it.
+
+    `paths` are the bind mounts that are backed up on the node. `target` is the backup target, if
+    that is a directory of the node.
+    """
 
     level: int = 0
+    paths: tuple[str, ...] = ()
+    target: str = ""
 
 
 class VolumeFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -39,3 +45,6 @@ class Inventory(Message, frozen=True):
     obstacle: str = ""
     others: tuple[VolumeFacts, ...] = ()
     """The bind mounts of standalone containers, and their anonymous volumes with a backup label."""
+    is_target_on_data_disk: bool = False
+    untied: tuple[str, ...] = ()
+    """Those of the `paths` that have no data of this node."""

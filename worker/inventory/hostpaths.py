@@ -22,16 +22,22 @@ def probe_paths(paths: Iterable[str], *, creates: bool) -> dict[str, PathReport]
     Raises:
         OSError: one cannot be read or created.
     """
-    mounts, found = _read_mounts(), {}
+    found = {}
     for path in paths:
         # A file server may not respond, so nothing looks inside.
-        if _is_remote(mounts, Path(path)) or _is_remote(mounts, Path(os.path.realpath(path))):
+        if is_remote(path):
             found[path] = PathReport(PathState.SHARED)
             continue
         if creates and not os.path.lexists(path):
             Path(path).mkdir(mode=0o755, parents=True)
         found[path] = _probe_path(Path(path))
     return found
+
+
+def is_remote(path: str) -> bool:
+    """Tell whether a path is on a network file system, without looking inside that."""
+    mounts = _read_mounts()
+    return _is_remote(mounts, Path(path)) or _is_remote(mounts, Path(os.path.realpath(path)))
 
 
 def _read_mounts() -> dict[Path, str]:

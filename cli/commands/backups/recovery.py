@@ -19,9 +19,13 @@ from proto.volumes.backupwire import JOBS_PATH, RECOVERY_PATH, VOLUMES_PATH
 
 _SETTLE_SECONDS = 3.0
 """How long the leader may take to notice that a volume has a node now."""
-_AFTERWARDS = """\
+_AFTER_TRIAL = """\
 The cluster is restored. It only reads the target, and sends no alerts or heartbeat, so that its
-original can go on. If that is gone for good, run: swarm backup-target takeover
+original can go on. If that is gone for good, run: swarm backup-target takeover"""
+_AFTER_RESTORE = """\
+The cluster is restored, and sends alerts. Backups resume now, unless the original still writes to
+the target. To deploy from git again, run: swarm backup-target takeover"""
+_CREDENTIALS = """\
 Join tokens, client certificates and API tokens are new or revoked; passwords are as they were."""
 
 
@@ -78,7 +82,8 @@ def restore_from_target(console: Console, flags: Flags) -> None:
     if console.engine.get("/swarm")["Spec"]["EncryptionConfig"]["AutoLockManagers"]:
         console.line("Autolock is on. Store the key before this manager restarts: swarm unlock-key")
     _follow_volumes(console)
-    console.line(_AFTERWARDS)
+    console.line(_AFTER_TRIAL if plan.get("IsTrial", True) else _AFTER_RESTORE)
+    console.line(_CREDENTIALS)
     if plan.get("IsIsolated"):
         console.line("Until a takeover, its tasks reach nothing outside their networks.")
     if images_error:
@@ -102,8 +107,8 @@ def _print_plan(console: Console, flags: Flags, plan: Any, identity: str) -> Non
         console.warn("WARNING: --state has no effect now: to start again, run swarm leave --force")
     if plan.get("Recipient") and not is_recipient(plan["Recipient"], identity):
         console.warn(
-            "WARNING: after a takeover, all backups would need another key than yours: before "
-            "it, run swarm backup-target set with your --recipient"
+            "WARNING: new backups will need another key than yours: after the restore, "
+            "run swarm backup-target set with your --recipient"
         )
 
 

@@ -9,6 +9,7 @@ from cli.commands import common
 from cli.commands.backups.access import ACCESS_FLAGS, read_access
 from cli.commands.backups.progress import DETACH, describe_job, follow_jobs, warn_of_omitted
 from cli.commands.images.repo import ago
+from cli.consent import post_change, with_consent
 from cli.errors import CommandError
 from cli.files.contentfile import given_text
 from cli.output.views import inspect
@@ -27,6 +28,11 @@ def _print_list(console: Console, heading: str, lines: list[str]) -> None:
         console.line(heading)
         for line in lines:
             console.line(f"  {line}")
+
+
+def _warn_of_target(console: Console, coverage: Any) -> None:
+    for text in coverage.get("Warnings", ()):
+        console.warn(f"WARNING: {text}")
 
 
 def _set(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -48,12 +54,13 @@ def _set(console: Console, flags: Flags, arguments: list[str]) -> None:
         body["DrillSchedule"] = flags["drill-schedule"] or "off"
     if "stall-timeout" in flags:
         body["StallSeconds"] = parse_positive_duration(flags["stall-timeout"]) / 1e9
-    coverage = console.engine.post(TARGET_PATH, body)
+    coverage = post_change(console, TARGET_PATH, body)
     target = console.engine.get(TARGET_PATH)
     console.line(f"Backups go to {target['URL']}, on the schedule {target['Schedule']} (UTC).")
     _print_list(console, "Trusted host keys:", target["HostKeys"])
     _print_list(console, "Backed up:", coverage["Included"])
     _print_list(console, "Not backed up:", [*coverage["Excluded"], *coverage["Unknown"]])
+    _warn_of_target(console, coverage)
     follow_jobs(console, coverage["Jobs"], is_detached=False)
     console.line("To back up everything now: swarm backup-target run")
 
@@ -62,6 +69,7 @@ def _run(console: Console, flags: Flags, _arguments: list[str]) -> None:
     coverage = console.engine.post(f"{TARGET_PATH}/run")
     for line in (*coverage["Excluded"], *coverage["Unknown"]):
         console.warn(f"WARNING: not backed up: {line}")
+    _warn_of_target(console, coverage)
     follow_jobs(console, coverage["Jobs"], is_detached=flags.is_on(DETACH.name))
     if coverage["Unknown"]:
         raise CommandError(f"not all volumes were backed up: {'; '.join(coverage['Unknown'])}")
@@ -142,7 +150,9 @@ def _take_over(console: Console, _flags: Flags, _arguments: list[str]) -> None:
     console.engine.post(f"{TARGET_PATH}/takeover")
     if was_isolated:
         console.line("The trial has ended. Its tasks are restarted, and can reach other machines.")
-    console.line("This cluster makes the backups and sends the alerts from now on.")
+    console.line(
+        "This cluster makes the backups, sends the alerts and deploys from git from now on."
+    )
     console.line(
         "Backups that another cluster has made meanwhile stay in the target, but only plain restic "
         "lists them."
@@ -171,7 +181,7 @@ def _print_password(console: Console, flags: Flags, arguments: list[str]) -> Non
     console.line(row.password)
 
 
-SET = Spec(
+_SET = Spec(
     _set,
     (
         *ACCESS_FLAGS,
@@ -188,6 +198,7 @@ SET = Spec(
     least=1,
     most=1,
 )
+SET = with_consent(_SET)
 RUN = Spec(_run, (DETACH,), "[OPTIONS]")
 VERIFY = Spec(_verify, (DETACH,), "[OPTIONS]")
 INSPECT = Spec(_inspect, (common.INSPECT_FORMAT,), "[OPTIONS]")

@@ -25,6 +25,7 @@ from engine.routes.services.tasks import task_explainer
 from engine.routes.services.waits import read_shown_reason
 from manager.access.places import collection_of_service
 from manager.alerts.messages import format_time
+from manager.backups.binds import find_users
 from manager.control.admission import knows_stack
 from manager.orchestrator.wait_listing import list_waits
 from manager.proxy.table import proxy_settings
@@ -89,7 +90,8 @@ class _Survey:
         for route in describe_routes(self.view, self.requests, self.now, is_admin=False):
             self.routes[route.service_id].append(route if is_on else replace(route, error=_OFF))
         for row in self.view.table(BackupSet):
-            for user in row.users if row.is_present else ():
+            users = find_users(self.view, row) if row.is_bind and row.labels else row.users
+            for user in users if row.is_present else ():
                 self.sets[user.service_id].append(row)
         stacks: dict[str, list[Service]] = {
             source.id: []

@@ -6,9 +6,11 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from manager.alerts.messages import format_time
+from manager.backups.binds import has_included_binds
 from manager.backups.coverage import is_wanted_mount
 from manager.backups.problems import find_set_problems
 from manager.backups.retention import find_last_good
+from manager.backups.samedisk import describe_same_disk
 from manager.backups.sets import find_schedule
 from manager.control.stacks.outcomes import decide_outcome, find_live, find_rollout
 from manager.store import View
@@ -72,7 +74,7 @@ def describe_backup(
 ) -> WireApplicationBackup | None:
     """Describe the backups of the services' volumes by the worst of their `sets`."""
     mounts = (mount for service in services for mount in service.spec.task.container.mounts)
-    if not sets and not any(map(is_wanted_mount, mounts)):
+    if not (sets or any(map(is_wanted_mount, mounts)) or any(map(has_included_binds, services))):
         return None
     if get_target(view) is None:
         return WireApplicationBackup(label="Not set up", tone="warn")
@@ -85,4 +87,6 @@ def describe_backup(
         return WireApplicationBackup(label="Not scheduled", tone="plain", taken_at=taken_at)
     if not taken_at:
         return WireApplicationBackup(label="None yet", tone="warn")
-    return WireApplicationBackup(label="Backed up", tone="good", taken_at=taken_at)
+    same_disk = WireApplicationBackup(label="On the same disk", tone="warn", taken_at=taken_at)
+    good = WireApplicationBackup(label="Backed up", tone="good", taken_at=taken_at)
+    return same_disk if describe_same_disk(view) else good

@@ -7,7 +7,7 @@ from manager.backups.damage import find_condition, find_verified_at
 from manager.backups.problems import find_set_problems
 from manager.backups.sets import find_schedule, read_policy
 from manager.store import View
-from manager.store.backup_sets import awaits_takeover
+from manager.store.backup_sets import is_read_only
 from manager.store.interruptions.lifecycle import (
     describe_outcome,
     is_awaited,
@@ -19,7 +19,7 @@ from proto.volumes.backupwire import WireBackup, WireBackupSet, WireJob
 def convert_set(view: View, row: BackupSet, now: float) -> WireBackupSet:
     """Describe a set with its backups."""
     schedule = find_schedule(view, row)
-    next_at = None if schedule is None or awaits_takeover(view) else schedule.following(now)
+    next_at = None if schedule is None or is_read_only(view) else schedule.following(now)
     states = (
         ("awaiting restore", row.is_awaited),
         ("removed", not row.is_present),

@@ -33,7 +33,7 @@ from manager.controllers.backups.statereader import load_first_state, load_image
 from manager.controllers.backups.target import Storage
 from manager.controllers.backups.unrecorded import find_unrecorded
 from manager.controllers.images.backup import receive_blobs
-from manager.store.backup_sets import get_keys, is_isolated
+from manager.store.backup_sets import awaits_takeover, get_keys, is_isolated, is_trial
 from proto.errors import ConflictError, InvalidError, SwarmError, with_message
 from proto.objects import BackupEntry, BackupSet, BackupTarget
 from proto.volumes.backupwire import RecoveryKeys, RecoveryPlan, RecoverySpec, TargetAccess
@@ -59,7 +59,7 @@ def _is_resumed(request: web.Request, key: bytes) -> bool:
     view = backend.control().view() if backend.is_manager else None
     if view is None or (keys := get_keys(view)) is None or keys.key != key:
         return False
-    return keys.is_restored or view.table(BackupSet).count("is_awaited", True) > 0
+    return awaits_takeover(view) or view.table(BackupSet).count("is_awaited", True) > 0
 
 
 async def recover(request: web.Request) -> web.StreamResponse:
@@ -74,10 +74,12 @@ async def recover(request: web.Request) -> web.StreamResponse:
     if spec.allow_outbound and not spec.trial:
         raise InvalidError("--allow-outbound is only for a restore with --trial")
     if _is_resumed(request, key):
-        is_trial = is_isolated(backend.control().view())
-        if is_trial and spec.allow_outbound:
+        view = backend.control().view()
+        if is_isolated(view) and spec.allow_outbound:
             raise ConflictError("this trial is isolated: to start again, run swarm leave --force")
-        return json_response(RecoveryPlan(is_resumed=True, is_isolated=is_trial))
+        return json_response(
+            RecoveryPlan(is_resumed=True, is_isolated=is_isolated(view), is_trial=is_trial(view))
+        )
     if backend.node_id and not spec.dry_run:
         raise ConflictError("this node is part of a swarm: restore on a machine that is in none")
     given = {
@@ -137,6 +139,7 @@ async def _prepare_restore(
         *(view, backup.credentials, frozenset(spec.ignore)),
         former=None if spec.trial else backup.view,
         labels=labels,
+        is_trial=spec.trial,
     )
     if spec.dry_run and spec.probe:
         try:
@@ -145,4 +148,4 @@ async def _prepare_restore(
             warnings.append(f"the restore would stop: {error.message}")
     steps = plan.steps if spec.trial else (_PROBE_STEP, *plan.steps)
     plan = replace(plan, steps=steps, warnings=(*skipped, *plan.warnings, *unrecorded, *warnings))
-    return plan, restored, (cluster, entry)
+    return replace(plan, is_trial=spec.trial), restored, (cluster, entry)

@@ -9,6 +9,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from engine.consistency.attempts import Kind
+from engine.convert.consequences import CONSENT_QUERY
 from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.targets import SWARM, listed, whole
 from engine.http.requests import body_decoder
@@ -95,7 +96,12 @@ ROUTES = (
     ),
     _configure(
         *("POST", "", engine.volumes.backups.target.set_target),
-        Doc("Test and set the backup target.", request=TargetSpec, response=Coverage),
+        Doc(
+            "Test and set the backup target.",
+            query=CONSENT_QUERY,
+            request=TargetSpec,
+            response=Coverage,
+        ),
         TRIAL_SECONDS_MAX,
     ),
     _configure(
@@ -104,7 +110,10 @@ ROUTES = (
     ),
     _configure(
         *("POST", "/takeover", engine.volumes.backups.target.take_over),
-        Doc("Let a restored cluster write to the target and send alerts.", status=204),
+        Doc(
+            "Let a restored cluster write to the target, send alerts and deploy from git.",
+            status=204,
+        ),
     ),
     _configure(
         *("POST", "/cancel", engine.volumes.backups.target.cancel),

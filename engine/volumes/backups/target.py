@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from aiohttp import web
 
+from engine.convert.consequences import read_consent
 from engine.http.requests import (
     CLOCK,
     RNG,
@@ -19,6 +20,7 @@ from engine.volumes.backups.convert import convert_job, convert_set
 from manager.backups import coverage, settings
 from manager.backups.formertargets import list_former
 from manager.backups.jobs import require_target
+from manager.backups.problems import find_target_problems
 from manager.backups.requests import cancel_by_id, request_for_set
 from manager.backups.targets.validation import list_fingerprints
 from manager.backups.waits import get_stall_seconds
@@ -26,7 +28,7 @@ from manager.controllers.backups import setup
 from manager.controllers.backups.inventory import update_all_sets
 from manager.controllers.volumes.inventory import update_anonymous
 from manager.store import Transaction
-from manager.store.backup_sets import awaits_takeover, get_target
+from manager.store.backup_sets import get_target, is_read_only
 from proto.errors import NotFoundError
 from proto.objects import BackupSet
 from proto.objects.backups import BACKUP, CLUSTER_SET_ID, VERIFY
@@ -38,7 +40,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     view = backend_of(request).control().view()
     target, cluster = get_target(view), view.table(BackupSet).get(CLUSTER_SET_ID)
     if target is None or cluster is None:
-        return json_response(WireTarget(is_restored=awaits_takeover(view)))
+        return json_response(WireTarget(is_restored=is_read_only(view)))
     return json_response(
         WireTarget(
             url=target.url,
@@ -47,7 +49,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
             host_keys=list_fingerprints(target.host_keys),
             schedule=target.schedule,
             drill_schedule=target.drill_schedule,
-            is_restored=awaits_takeover(view),
+            is_restored=is_read_only(view),
             former=tuple(former.url for former in list_former(view) if former.url),
             cluster=convert_set(view, cluster, request.app[CLOCK].wall()),
         )
@@ -80,6 +82,7 @@ async def _survey(request: web.Request, kind: str = "") -> web.StreamResponse:
             excluded=tuple(coverage.list_excluded(view)),
             unknown=tuple(sorted(text for key, text in problems.items() if key in concerned)),
             jobs=tuple(jobs.values()),
+            warnings=tuple(problem.summary for problem in find_target_problems(view)),
         )
     )
 
@@ -87,7 +90,8 @@ async def _survey(request: web.Request, kind: str = "") -> web.StreamResponse:
 async def set_target(request: web.Request) -> web.StreamResponse:
     """Test and store the target."""
     links = backup_backend_of(request).backup_links
-    await setup.set_target(links.store(), links, await body_decoder(TargetSpec)(request))
+    spec = await body_decoder(TargetSpec)(request)
+    await setup.set_target(links.store(), links, spec, read_consent(request.query))
     return await _survey(request)
 
 

@@ -27,10 +27,12 @@ from manager.access.rights import Rights
 from manager.backups import requests
 from manager.backups.coverage import list_excluded, list_omitted
 from manager.backups.jobs import require_target
+from manager.backups.problems import describe_pause
+from manager.backups.samedisk import describe_same_disk
 from manager.backups.waits import explain_waits
 from manager.controllers.backups.inventory import update_all_sets, update_sets
 from manager.store import Transaction
-from manager.store.backup_sets import awaits_takeover, get_target, is_isolated
+from manager.store.backup_sets import get_target, is_isolated, is_read_only
 from proto.errors import ConflictError, NotFoundError, PreconditionError
 from proto.ids import new_id
 from proto.objects import BackupJob, Node
@@ -52,8 +54,10 @@ async def get_status(request: web.Request) -> web.StreamResponse:
     return json_response(
         WireBackupStatus(
             has_target=has_target,
-            is_restored=awaits_takeover(view),
+            is_restored=is_read_only(view),
             is_isolated=is_isolated(view),
+            is_on_same_disk=bool(describe_same_disk(view)),
+            paused=describe_pause(view),
             omitted=tuple(sorted(set(omitted))),
             excluded=tuple(list_excluded(view)) if has_target and rights.is_admin else (),
         )

@@ -7,25 +7,25 @@ from collections.abc import Iterator
 from manager.alerts.conditions import PLANNED_SECONDS, Condition, Cover
 from manager.alerts.situation import Situation
 from manager.backups import problems
-from manager.store.backup_sets import awaits_takeover, is_isolated
+from manager.store.backup_sets import is_isolated
 from proto.objects import NodeState
 from proto.objects.alerts import CRITICAL, TAKEOVER_RULE, WARNING
 
 # A cluster that was off catches up, and a new volume is found within seconds.
 TAKEOVER_SECONDS = 3600.0
-_HELD = frozenset({problems.LATE, problems.UNLISTED, problems.AWAITED})
+_HELD = frozenset({problems.LATE, problems.UNLISTED, problems.AWAITED, problems.SAME_DISK})
 
 
 def find_backup_problems(situation: Situation) -> Iterator[Condition]:
     """Yield the backups that have failed, are late or inconsistent, or do not verify."""
-    if awaits_takeover(situation.view) and not is_isolated(situation.view):
+    if (paused := problems.describe_pause(situation.view)) and not is_isolated(situation.view):
         yield Condition(
             rule=TAKEOVER_RULE,
             identity="cluster",
             subject="backup",
             summary="A restored cluster has not taken over from its original",
-            affects="It makes no backups, sends no other alerts, and deploys nothing from git.",
-            advice="If the original is gone for good, run swarm backup-target takeover.",
+            affects=paused,
+            advice=problems.TAKEOVER_ADVICE,
             hold_seconds=TAKEOVER_SECONDS,
         )
     for problem in problems.find_problems(situation.view, situation.now):

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.backups.moments import choose_recovery_backup
 from manager.store import View
-from manager.store.backup_sets import awaits_takeover
+from manager.store.backup_sets import is_read_only
 from proto.errors import RuntimeFailedError
 from proto.objects import BackupEntry, BackupSet
 
@@ -32,7 +32,7 @@ def choose_source(view: View, row: BackupSet, records: Sequence[BackupSet]) -> S
     record = next((record for record in records if record.id == row.id), None)
     listed = {entry.id for entry in record.entries} if record else set()
     # The original of a restored cluster goes on making and deleting backups.
-    is_current = row.entries[-1].id in listed or (bool(listed) and awaits_takeover(view))
+    is_current = row.entries[-1].id in listed or (bool(listed) and is_read_only(view))
     if record is None or not is_current:
         raise RuntimeFailedError(
             f"no readable record in the target lists the last backup of {row.title}: run swarm "

@@ -136,7 +136,7 @@ def tie_service(tx: Transaction, service_id: ServiceID, node_id: NodeID) -> None
         return
     node, paths = tx.nodes.get(node_id), list_tied_paths(service.spec)
     assert node is not None
-    constraint = _format_constraint(tx, node)
+    constraint = format_constraint(tx, node)
 
     def tie(spec: ServiceSpec) -> ServiceSpec:
         is_alike = paths & list_tied_paths(spec) and _may_be_tied(spec) and suits(spec.task, node)
@@ -150,8 +150,8 @@ def _has_database(spec: ServiceSpec) -> bool:
     return any(m.type == "bind" and is_database_mount(container, m) for m in container.mounts)
 
 
-def _format_constraint(view: View, home: Node) -> str:
-    """A host name outlasts a restore of the cluster and a new join, and an ID does not."""
+def format_constraint(view: View, home: Node) -> str:
+    """Return the constraint for a node. Unlike an ID, a host name outlasts a new join."""
     name = home.description.hostname
     is_unique = sum(node.description.hostname.lower() == name.lower() for node in view.nodes) == 1
     return f"node.hostname=={name}" if is_unique and name else f"node.id=={home.id}"
@@ -390,7 +390,7 @@ class _Group:
         homes.consequences.append(Consequence(Harm.LEAVE_DATA, Grade.REFUSAL, text))
 
     def _pin(self, homes: Homes, home: Node, created: list[str]) -> None:
-        constraint = _format_constraint(self._view, home)
+        constraint = format_constraint(self._view, home)
         had = {s.spec.name: s.spec.labels.get(HOME_LABEL) for s in self._former}
         homes.constraints |= dict.fromkeys((spec.name for spec in self._specs), constraint)
         if any(had.get(spec.name) != constraint for spec in self._specs) or created:

@@ -14,7 +14,7 @@ from manager.controllers.alerts.sending import group_notices, send_notices
 from manager.reconciler.loop import Retry, WorkQueue
 from manager.reconciler.schedule import DONE, RETRY, Result
 from manager.store import View
-from manager.store.backup_sets import awaits_takeover, is_isolated
+from manager.store.backup_sets import is_isolated, is_trial
 from proto.clock import Clock
 from proto.errors import SwarmError
 from proto.objects import Alert, AlertChannel, AlertSilence
@@ -62,7 +62,7 @@ class Deliverer:
     def start_due(self, view: View, alerts: Collection[Alert]) -> None:
         """Start the deliveries that are due."""
         channels = () if is_isolated(view) else view.table(AlertChannel)
-        if awaits_takeover(view):  # The original may still run, and tell of all the rest.
+        if is_trial(view):  # The original may still run, and tell of all the rest.
             alerts = [alert for alert in alerts if alert.rule == TAKEOVER_RULE]
         silences = list(view.table(AlertSilence))
         self._due = {

@@ -12,7 +12,7 @@ from manager.controllers.webhook import call_url
 from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import RETRY, Result
 from manager.store import Store, Transaction
-from manager.store.backup_sets import awaits_takeover
+from manager.store.backup_sets import is_trial
 from proto.errors import SwarmError
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -38,7 +38,7 @@ async def send_heartbeats(store: Store) -> None:
 
 async def _send_heartbeat(store: Store) -> bool:
     view = await store.newest()
-    if awaits_takeover(view):
+    if is_trial(view):
         return False
     url, error = get_settings(view).heartbeat_url, ""
     if url:

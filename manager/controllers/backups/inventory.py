@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING
 import structlog
 
 from manager.backups.binds import collect_binds
+from manager.backups.samedisk import find_directory, record_disk
 from manager.backups.sets import list_sets_on, mark_missing, record_volume
 from manager.controllers.backups.orders import send_order
-from manager.store import Store, Transaction
+from manager.store import Store, Transaction, View
 from manager.store.backup_sets import get_target
 from proto.channel.messages import Text
 from proto.errors import SwarmError, UnavailableError, reason_of
@@ -32,6 +33,17 @@ NODE_SECONDS_MAX = 8.0
 NODES_AT_ONCE_MAX = 32
 
 
+async def fetch_inventory(view: View, links: BackupLinks, node: Node, url: str) -> Inventory:
+    """Ask a node for its volumes, and about the target at a URL; raises as `update_sets`."""
+    paths = tuple(collect_binds(view, node, ()))
+    try:
+        async with asyncio.timeout(NODE_SECONDS_MAX):
+            order = ListVolumes(view.feature_level, paths, find_directory(url, node))
+            return await send_order(links, node, order, Inventory)
+    except TimeoutError:
+        raise UnavailableError(f"node {node.name} does not respond") from None
+
+
 async def update_sets(
     store: Store,
     links: BackupLinks,
@@ -43,16 +55,12 @@ async def update_sets(
     Raises:
         SwarmError: the node cannot be asked.
     """
-    try:
-        async with asyncio.timeout(NODE_SECONDS_MAX):
-            order = ListVolumes(store.view().feature_level)
-            inventory = await send_order(links, node, order, Inventory)
-    except TimeoutError:
-        raise UnavailableError(f"node {node.name} does not respond") from None
+    url = target.url if (target := get_target(store.view())) else ""
+    inventory = await fetch_inventory(store.view(), links, node, url)
     view = store.view()
     volumes = {facts.name: facts for facts in inventory.volumes if is_volume_name(facts.name)}
     volumes |= {facts.name: facts for facts in inventory.others if is_volume_name(facts.name)}
-    volumes |= collect_binds(view, node, inventory.others)
+    volumes |= collect_binds(view, node, inventory.others, inventory.untied)
 
     def record(tx: Transaction, facts: VolumeFacts) -> None:
         if get_target(tx) is not None:
@@ -61,6 +69,7 @@ async def update_sets(
     def forget(tx: Transaction) -> None:
         tx.allow_parts()
         mark_missing(tx, node.id, volumes)
+        record_disk(tx, url, node.id, is_same=inventory.is_target_on_data_disk)
 
     await store.update(forget)
     await store.batch(volumes.values(), record)

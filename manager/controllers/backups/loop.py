@@ -14,17 +14,19 @@ from manager.backups.placement import group_awaited, queue_awaited
 from manager.backups.requests import cancel_job
 from manager.backups.revocations import has_unsaved_access, mark_state_due
 from manager.backups.sets import mark_gone
+from manager.backups.settings import may_resume
 from manager.backups.tasks import follow_tasks, list_awaiting
 from manager.controllers.backups.drill import Drill
 from manager.controllers.backups.inventory import NODES_AT_ONCE_MAX, update_all_sets
 from manager.controllers.backups.repository import Repository
+from manager.controllers.backups.setup import resume_backups
 from manager.controllers.backups.together import JointBackup
 from manager.controllers.backups.work import Work
 from manager.controllers.context import Context
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import DONE, Result
 from manager.store import Transaction, View
-from manager.store.backup_sets import get_target
+from manager.store.backup_sets import get_target, is_read_only
 from manager.store.volumes.replicated.rows import list_kept_names
 from proto.errors import ConflictError, NotLeaderError, ProviderError, SwarmError, reason_of
 from proto.ids import NodeID
@@ -54,7 +56,21 @@ _RETARGETED = "its target was set again"
 
 async def keep_backups(context: Context) -> None:
     """Make, restore and verify backups, until cancelled."""
-    await until_first(_keep_inventory(context), _Dispatcher(context).run())
+    await until_first(_keep_inventory(context), _Dispatcher(context).run(), _resume(context))
+
+
+async def _resume(context: Context) -> None:
+    """Let a restored cluster make backups once its volumes are back."""
+    store = context.manager.store
+
+    async def reconcile() -> Result:
+        if may_resume(store.view()) and not await resume_backups(store):
+            log.warning("backups_not_resumed", reason="another cluster has written to the target")
+            return INVENTORY_SECONDS
+        return TICK_SECONDS if is_read_only(store.view()) else DONE
+
+    retry = Retry("backups_not_resumed", TICK_SECONDS, INVENTORY_RETRY_SECONDS)
+    await Reconciler(reconcile, retry).run(store.watch(BackupTarget, BackupKeys))
 
 
 def _list_volume_tasks(view: View) -> dict[NodeID, set[str]]:

@@ -13,13 +13,14 @@ from weakref import WeakKeyDictionary
 from msgspec.structs import replace
 
 from disk import jobthread
-from manager.backups import settings
+from manager.backups import samedisk, settings
 from manager.backups.drills.schedule import choose_drill_schedule
 from manager.backups.targets.sshlogin import build_login
 from manager.backups.targets.validation import DIRECTORY, S3, SFTP, build_target, parse_location
 from manager.backups.waits import choose_stall_seconds
 from manager.controllers.backups.backends.ssh import learn_host_key
 from manager.controllers.backups.former import parse_key, recognise_former
+from manager.controllers.backups.inventory import fetch_inventory
 from manager.controllers.backups.marker import (
     has_backups,
     has_own_backups,
@@ -31,14 +32,15 @@ from manager.controllers.backups.orders import send_order
 from manager.controllers.backups.probe import probe_target, try_backup
 from manager.controllers.backups.recovery import fetch_set_records, open_records
 from manager.controllers.backups.reserve import run_with_reserve
-from manager.controllers.backups.target import Storage
-from manager.store import Store, Transaction
+from manager.controllers.backups.target import RECORDS, Storage
+from manager.store import Store, Transaction, View
 from manager.store.backup_sets import get_keys, get_target
 from proto.channel.messages import Text
 from proto.errors import InvalidError, PreconditionError, ProviderError, SwarmError
-from proto.ids import new_id
+from proto.ids import NodeID, new_id
 from proto.objects import BackupKeys, BackupSet, BackupTarget, NodeRole, NodeState
 from proto.objects.backups import CLUSTER_SET_ID
+from proto.services.consequences import Consent
 from proto.volumes.backuplabels import SCHEDULE_DEFAULT, parse_schedule
 from proto.volumes.backuprecords import wrap_key
 from proto.volumes.backupwire import TRIAL_SECONDS_MAX, TargetAccess, TargetSpec
@@ -52,7 +54,7 @@ if TYPE_CHECKING:
 TEST_SECONDS_MAX = 20.0
 """Less than the time for which another manager waits for the leader's response."""
 _testing: WeakKeyDictionary[Store, asyncio.Lock] = WeakKeyDictionary()
-"""Two tests at a time would delete each other's files."""
+"""Two tests at a time would delete each other's files, and two takeovers their markers."""
 
 
 @contextlib.asynccontextmanager
@@ -77,17 +79,17 @@ async def complete_target(access: TargetAccess, former: BackupTarget | None) -> 
     return replace(target, host_keys=await learn_host_key(build_login(target)))
 
 
-async def set_target(store: Store, links: BackupLinks, spec: TargetSpec) -> None:
+async def set_target(store: Store, links: BackupLinks, spec: TargetSpec, consent: Consent) -> None:
     """Test a target and store it.
 
     Raises:
         SwarmError: it cannot be used; the cluster keeps its former one.
     """
     async with _testing.setdefault(store, asyncio.Lock()):
-        await _set_target(store, links, spec)
+        await _set_target(store, links, spec, consent)
 
 
-async def _set_target(store: Store, links: BackupLinks, spec: TargetSpec) -> None:
+async def _set_target(store: Store, links: BackupLinks, spec: TargetSpec, consent: Consent) -> None:
     view = await store.newest()
     former = get_target(view) or BackupTarget(schedule=SCHEDULE_DEFAULT)
     recipient, schedule = spec.recipient or former.recipient, spec.schedule or former.schedule
@@ -116,6 +118,8 @@ async def _set_target(store: Store, links: BackupLinks, spec: TargetSpec) -> Non
             is_empty=is_empty,
             former=left.keys if left else None,
         )
+        same_disk = await _find_same_disk(view, links, target.url) if is_directory else []
+        samedisk.check_consent(view, target.url, same_disk, consent)
         if not keys.is_restored:
             await run_with_reserve(storage, partial(_test_writes, storage))
             if found != settings.build_marker(keys):
@@ -137,10 +141,22 @@ async def _set_target(store: Store, links: BackupLinks, spec: TargetSpec) -> Non
             tx, target, keys, get_world().secure_rng, left.records if left else ()
         )
         settings.queue_rewrites(tx, get_world().rng)
+        for node_id in same_disk:
+            samedisk.record_disk(tx, target.url, node_id, is_same=True)
         if found is None:
             settings.expect_losses(tx)
 
     await store.update(finish)
+
+
+async def _find_same_disk(view: View, links: BackupLinks, url: str) -> list[NodeID]:
+    """Return the managers that have a directory on a disk with their data."""
+    return [
+        node.id
+        for node in view.nodes
+        if node.role is NodeRole.MANAGER and node.status.state is NodeState.READY
+        if (await fetch_inventory(view, links, node, url)).is_target_on_data_disk
+    ]
 
 
 async def _test_writes(storage: Storage) -> None:
@@ -166,7 +182,26 @@ async def _check_managers(store: Store, links: BackupLinks, path: Path, keys: Ba
 
 
 async def take_over(store: Store) -> None:
-    """Become the only cluster that writes to the target, and send alerts again."""
+    """Become the only cluster that writes to the target, sends alerts and deploys from git."""
+    async with _testing.setdefault(store, asyncio.Lock()):
+        await _become_writer(store)
+        await store.update(settings.release_deployments)
+
+
+async def resume_backups(store: Store) -> bool:
+    """Let a restored cluster write to the target; False if the original has written there since."""
+    async with _testing.setdefault(store, asyncio.Lock()):
+        view = await store.newest()
+        if (target := get_target(view)) is None or not settings.may_resume(view):
+            return True
+        async with _limit_test():
+            if settings.has_unknown_records(view, await Storage(target).list_files(RECORDS)):
+                return False
+        await _become_writer(store)
+        return True
+
+
+async def _become_writer(store: Store) -> None:
     view = await store.newest()
     target, keys = get_target(view), get_keys(view)
     if keys is None:

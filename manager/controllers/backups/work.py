@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
 from functools import partial
 
 import structlog
@@ -10,12 +11,14 @@ from msgspec.structs import replace
 
 from gotext.units import human_size
 from manager.backups import damage, jobs, tasks
+from manager.backups.coverage import describe_unasked
 from manager.backups.drills.schedule import record_restore
 from manager.backups.moments import describe_others, find_shared_backup
 from manager.backups.namesakes import describe_unused
 from manager.backups.placement import adopt_volume
 from manager.backups.retention import apply_retention, reapply_retention
 from manager.backups.runners import find_replay_path, list_subpaths
+from manager.backups.samedisk import check_outside_target
 from manager.backups.sets import read_policy
 from manager.backups.targets.requestfilter import Access
 from manager.backups.targets.space import FULL_ADVICE, NO_RESERVE_ADVICE
@@ -40,11 +43,12 @@ from proto.errors import (
     reason_of,
 )
 from proto.ids import NodeID
+from proto.levels import FEATURE_LEVEL
 from proto.objects import BackupEntry, BackupJob, BackupSet, Node, NodeState
 from proto.objects.backups import BACKUP, CLUSTER_SET_ID, PRUNE, REMOVE, RESTORE, VERIFY
 from proto.text import printable
 from proto.volumes.backuplabels import DUMP, LIVE, PAUSE, STOP, parse_policy
-from proto.volumes.bindlabels import check_bind_method
+from proto.volumes.bindlabels import UNASKED_BYTES_MAX, check_bind_method
 from worker.backups import messages as m
 from worker.copying.messages import Inventory
 
@@ -243,7 +247,12 @@ class Work:
         node = self._require_node(repository.row.node_id)
         order = await self._prepare_order(self.job, repository, await self._ask_node(node))
         assistance = self._assist(repository, node, Access.APPEND)
-        return order.method, await send_order(self._links, node, order, m.Snapshot, assistance)
+        try:
+            return order.method, await send_order(self._links, node, order, m.Snapshot, assistance)
+        except RuntimeFailedError as error:
+            if not error.message.startswith(m.TOO_LARGE):
+                raise
+            raise ConflictError(f"{error.message}: {describe_unasked(repository.row)}") from error
 
     async def _prepare_order(
         self, job: BackupJob, repository: Repository, inventory: Inventory
@@ -256,7 +265,9 @@ class Work:
             raise ConflictError("the volume was removed")
         if row.is_bind:
             check_bind_method(row.labels)
+            check_outside_target(self._store.view(), row)
         policy = parse_policy(row.labels)
+        is_agreed = not row.is_bind or policy.is_enabled or row.entries or job.name
         await self._open_verification(repository).prepare_backup()
         is_clean, row = await repository.begin_backup(), repository.row
         # Files count as unchanged only against a snapshot during which nothing was written.
@@ -274,6 +285,7 @@ class Work:
             parent=parents[-1] if parents else "",
             limit_seconds=policy.limit_seconds,
             command=policy.dump_command,
+            size_bytes_max=0 if is_agreed else UNASKED_BYTES_MAX,
         )
 
     async def _restore(self, repository: Repository) -> None:
@@ -285,16 +297,18 @@ class Work:
         entry = next((entry for entry in row.entries if entry.id == job.entry_id), None)
         if entry is None:
             raise ConflictError("the backup has expired meanwhile")
+        is_old = node.description.engine.feature_level < FEATURE_LEVEL
+        if row.is_bind and job.name == row.name and is_old:
+            raise ConflictError(f"node {node.name} cannot restore a path: upgrade swarmd on it")
         view = self._store.view()
         replayed = tasks.choose_replay(view, job, row)[0] if entry.method == DUMP else None
-        former_name = f"{job.name[:_FORMER_NAME_CHARACTERS_MAX]}-before-{job.id[:8]}"
         order = m.RestoreBackup(
             job_id=job.id,
             name=job.name,
             collection=row.collection,
             labels=row.labels if job.name == row.name else {},
             allowed=job.allowed,
-            former_name=former_name,
+            former_name=_name_former(job),
             password=row.password,
             snapshot=entry.id,
             size_bytes=entry.size_bytes,
@@ -314,8 +328,28 @@ class Work:
                 row, entry, options, is_restored=repository.keys.is_restored
             )
             raise RuntimeFailedError(f"{error.message}; {advice}") from error
+        message = self._describe_restore(row, entry, node, result)
+
+        def finish(tx: Transaction) -> None:
+            tx.allow_parts()
+            adopt_volume(tx, require_set(tx, row.id), node, replace(result.volume, name=job.name))
+            if not result.is_skipped:
+                record_restore(tx, row.id)
+            self._finish(tx, message + describe_unused(tx, node.id, job.name))
+
+        await self._store.update(finish)
+
+    def _describe_restore(
+        self, row: BackupSet, entry: BackupEntry, node: Node, result: m.Restored
+    ) -> str:
+        job = self.job
         shared = find_volume(self._store.view(), job.name)
         message = f"backup {entry.id[:12]} is restored to {job.name} on {node.name}"
+        if result.is_skipped:
+            message = (
+                f"{job.name} on {node.name} has files, which stay as they are; its backup is "
+                f"restored beside them by swarm volume restore --to NAME {shlex.quote(job.name)}"
+            )
         if skipped := damage.describe_skipped(row, entry):
             message += f"; {skipped}"
         if job.is_manual or skipped:
@@ -323,15 +357,8 @@ class Work:
         if shared is not None and shared.origin is None and shared.owner == node.id:
             message += f"; swarm volume snapshot ls {job.name} has the former content"
         elif result.has_former:
-            message += f"; the former content is in volume {former_name}"
-
-        def finish(tx: Transaction) -> None:
-            tx.allow_parts()
-            adopt_volume(tx, require_set(tx, row.id), node, replace(result.volume, name=job.name))
-            record_restore(tx, row.id)
-            self._finish(tx, message + describe_unused(tx, node.id, job.name))
-
-        await self._store.update(finish)
+            message += f"; the former content is in volume {_name_former(job)}"
+        return message
 
     async def _start_helper(self, source: BackupSet) -> str:
         def create(tx: Transaction) -> None:
@@ -413,6 +440,10 @@ class Work:
             self._finish(tx, "all its backups were deleted")
 
         await self._store.update(finish)
+
+
+def _name_former(job: BackupJob) -> str:
+    return f"{job.name[:_FORMER_NAME_CHARACTERS_MAX]}-before-{job.id[:8]}"
 
 
 def _check_allowed(job: BackupJob, row: BackupSet) -> None:

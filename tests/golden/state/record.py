@@ -251,7 +251,8 @@ class Recorder:
         root = self.cluster.host("m1").root
         (root / "target").mkdir()
         self.swarm(f"backup-key {root}/key")
-        self.swarm(f"backup-target set {NODE}/target --recipient {root}/key.pub")
+        consent = "--accept same-disk" if self.level > 20 else ""
+        self.swarm(f"backup-target set {NODE}/target --recipient {root}/key.pub {consent}")
         self.swarm("backup-target run")
 
     def ask(self):

@@ -29,8 +29,16 @@ def set_directory_target(cluster, directory):
     """Make a key pair and a target in a directory; return what the command prints."""
     (directory / "target").mkdir()
     cluster.swarm("m1", "backup-key", str(directory / "key"))
-    arguments = ("set", str(directory / "target"), "--recipient", str(directory / "key.pub"))
-    return cluster.swarm("m1", "backup-target", *arguments).stdout
+    arguments = (str(directory / "target"), "--recipient", str(directory / "key.pub"))
+    return set_target(cluster, *arguments).stdout
+
+
+def set_target(cluster, *arguments):
+    """Set a directory on the data's disk. Earlier releases neither ask, nor know the flag."""
+    done = cluster.swarm("m1", "backup-target", "set", *arguments, check=False)
+    if done.returncode:
+        return cluster.swarm("m1", "backup-target", "set", *arguments, "--accept=same-disk")
+    return done
 
 
 def create_service(cluster, name, node, script="", *options, labels=()):

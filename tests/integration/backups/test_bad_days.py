@@ -246,7 +246,15 @@ def test_cluster_returns_to_a_former_target_that_is_full(site):
         site.await_jobs()
         site.fill()
         site.swarm("backup-key", other_key := site.directory / "other.key")
-        site.swarm("backup-target", "set", other, "--force", "--recipient", f"{other_key}.pub")
+        site.swarm(
+            "backup-target",
+            "set",
+            other,
+            "--accept=same-disk",
+            "--force",
+            "--recipient",
+            f"{other_key}.pub",
+        )
         (content / "file").write_text("mistake")
         site.swarm("backup-target", "run")
         site.await_jobs()
@@ -255,7 +263,7 @@ def test_cluster_returns_to_a_former_target_that_is_full(site):
         site.set_target("--force")
         assert site.read_copy("left", "file") == b"orders"
         site.await_jobs()
-        site.swarm("backup-target", "set", other, "--force")
+        site.swarm("backup-target", "set", other, "--accept=same-disk", "--force")
         assert site.read_copy("left", "file") == b"mistake"
         for record in other.glob("records/*"):
             site.swarm("backup-target", "password", "--identity", other_key, record)
@@ -265,7 +273,15 @@ def test_private_key_opens_no_target_of_another_cluster(site, tmp_path):
     """One key may serve both."""
     key = site.directory / "key"
     site.await_jobs()
-    site.swarm("backup-target", "set", tmp_path, "--force", "--recipient", f"{key}.pub")
+    site.swarm(
+        "backup-target",
+        "set",
+        tmp_path,
+        "--accept=same-disk",
+        "--force",
+        "--recipient",
+        f"{key}.pub",
+    )
     site.swarm("backup-target", "run")
     with run_cluster("other", 1, 0) as cluster:
         options = ("--recipient", f"{key}.pub", "--identity", key, "--force")

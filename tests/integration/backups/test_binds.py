@@ -1,11 +1,14 @@
-"""Bind mounts and the volumes of standalone containers are backed up by a label, or named."""
+"""Bind mounts and the volumes of standalone containers are backed up, or named."""
 
 import json
+import shutil
+from functools import partial
 
 import pytest
 
 from tests.integration.backups.conftest import (
     find_content,
+    is_busy,
     list_backups,
     list_running,
     run_cluster,
@@ -34,7 +37,7 @@ def _list_warnings(cluster):
     return [cluster.swarm("m1", *command).stderr for command in REPORTS]
 
 
-@pytest.mark.capability("a bind mount is backed up by a label, and restored into a new volume")
+@pytest.mark.capability("a bind mount is backed up, and restored into a new volume")
 def test_bind_mounts_of_a_service(cluster, tmp_path):
     """The label restarts no task, and the restore leaves the node's files alone."""
     data, cache, single = tmp_path / "-my data", tmp_path / "cache", tmp_path / "app.db"
@@ -49,19 +52,15 @@ def test_bind_mounts_of_a_service(cluster, tmp_path):
         *("--entrypoint", "sh", "web:1", "-c", WRITER),
     )
     tasks = wait_for(lambda: list_running(cluster, "db"), "db runs")
-    for text in _list_warnings(cluster):
-        assert [f"bind mount of {path} (" in text for path in mounts] == [True, True, True, False]
     update = ("m1", "service", "update", "--detach", "--label-add")
     refused = cluster.swarm(*update, "swarm.backup.include=/typo", "db", check=False)
     assert "mounts nothing" in refused.stderr
-    cluster.swarm(*update, "swarm.backup.include=/data,/app.db", "db")
+    cluster.swarm(*update, "swarm.backup.exclude=/cache", "db")
     done = cluster.swarm("m1", "backup-target", "run")
     assert f"bind mount {data} on m1: backup" in done.stdout
     assert "tasks paused for" in done.stdout
-    assert [str(path) in done.stderr for path in (data, cache, single)] == [False, True, False]
-    assert str(cache) in cluster.swarm("m1", "backup-target", "drill", str(data)).stderr
-    assert str(cache) in cluster.swarm("m1", "volume", "backup", str(single)).stderr
-    cluster.swarm(*update, "swarm.backup.exclude=/cache", "db")
+    assert [str(path) in done.stdout for path in (data, cache, single)] == [True, False, True]
+    cluster.swarm("m1", "backup-target", "drill", str(data))
     assert not any(str(tmp_path) in text for text in _list_warnings(cluster))
 
     (data / "note").write_text("second")
@@ -79,7 +78,7 @@ def test_bind_mounts_of_a_service(cluster, tmp_path):
 
 
 def test_standalone_containers(cluster, tmp_path):
-    """Named and anonymous volumes take the volume's label, and bind mounts the container's."""
+    """Named volumes need no label, anonymous ones their own, and bind mounts the container's."""
     (kept := tmp_path / "kept").mkdir()
     (other := tmp_path / "other").mkdir()
     (kept / "note").write_text("kept")
@@ -90,13 +89,12 @@ def test_standalone_containers(cluster, tmp_path):
     )
     cluster.swarm("m1", "exec", "wiki", "sh", "-c", "echo a | tee /pages/a /loose/a")
     for text in _list_warnings(cluster):
-        assert "container wiki: volume pages on m1" in text
+        assert "pages" not in text
         assert f"container wiki: bind mount {other} on m1" in text
         assert str(kept) not in text
     mounts = json.loads(cluster.swarm("m1", "container", "inspect", "wiki").stdout)[0]["Mounts"]
     (loose,) = (mount["Name"] for mount in mounts if mount["Destination"] == "/loose")
-    for name in ("pages", loose):
-        cluster.swarm("m1", "volume", "create", "--label", "swarm.backup=true", name)
+    cluster.swarm("m1", "volume", "create", "--label", "swarm.backup=true", loose)
     said = cluster.swarm("m1", "backup-target", "run").stderr
     assert ("pages" in said, "/loose" in said) == (False, False)
     assert [len(list_backups(cluster, name)) for name in ("pages", loose)] == [1, 1]
@@ -106,3 +104,41 @@ def test_standalone_containers(cluster, tmp_path):
     assert "wiki" not in cluster.swarm("m1", "backup-target", "run").stderr
     cluster.swarm("m1", "volume", "restore", "--to", "back", str(kept))
     assert (find_content(cluster, "m1", "back") / "note").read_text() == "kept"
+
+
+def test_paths_come_back_with_the_cluster_which_resumes_its_backups(tmp_path):
+    """The new machine has another name. A path that has files there stays as it is."""
+    with run_cluster("paths", 1, 1) as cluster:
+        cluster.swarm("w1", "leave")
+        paths = [tmp_path / name for name in ("missing", "empty", "filled")]
+        for path in paths:
+            path.mkdir()
+            (path / "note").write_text(path.name)
+        cluster.swarm(
+            *("m1", "service", "create", "--name", "db", "--no-resolve-image", "--init"),
+            *(f"--mount=type=bind,source={path},target=/{path.name}" for path in paths),
+            "web:1",
+        )
+        cluster.swarm("m1", "backup-key", str(tmp_path / "other"))
+        same = ("backup-target", "set", str(tmp_path), f"--recipient={tmp_path}/other.pub")
+        assert "--accept same-disk" in cluster.swarm("m1", *same, check=False).stderr
+        assert not (tmp_path / "swarm-backups.json").exists()
+        set_directory_target(cluster, tmp_path)
+        assert "is on the same disk" in cluster.swarm("m1", "backup-target", "run").stderr
+        assert "Backups go to" not in cluster.swarm("m1", "doctor", check=False).stdout
+        wait_for(lambda: not is_busy(cluster), "the prunes have ended")
+        cluster.swarm("m1", "leave", "--force")
+        cluster.lab.kill("m1")
+        shutil.rmtree(paths[0])
+        (paths[1] / "note").unlink()
+        (paths[2] / "note").write_text("newer")
+
+        source = ("--from", str(tmp_path / "target"), "--identity", str(tmp_path / "key"))
+        said = cluster.swarm("w1", "restore", *source).stdout
+        assert f"{paths[2]} on w1 has files, which stay" in said
+        assert [(path / "note").read_text() for path in paths] == ["missing", "empty", "newer"]
+        wait_for(lambda: list_running(cluster, "db", "w1"), "db runs")
+        status = partial(cluster.api, "w1", "GET", "/backups/v1/status")
+        wait_for(lambda: not status()["IsRestored"], "backups resume")
+        cluster.swarm("w1", "backup-target", "run")
+        assert len(list_backups(cluster, paths[0], "w1")) == 2

@@ -217,7 +217,7 @@ def test_member_backs_up_and_restores_only_volumes_of_their_collection(site):
     assert "the former content is in volume own-copy-before-" in forced.stdout
     shown = Bundle(folder).ask(cluster.host("m1"), "GET", "/backups/v1/status")[1]
     expected = {"HasTarget": True, "IsRestored": False, "IsIsolated": False, "Omitted": []}
-    assert json.loads(shown) == expected | {"Excluded": []}
+    assert json.loads(shown) == expected | {"Excluded": [], "IsOnSameDisk": True, "Paused": ""}
     listed = Bundle(folder).ask(cluster.host("m1"), "GET", "/backups/v1/volumes")[1]
     assert [row["Name"] for row in json.loads(listed)] == ["own"]
 

@@ -40,7 +40,7 @@ def test_the_installer_and_the_units_lead_to_a_backup(keyring, suite, tmp_path):
         options = "--name db --init --constraint node.role==manager --mount src=data,dst=/data"
         shell(f"timeout 120 swarm service create {options} web:1 sleep 1d")
         shell("swarm exec db sh -c 'echo kept >/data/note'; mkdir /srv/backups")
-        shell("swarm backup-target set /srv/backups --recipient /root/key.pub")
+        shell("swarm backup-target set /srv/backups --accept same-disk --recipient /root/key.pub")
         shell("timeout 300 swarm backup-target run")
         shell("swarm exec db rm /data/note; timeout 300 swarm volume restore data")
         read = "swarm exec db cat /data/note || true"

@@ -8,6 +8,7 @@ from tests.integration.backups.conftest import (
     find_content,
     is_busy,
     set_directory_target,
+    set_target,
     wait_for,
 )
 from tests.long.migration.upgrading import PRESENT, await_level, install
@@ -84,9 +85,9 @@ def test_private_key_opens_a_target_that_0_3_has_left(make_cluster, tmp_path):
     make_web_archive(tmp_path / "web.tar")
     (new := tmp_path / "new").mkdir()
 
-    def set_target(*options, check=True):
+    def change_target(*options):
         wait_for(lambda: not is_busy(cluster), "the jobs have ended")
-        return cluster.swarm("m1", "backup-target", "set", *options, "--force", check=check)
+        set_target(cluster, *options, "--force")
 
     with using(extract_release("fa885199", tmp_path / "release")):
         cluster = make_cluster("tgup", 1, 0, is_formed=True)
@@ -95,15 +96,15 @@ def test_private_key_opens_a_target_that_0_3_has_left(make_cluster, tmp_path):
         (file := find_content(cluster, "m1", "db") / "rows").write_text("orders")
         set_directory_target(cluster, tmp_path)
         cluster.swarm("m1", "backup-target", "run")
-        set_target(new)
+        change_target(new)
         file.write_text("mistake")
         cluster.swarm("m1", "backup-target", "run")
     install(cluster, "m1")
     await_level(cluster)
-    set_target(tmp_path / "target", "--identity", tmp_path / "key")
+    change_target(tmp_path / "target", "--identity", tmp_path / "key")
     cluster.swarm("m1", "volume", "restore", "db")
     assert file.read_text() == "orders"
-    set_target(new)
+    change_target(new)
     cluster.swarm("m1", "volume", "restore", "db")
     assert file.read_text() == "mistake"
     for command in ("run", "verify"):

@@ -111,11 +111,11 @@ def test_incomplete_copy_of_the_target_is_not_listed_as_whole(site):
     site.verify()
     copy = shutil.copytree(site.target, site.directory / "moved")
     shutil.rmtree(copy / "repositories" / site.find_repository("db").name / "data")
-    site.swarm("backup-target", "set", copy)
+    site.swarm("backup-target", "set", copy, "--accept=same-disk")
     assert "whole" not in site.list_conditions("db").values()
     wait_for(lambda: "damaged" in site.list_conditions("db").values(), "the copy is verified")
     site.settle()
-    site.swarm("backup-target", "set", site.target)
+    site.swarm("backup-target", "set", site.target, "--accept=same-disk")
     site.verify()
     assert site.check_list("db") == ["whole", "whole"]
 

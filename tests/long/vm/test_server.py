@@ -40,7 +40,9 @@ def back_up(lab, key):
     """Make a backup to a directory of the server."""
     lab.swarm("m1", "backup-key", str(key))
     lab.sh("m1", "mkdir /srv/backups")
-    lab.swarm("m1", "backup-target", "set", "/srv/backups", f"--recipient={key}.pub")
+    lab.swarm(
+        "m1", "backup-target", "set", "/srv/backups", "--accept=same-disk", f"--recipient={key}.pub"
+    )
     lab.swarm("m1", "backup-target", "run")
 
 

@@ -1,5 +1,7 @@
 """Backups of bind mounts, what is named for want of a label, and isolated trials."""
 
+from functools import partial
+
 import pytest
 from msgspec.structs import replace
 
@@ -8,18 +10,21 @@ from manager.access.rights import Rights
 from manager.backups import requests
 from manager.backups.binds import collect_binds
 from manager.backups.coverage import find_unlisted, list_excluded, list_expected_nodes
+from manager.backups.placement import adopt_volume, group_awaited, queue_awaited
 from manager.backups.recovery import plan_recovery
 from manager.backups.sets import find_schedule, record_volume
 from manager.orchestrator.waits.dependencies import find_start_wait
 from manager.store.backup_sets import get_keys
 from manager.store.services.trial_isolation import find_way_out, isolate_spec
 from proto.errors import InvalidError, NotFoundError
-from proto.objects import BackupSet, Driver, Mount, Service
+from proto.objects import BackupJob, BackupSet, Driver, Mount, Service
 from proto.states import TaskState
 from proto.volumes.bindlabels import check_bind_labels
-from tests.unit.access.conftest import spec_of
+from proto.volumes.hostpaths import pin
+from tests.unit.access.conftest import node_of, spec_of
 from tests.unit.backups.conftest import TARGET
 from tests.unit.backups.test_decisions import restore, rights_on
+from worker.copying.messages import VolumeFacts
 
 INCLUDE, EXCLUDE = "swarm.backup.include", "swarm.backup.exclude"
 SHOP = "/Shared/shop"
@@ -35,15 +40,15 @@ def _deploy(story, spec):
     story.follow("db", TaskState.RUNNING, "w1")
 
 
-def _update_sets(story):
+def _update_sets(story, untied=()):
     node = story.view.nodes.get("w1")
-    for facts in collect_binds(story.view, node, ()).values():
+    for facts in collect_binds(story.view, node, (), untied).values():
         story.run(lambda tx, facts=facts: record_volume(tx, node, facts, story.rng))
     return [row for row in story.view.table(BackupSet) if row.is_bind]
 
 
 @pytest.mark.parametrize(
-    ("spec", "is_named"),
+    ("spec", "is_included"),
     [
         (_spec({}), True),
         (_spec({EXCLUDE: "/other"}), True),
@@ -54,10 +59,27 @@ def _update_sets(story):
         (_spec({}, "/development"), True),
     ],
 )
-def test_bind_mount_is_named_until_it_is_opted_out(story, spec, is_named):
-    """Only those that can hold data are."""
+def test_tied_path_is_backed_up_until_it_is_opted_out(story, spec, is_included):
+    """Only those that can hold data are. Until its node has reported it, it counts as missing."""
     _deploy(story, spec)
-    assert (bool(list_excluded(story.view)), _update_sets(story)) == (is_named, [])
+    assert bool(list(find_unlisted(story.view))) == is_included
+    assert [bool(find_schedule(story.view, r)) for r in _update_sets(story)] == [True] * is_included
+    assert list(find_unlisted(story.view)) == list_excluded(story.view) == []
+
+
+@pytest.mark.parametrize("spec", [_spec({}, "/var/log"), _spec({"swarm.volume.stay": "false"})])
+def test_other_writable_path_is_named(story, spec):
+    """It ties nothing to a node, so only a label has it backed up."""
+    _deploy(story, spec)
+    assert (len(list_excluded(story.view)), _update_sets(story)) == (1, [])
+
+
+@pytest.mark.parametrize("labels", [{}, {INCLUDE: "/data"}])
+def test_network_file_system_is_backed_up_only_by_a_label(story, labels):
+    """Without one it is named."""
+    _deploy(story, _spec(labels))
+    (row,) = _update_sets(story, untied=["/srv/db"])
+    assert bool(find_schedule(story.view, row)) == bool(labels) != bool(list_excluded(story.view))
 
 
 def test_labelled_bind_mount_gets_a_set_on_the_nodes_of_its_tasks(story):
@@ -87,7 +109,7 @@ def test_labels_that_cannot_be_followed_are_rejected(labels):
 
 @pytest.mark.parametrize(
     ("value", "is_named", "is_expected"),
-    [("", True, False), ("false", False, False), ("true", False, True)],
+    [("", False, True), ("false", False, False), ("true", False, True)],
 )
 def test_volume_of_a_standalone_container(story, value, is_named, is_expected):
     """Its node fails no run of all backups, as for lack of restic, unless it is to be backed up."""
@@ -118,15 +140,48 @@ def test_backup_exists_only_for_users_with_host_access(story):
     assert [requests.may_know_job(story.view, who, job) for who in (member, trusted)] == [0, 1]
 
 
-def test_restored_cluster_names_the_backups_of_its_bind_mounts(story):
-    """It writes nothing to the new machine's directories, and nothing waits for that."""
-    set_id = story.report_volume("/srv/db", "w1")
-    story.add_backup(set_id)
+def _lose_cluster(story, *paths):
+    """Restore a cluster whose service is pinned to w1, with backups of some paths, onto `new`."""
+    for path in paths:
+        story.add_backup(story.report_volume(path, "w1", labels={"swarm.backup.method": "pause"}))
     records = [row for row in story.view.table(BackupSet) if row.entries]
-    view, _, plan = plan_recovery(story.view, records, TARGET, (), "new", story.now)
-    assert not view.table(BackupSet).get(set_id).is_awaited
-    (warning,) = plan.warnings
-    assert warning.endswith("swarm volume restore --node w1 --to NAME /srv/db")
+    story.view, _, plan = plan_recovery(story.view, records, TARGET, (), "new", story.now)
+    story.put(node_of("new"))
+    _queue_restores(story)
+    return plan
+
+
+def _queue_restores(story):
+    for group in list(group_awaited(story.view)):
+        story.run(lambda tx, group=group: queue_awaited(tx, group, story.rng))
+    return sorted(job.name for job in story.view.table(BackupJob))
+
+
+def test_restored_cluster_brings_its_paths_back_and_their_service_follows(story):
+    """A path inside another one comes second, or the outer one would not be empty."""
+    _deploy(story, pin(_spec({}), "node.hostname==w1"))
+    plan = _lose_cluster(story, "/srv/db", "/srv/db/wal")
+    assert "on this node, if it is missing or empty" in plan.steps[-1]
+    assert _queue_restores(story) == ["/srv/db"]
+    constraints = story.view.services.get("db").spec.task.placement.constraints
+    assert constraints == ("node.hostname==new",)
+    for path in ("/srv/db", "/srv/db/wal"):
+        assert find_start_wait(story.view, "db", story.now) is not None
+        assert path in _queue_restores(story)
+        (row,) = story.view.table(BackupSet).find("volume", ("w1", path))
+        facts = VolumeFacts(name=path, created_at=0.0, collection="/", labels=row.labels)
+        story.run(partial(adopt_volume, row=row, node=story.view.nodes.get("new"), facts=facts))
+        assert find_schedule(story.view, story.get(row.id))
+    assert find_start_wait(story.view, "db", story.now) is None
+
+
+def test_service_stays_pinned_if_one_of_its_paths_has_no_backup(story):
+    """It would start without that data."""
+    mounts = tuple(Mount(type="bind", source=f"/srv/{n}", target=f"/{n}") for n in ("db", "big"))
+    _deploy(story, pin(spec_of("db", mounts=mounts), "node.hostname==w1"))
+    plan = _lose_cluster(story, "/srv/db")
+    assert "when a node meets the constraints of service db" in plan.steps[-1]
+    assert _queue_restores(story) == []
 
 
 @pytest.mark.parametrize(

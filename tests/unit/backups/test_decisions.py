@@ -196,7 +196,7 @@ def recover(story, state, keep=()):
     records = [row for row in story.view.table(BackupSet) if row.entries]
     story.view, _, plan = plan_recovery(state, records, TARGET, keep, "new", story.now)
     story.put(node_of("new"))
-    story.run(settings.mark_restored)
+    story.run(lambda tx: settings.mark_restored(tx, is_trial=True))
     return plan
 
 
@@ -282,7 +282,7 @@ async def test_restored_cluster_sends_no_alert_and_no_heartbeat(story):
     started = []
     group = SimpleNamespace(create_task=lambda work: started.append(work.close()))
     original = story.view
-    story.run(settings.mark_restored)
+    story.run(lambda tx: settings.mark_restored(tx, is_trial=True))
     Deliverer(None, group, SystemClock()).start_due(story.view, story.alerts)
     assert started == []
     Deliverer(None, group, SystemClock()).start_due(original, story.alerts)

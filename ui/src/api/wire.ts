@@ -159,6 +159,8 @@ export interface BackupStatus {
   HasTarget: boolean;
   IsRestored: boolean;
   IsIsolated: boolean;
+  IsOnSameDisk: boolean;
+  Paused: string;
   Omitted: string[];
   Excluded: string[];
 }
@@ -421,6 +423,7 @@ export interface Coverage {
   Excluded: string[];
   Unknown: string[];
   Jobs: Job[];
+  Warnings: string[];
 }
 
 export interface CreatedChannel {

@@ -77,6 +77,10 @@ class Target:
         with contextlib.ExitStack() as stack:
             for name, model in models.items():
                 stack.enter_context(mock.patch(f"manager.controllers.backups.{name}", model))
+            # The directory stands for a network file system.
+            stack.enter_context(
+                mock.patch("worker.backups.service.shares_disk", return_value=False)
+            )
             yield
 
     def _limit_backend(self, *arguments):

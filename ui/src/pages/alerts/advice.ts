@@ -28,6 +28,7 @@ const ADVICE: Record<string, string> = {
   "backup-damaged": "Under Backups, choose Verify, back up again, and delete the damaged ones.",
   "backup-missing": "Back up everything, under Backups, says why.",
   "drill-failed": "Backups has the error. Fix its cause, and run another drill there.",
+  "backup-same-disk": "Change the target, under Backups, to one on another machine.",
   "restore-waiting": "Restore another backup on the volume's page, or cancel the restore there.",
   "volume-unavailable": COPIES,
   "volume-full": "Remove snapshots on the volume's page, or raise its size there.",

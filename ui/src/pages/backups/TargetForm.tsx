@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import { post } from "@/api/client";
+import { consent } from "@/api/consent";
 import { useResource } from "@/api/resource";
 import type { Coverage, Target } from "@/api/wire";
 import { openAction } from "@/components/action";
@@ -74,13 +75,14 @@ function Form({ present }: { present: Target }) {
         : [],
       command: () => formatSetCommand(access, values, Boolean(recipient)),
       run: async () => {
-        const coverage = await post<Coverage>(TARGET, {
+        const body = {
           Access: access,
           Recipient: recipient,
           Schedule: values.schedule?.trim(),
           DrillSchedule: values.drills?.trim(),
           Force: Boolean(force),
-        });
+        };
+        const coverage = await post<Coverage>(TARGET, body, { query: consent() });
         navigate("/ui/backups");
         return <Result coverage={coverage} />;
       },

@@ -225,7 +225,7 @@ export function takeOver(): void {
     verb: "Take over",
     danger: true,
     description:
-      "From now on, this cluster makes the backups and sends the alerts. " +
+      "From now on, this cluster makes the backups, sends the alerts and deploys from git. " +
       "Do not take over during a trial.",
     affects: ["The original cluster, whose backups fail if it still runs"],
     command: () => cli("backup-target takeover"),

@@ -65,19 +65,22 @@ export function MissingVolumes({ services }: { services?: readonly string[] }) {
 export function TargetNotices({ status }: { status: BackupStatus | undefined }) {
   return (
     <>
-      {status?.IsRestored && (
+      {status?.Paused && (
         <Notice
           tone="warn"
-          title="This cluster was restored, and makes no backups"
+          title={`This cluster was restored${status.IsRestored ? ", and makes no backups" : ""}`}
           actions={
             <Button denied={adminOnly()} onClick={takeOver}>
               Take over
             </Button>
           }
         >
-          Its original may still run, so it only reads the target, and sends no alerts and no
-          heartbeat. Take over if the original is gone.
-          {status.IsIsolated && " It is a trial, whose tasks reach nothing outside until then."}
+          {status.Paused} Take over if the original is gone.
+        </Notice>
+      )}
+      {status?.IsOnSameDisk && (
+        <Notice tone="warn" title="The backups are on the same disk as the data">
+          A failure of that disk destroys both. Move the target to another machine.
         </Notice>
       )}
       {status?.Omitted.length ? (
