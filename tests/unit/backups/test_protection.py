@@ -15,6 +15,8 @@ from tests.unit.backups.conftest import TARGET
 
 def test_only_a_new_target_on_the_same_disk_needs_consent(story):
     """A script that changes the schedule of the present one goes on working."""
+    cluster = story.view.require_cluster()
+    story.put(replace(cluster, spec=replace(cluster.spec, refuses_harm=True)))
     with pytest.raises(ConsequencesError, match="--accept same-disk"):
         samedisk.check_consent(story.view, "/backups", ["w1"], Consent())
     samedisk.check_consent(story.view, "/backups", ["w1"], Consent().add([Harm.SAME_DISK]))
