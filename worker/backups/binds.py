@@ -9,8 +9,7 @@ from pathlib import Path
 from proto.errors import ConflictError
 from proto.volumes.bindlabels import list_data_mounts
 from worker.copying.messages import VolumeFacts
-from worker.inventory.hostpaths import is_remote
-from worker.runtime.linux.procfs import list_mounts_below
+from worker.runtime.linux.procfs import is_remote, list_mounts_below
 from worker.task.summary import ContainerSummary
 
 

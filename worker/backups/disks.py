@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterable
 from pathlib import Path
 
-from worker.inventory.hostpaths import is_remote
+from worker.runtime.linux.procfs import is_remote
 
 _MOUNTS, _DEVICES = Path("/proc/self/mountinfo"), Path("/sys/dev/block")
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import stat
 from collections.abc import Iterable
 from itertools import islice
@@ -11,9 +10,7 @@ from pathlib import Path
 
 from proto.volumes.hostpaths import PathReport, PathState
 from worker.inventory.probing import FILES_MAX, walk_files
-
-_NETWORK = re.compile(r"nfs4?|cifs|smb3|ceph|9p|lustre|autofs|glusterfs|fuse\.(?!mergerfs).+")
-_ESCAPE = re.compile(r"\\([0-7]{3})")
+from worker.runtime.linux.procfs import is_remote
 
 
 def probe_paths(paths: Iterable[str], *, creates: bool) -> dict[str, PathReport]:
@@ -32,24 +29,6 @@ def probe_paths(paths: Iterable[str], *, creates: bool) -> dict[str, PathReport]
             Path(path).mkdir(mode=0o755, parents=True)
         found[path] = _probe_path(Path(path))
     return found
-
-
-def is_remote(path: str) -> bool:
-    """Tell whether a path is on a network file system, without looking inside that."""
-    mounts = _read_mounts()
-    return _is_remote(mounts, Path(path)) or _is_remote(mounts, Path(os.path.realpath(path)))
-
-
-def _read_mounts() -> dict[Path, str]:
-    """Return the type of the top file system at each mount point."""
-    lines = Path("/proc/self/mounts").read_text("utf-8", "surrogateescape").splitlines()
-    fields = (line.split(" ") for line in lines)
-    return {Path(_ESCAPE.sub(lambda m: chr(int(m[1], 8)), row[1])): row[2] for row in fields}
-
-
-def _is_remote(mounts: dict[Path, str], path: Path) -> bool:
-    kind = next((mounts[above] for above in (path, *path.parents) if above in mounts), "")
-    return _NETWORK.fullmatch(kind) is not None
 
 
 def _probe_path(path: Path) -> PathReport:

@@ -24,7 +24,7 @@ from manager.controllers.backups.together import JointBackup
 from manager.controllers.backups.work import Work
 from manager.controllers.context import Context
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
-from manager.reconciler.schedule import DONE, Result
+from manager.reconciler.schedule import DONE, IDLE, Result
 from manager.store import Transaction, View
 from manager.store.backup_sets import get_target, is_read_only
 from manager.store.volumes.replicated.rows import list_kept_names
@@ -67,7 +67,7 @@ async def _resume(context: Context) -> None:
         if may_resume(store.view()) and not await resume_backups(store):
             log.warning("backups_not_resumed", reason="another cluster has written to the target")
             return INVENTORY_SECONDS
-        return TICK_SECONDS if is_read_only(store.view()) else DONE
+        return TICK_SECONDS if is_read_only(store.view()) else IDLE
 
     retry = Retry("backups_not_resumed", TICK_SECONDS, INVENTORY_RETRY_SECONDS)
     await Reconciler(reconcile, retry).run(store.watch(BackupTarget, BackupKeys))

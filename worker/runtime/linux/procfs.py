@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import re
 from collections.abc import Collection
 from pathlib import Path
 from typing import NamedTuple
@@ -16,6 +17,8 @@ from typing import NamedTuple
 from proto.system import linux
 from proto.text import lines_of
 
+_NETWORK = re.compile(r"nfs4?|cifs|smb3|ceph|9p|lustre|autofs|glusterfs|fuse\.(?!mergerfs).+")
+_OCTAL = re.compile(r"\\([0-7]{3})")
 _STATE, _START = 0, 19  # of the fields after the command's name in /proc/PID/stat
 _PARENT, _SESSION, _FLAGS = 1, 3, 6
 _FORKED_WITHOUT_EXEC = 0x40  # Source: ps(1), "PROCESS FLAGS"; PF_FORKNOEXEC.
@@ -255,3 +258,21 @@ def _read_mount_points(process: str) -> list[bytes]:
     points = (line.split(b" ")[4] for line in lines if line)
     # Spaces, line breaks and backslashes are written as octal numbers.
     return [point.decode("unicode_escape").encode("latin-1") for point in points]
+
+
+def is_remote(path: str) -> bool:
+    """Tell whether a path is on a network file system, without looking inside that."""
+    mounts = _read_mount_types()
+    return _is_remote(mounts, Path(path)) or _is_remote(mounts, Path(os.path.realpath(path)))
+
+
+def _read_mount_types() -> dict[Path, str]:
+    """Return the type of the top file system at each mount point."""
+    lines = Path("/proc/self/mounts").read_text("utf-8", "surrogateescape").splitlines()
+    fields = (line.split(" ") for line in lines)
+    return {Path(_OCTAL.sub(lambda m: chr(int(m[1], 8)), row[1])): row[2] for row in fields}
+
+
+def _is_remote(mounts: dict[Path, str], path: Path) -> bool:
+    kind = next((mounts[above] for above in (path, *path.parents) if above in mounts), "")
+    return _NETWORK.fullmatch(kind) is not None
