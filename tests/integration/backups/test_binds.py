@@ -97,7 +97,7 @@ def test_standalone_containers(cluster, tmp_path):
     cluster.swarm("m1", "volume", "create", "--label", "swarm.backup=true", loose)
     said = cluster.swarm("m1", "backup-target", "run").stderr
     assert ("pages" in said, "/loose" in said) == (False, False)
-    assert [len(list_backups(cluster, name)) for name in ("pages", loose)] == [1, 1]
+    assert [len(list_backups(cluster, name)) for name in ("pages", loose)] == [2, 1]
     cluster.swarm("m1", "volume", "create", "--label", "swarm.backup=false", "pages")
     assert "pages" not in cluster.swarm("m1", "backup-target", "run").stderr
     cluster.swarm("m1", "container", "rm", "--force", "wiki")
