@@ -25,7 +25,7 @@ from proto.volumes.backuplabels import (
     parse_policy,
 )
 
-UNASKED_BYTES_MAX = 10 * 10**9
+UNASKED_BYTES_MAX = 10 << 30
 """The first backup of a larger path needs a user's consent."""
 _POLICY_LABELS = (METHOD.label, SCHEDULE_LABEL, KEEP_LABEL, LIMIT_LABEL)
 _WITHOUT_DATA = ("/dev/", "/proc/", "/run/", "/sys/", "/var/run/")
