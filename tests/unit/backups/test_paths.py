@@ -1,11 +1,15 @@
 """The restore of a node's path, the size of one, and the disks below it."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from proto.errors import ConflictError
 from worker.backups.disks import list_underlying, shares_disk
+from worker.backups.messages import TOO_LARGE, TakeBackup
 from worker.backups.paths import install_content, prepare_staging
 from worker.backups.space import is_larger
+from worker.backups.taking import take_backup
 
 
 def _fetch(staging):
@@ -70,3 +74,14 @@ def test_partitions_and_logical_volumes_lead_to_their_disk(tmp_path):
     assert list_underlying(tmp_path / "dm-0") == list_underlying(tmp_path / "sda/sda1") == {"sda"}
     assert shares_disk(str(tmp_path), ["/proc", str(tmp_path / "sda")])
     assert not shares_disk(str(tmp_path), ["/proc", str(tmp_path / "missing")])
+
+
+async def test_very_large_path_is_not_read_without_consent(tmp_path):
+    """The leader recognises the message, and adds how to agree."""
+    (tmp_path / "rows").write_bytes(b"x" * 5000)
+    fields = {"created_at": 0.0, "collection": "/", "password": "", "parent": "", "command": ""}
+    order = TakeBackup(
+        name=str(tmp_path), method="pause", limit_seconds=60, size_bytes_max=4999, **fields
+    )
+    with pytest.raises(ConflictError, match=f"^{TOO_LARGE} 4.999kB"):
+        await take_backup(SimpleNamespace(host=None), order)

@@ -81,6 +81,9 @@ class Target:
             stack.enter_context(
                 mock.patch("worker.backups.service.shares_disk", return_value=False)
             )
+            # The paths of other features are those of the real machine, and need no backup.
+            untied = mock.patch("worker.backups.service.list_untied", lambda paths, _state: paths)
+            stack.enter_context(untied)
             yield
 
     def _limit_backend(self, *arguments):
