@@ -15,7 +15,6 @@ from manager.backups.retention import find_last_good
 from manager.backups.samedisk import describe_same_disk
 from manager.backups.sets import find_schedule
 from manager.doctor.lapses import BACKUP_GRACE_SECONDS
-from manager.git.tags import find_polled_tag
 from manager.store import View
 from manager.store.backup_sets import (
     awaits_takeover,
@@ -28,6 +27,7 @@ from proto.ids import NodeID
 from proto.monitoring.checks import Check, some_of
 from proto.objects import BackupSet, StackSource
 from proto.objects.backups import CLUSTER_SET_ID
+from proto.services.choices import UPDATE_POLL
 
 FAILED, LATE, INCONSISTENT = "backup-failed", "backup-late", "backup-inconsistent"
 UNVERIFIED, UNLISTED, AWAITED = "backup-damaged", "backup-missing", "restore-waiting"
@@ -185,7 +185,7 @@ def describe_pause(view: View) -> str:
             "or if the target is away or has newer backups than it knows."
         )
     if awaits_takeover(view) and (
-        len(view.table(StackSource)) or any(map(find_polled_tag, view.services))
+        len(view.table(StackSource)) or any(UPDATE_POLL.of(s.spec.labels) for s in view.services)
     ):
         return "It deploys nothing from git or from polled tags."
     return ""
