@@ -54,6 +54,8 @@ def read_messages(receiver):
     for row in receiver.read("/hook"):
         body = json.loads(row["body"])
         alert = body["Alert"]
+        if alert["Rule"] == "backup-same-disk":  # A lab has only one disk.
+            continue
         text = " ".join(alert[key] for key in ("Rule", "Object", "Summary", "Affects"))
         found.setdefault(body["ID"], Message(row["time"], body["Status"], text))
     return list(found.values())

@@ -77,7 +77,9 @@ def test_each_long_outage_gives_one_alert(hosting):
             hosting.control.wait_for(lambda: hosting.clients.latest[site] is None)
             time.sleep(ALERTED_SECONDS + 10)
         hosting.settle()
-        hosting.control.wait_for(lambda: not hosting.cluster.list_alerts())
+        hosting.control.wait_for(
+            lambda: set(dict(hosting.cluster.list_alerts())) <= {"backup-same-disk"}
+        )
         long = [o for o in hosting.clients.outages if o.end - o.start > ALERTED_SECONDS]
         (outage,) = (o for o in long if o.end > start)
         alerts = list_alerts(hosting, start)
