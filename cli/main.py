@@ -705,7 +705,7 @@ def run(arguments: list[str] | None = None) -> int:
         return _report(error.message, error.exit_code if isinstance(error, CommandError) else 1)
     except click.ClickException as error:
         return _report(f"{error.format_message()}\n\nRun 'swarm --help' for more information", 125)
-    except (KeyboardInterrupt, click.Abort):
+    except KeyboardInterrupt, click.Abort:
         return INTERRUPTED_EXIT_CODE
     except OutputClosedError:
         _discard_output()

@@ -10,7 +10,7 @@ import importlib
 import os
 import sys
 from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple, Self, TypeAlias
+from typing import Any, NamedTuple, Self, override
 
 import click
 
@@ -21,7 +21,6 @@ from cli.parsing import flags as flag_parser
 from cli.parsing.flags import Flag, FlagError, Flags
 from proto.clock import SystemClock
 from proto.late import split_name
-from proto.marks import override
 from proto.text import did_you_mean, printable_lines
 
 HELP_WIDTH = 80
@@ -111,7 +110,7 @@ class Console:
         sys.stderr.write(printable_lines(text) + "\n")
 
 
-Run: TypeAlias = Callable[[Console, Flags, list[str]], None]
+type Run = Callable[[Console, Flags, list[str]], None]
 
 
 class Spec(NamedTuple):

@@ -13,9 +13,7 @@ import fcntl
 import os
 from collections.abc import Iterable
 from pathlib import Path
-from typing import BinaryIO, Protocol
-
-from typing_extensions import override
+from typing import BinaryIO, Protocol, override
 
 from proto.errors import InUseError, ResourceExhaustedError, SwarmError, UnavailableError
 from proto.system.paths import is_directory, path_exists

@@ -14,7 +14,6 @@ import asyncio
 import queue
 import threading
 from collections.abc import Callable
-from typing import TypeVar
 
 import structlog
 
@@ -23,8 +22,6 @@ from proto.system.machine import start_thread
 from proto.world import external
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
-
-T = TypeVar("T")
 
 
 # In a thread of `begin`: what `afterwards` was given there.
@@ -45,7 +42,7 @@ def afterwards(work: Callable[[], None]) -> None:
 
 
 @external
-def begin(job: Callable[[], T]) -> asyncio.Future[T]:
+def begin[T](job: Callable[[], T]) -> asyncio.Future[T]:
     """Run a job in a thread of its own, which ends with it; return the future of its result.
 
     The thread neither ends when the future is cancelled, nor keeps the program from ending.
@@ -106,7 +103,7 @@ class JobThread:
 
         self._jobs.put(work)
 
-    async def run(self, job: Callable[[], T]) -> T:
+    async def run[T](self, job: Callable[[], T]) -> T:
         """Queue a job and return its result; the job runs even if the caller is cancelled."""
         future: asyncio.Future[T] = self._loop.create_future()
         results: list[T] = []

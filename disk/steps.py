@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import structlog
 
@@ -18,8 +18,6 @@ from proto.text import time_of_day
 from proto.world import get_world
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
-
-T = TypeVar("T")
 
 
 class BlockingSteps:
@@ -33,7 +31,7 @@ class BlockingSteps:
         # Those that have exceeded their limit, and when they began.
         self._stuck: dict[str, tuple[asyncio.Future[Any], float]] = {}
 
-    async def run(
+    async def run[T](
         self,
         what: str,
         doing: str,

@@ -209,7 +209,7 @@ def _integer(verb: str, flags: str, value: int) -> str:
     if verb in {"c", "q"}:
         try:
             character = chr(value)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             character = "\ufffd"
         return character if verb == "c" else f"'{quote(character)[1:-1]}'"
     if verb == "U":

@@ -13,7 +13,7 @@ from __future__ import annotations
 import ast
 import re
 from collections.abc import Container
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from proto.errors import InvalidError
 
@@ -120,8 +120,8 @@ class Jump(NamedTuple):
     keyword: str
 
 
-Operand: TypeAlias = "Literal | Dot | Variable | Field | FunctionName | Pipeline"
-Node: TypeAlias = "Text | Action | Branch | Jump"
+type Operand = Literal | Dot | Variable | Field | FunctionName | Pipeline
+type Node = Text | Action | Branch | Jump
 
 
 class _Token(NamedTuple):
@@ -436,7 +436,7 @@ class _Parser:
                 is_float = not digits[:2].lower().startswith("0x") and set(digits) & set(".eE")
                 return float(text) if is_float else int(text, 0)
             text = ast.literal_eval(token.text)
-        except (ValueError, SyntaxError):
+        except ValueError, SyntaxError:
             kind = "number" if token.kind == "number" else "character or string"
             raise self.error(f"bad {kind} syntax: {token.text}", token.at) from None
         return ord(text) if token.kind == "character" else text

@@ -20,7 +20,6 @@ does not distinguish them.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import TypeAlias
 
 from gotext import syntax
 from gotext.format import Struct, format_value, type_name
@@ -62,7 +61,7 @@ _CHARACTERS_PER_STEP = 32
 """How many characters of its arguments or its result a function handles in the time of a step."""
 
 
-Lookup: TypeAlias = Callable[[object, str], object]
+type Lookup = Callable[[object, str], object]
 """Returns the named field of an object that is neither a mapping nor a sequence, or `MISSING`."""
 
 

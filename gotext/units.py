@@ -24,7 +24,7 @@ def parse_nano_cpus(text: str) -> int:
     try:
         # A number such as 1e999999999 would fill the memory.
         value = Fraction(text if _RATIONAL.fullmatch(text) else "") * NANO
-    except (ValueError, ZeroDivisionError):
+    except ValueError, ZeroDivisionError:
         raise InvalidError(f"failed to parse {text} as a rational number") from None
     if value.denominator != 1:
         raise InvalidError("value is too precise")

@@ -6,9 +6,7 @@ import http.client
 import json
 import socket
 from pathlib import Path
-from typing import Any
-
-from typing_extensions import override
+from typing import Any, override
 
 from proto.errors import SwarmError, UnavailableError
 

@@ -417,7 +417,7 @@ class Host:
                 connection.connect(str(self.socket))
                 connection.sendall(b"GET /_ping HTTP/1.0\r\n\r\n")
                 return b" 200 " in connection.recv(64)
-        except (FileNotFoundError, ConnectionError, TimeoutError):
+        except FileNotFoundError, ConnectionError, TimeoutError:
             # The connection can be reset: a process that a killed daemon was just starting may
             # hold the old socket for a moment.
             return False
@@ -432,7 +432,7 @@ class Host:
         """The process of `swarmd` as seen from the machine; None if it does not run."""
         try:
             inner = self.daemon_pid
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             return None
         return outer(self.init_pid, inner, "swarmd")
 

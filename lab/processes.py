@@ -16,10 +16,9 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import IO
+from typing import IO, override
 
 import msgspec
-from typing_extensions import override
 
 from proto.errors import RuntimeFailedError
 
@@ -68,7 +67,7 @@ class ProcessRef(msgspec.Struct, frozen=True):
 def _stat(pid: int) -> list[str] | None:
     try:
         return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
 
 
@@ -126,7 +125,7 @@ def marked(prefix: str) -> Iterator[ProcessRef]:
             environment = Path(f"/proc/{pid}/environ").read_bytes()
             if any(entry.startswith(wanted) for entry in environment.split(b"\0")):
                 yield ProcessRef.of(pid)
-        except (OSError, RuntimeFailedError):
+        except OSError, RuntimeFailedError:
             continue  # the process has ended meanwhile
 
 
@@ -160,7 +159,7 @@ def first_child(pid: int) -> int | None:
     """Return the first child of a process; None if it has none yet."""
     try:
         children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     return int(children[0]) if children else None
 
@@ -169,7 +168,7 @@ def command_name(pid: int) -> str:
     """Return the name of the program that a process runs, "" if there is no process."""
     try:
         return Path(f"/proc/{pid}/comm").read_text().strip()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return ""
 
 

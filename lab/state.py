@@ -157,7 +157,7 @@ class LabFiles:
         """Return the saved state of a lab; None if it has none, or none that is complete."""
         try:
             return msgspec.json.decode((self._run / name / "lab.json").read_bytes(), type=LabState)
-        except (FileNotFoundError, msgspec.DecodeError):
+        except FileNotFoundError, msgspec.DecodeError:
             # If the state was not written completely, the lab was not completed either.
             return None
 

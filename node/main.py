@@ -329,7 +329,7 @@ async def serve_others(
     except InUseError as error:
         try:
             holder = await firewall.listener_on(split_port(address, "listen address")[1])
-        except (RuntimeFailedError, OSError):
+        except RuntimeFailedError, OSError:
             holder = ""  # without nftables the other daemon is not known
         if not holder:
             raise

@@ -15,7 +15,7 @@ import socket
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import msgspec
 import structlog
@@ -134,9 +134,6 @@ _WORKER = (
     "state. Please run this command on a manager node or promote the current node to a manager."
 )
 _LOCKED = frozenset({State.LOCKED, State.UNLOCKING})
-
-
-_Request = TypeVar("_Request", InitRequest, JoinRequest)
 
 
 class SwarmNode:
@@ -307,7 +304,7 @@ class SwarmNode:
 
     # --- what users do to the node ---
 
-    def _with_address(self, request: _Request) -> _Request:
+    def _with_address[Request: (InitRequest, JoinRequest)](self, request: Request) -> Request:
         """Fill in the advertised address of the settings if the request has none."""
         address = request.advertise_addr or self.config.default_advertise_addr
         return msgspec.structs.replace(request, advertise_addr=address)

@@ -7,9 +7,7 @@ checked the caller's certificate and role before.
 from __future__ import annotations
 
 import math
-from typing import Any, Protocol
-
-from typing_extensions import override
+from typing import Any, Protocol, override
 
 from nodeport.access.peer import Calls, identity_of
 from nodeport.access.rate_limit import Allowance, Rate

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from typing import override
+
 from grpc import aio
-from typing_extensions import override
 
 from nodeport.access.peer import identity_of
 from nodeport.access.validation import checked_port_address

@@ -6,7 +6,6 @@ import asyncio
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import TypeVar
 
 from grpc import aio
 
@@ -27,8 +26,6 @@ CALL_SECONDS_MAX = 5.0
 
 HOPS_MAX = 8
 """How many managers are asked for one call; then the caller has to wait and try again."""
-
-Reply = TypeVar("Reply")
 
 
 class LeaderSearch:
@@ -91,7 +88,7 @@ class LeaderClient:
         self._rng = rng
         self._limits = limits
 
-    async def call(
+    async def call[Reply](
         self,
         method: Callable[[aio.Channel], Callable[..., Awaitable[Reply]]],
         request: object,
@@ -172,7 +169,7 @@ class LeaderClient:
             managers_pb2.ManagerLeaveRequest(),
         )
 
-    async def _ask(
+    async def _ask[Reply](
         self,
         peer: ManagerPeer,
         method: Callable[[aio.Channel], Callable[..., Awaitable[Reply]]],

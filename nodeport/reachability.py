@@ -59,8 +59,8 @@ async def _is_answered(addresses: Sequence[str]) -> bool:
     probes = [asyncio.create_task(_probe(address)) for address in addresses]
     try:
         async with asyncio.timeout(PROBE_SECONDS):
-            for probe in asyncio.as_completed(probes):
-                if await probe:
+            async for probe in asyncio.as_completed(probes):
+                if probe.result():
                     return True
             # An error of this host, such as a missing route, comes at once.
             await asyncio.sleep(PROBE_SECONDS)

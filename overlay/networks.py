@@ -14,10 +14,9 @@ import os
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TypeVar
+from typing import override
 
 import structlog
-from typing_extensions import override
 
 from overlay import names
 from overlay.api import Attachment, Outlook, Overlays
@@ -46,8 +45,6 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 # The managers' update with a network may come a little after the container that needs it.
 NETWORK_SECONDS_MAX = 10.0
-
-T = TypeVar("T")
 
 
 class OverlayNetworks(Overlays):
@@ -429,7 +426,7 @@ class OverlayNetworks(Overlays):
                 log.warning("connections_not_forgotten", reason=reason_of(error))
 
     @staticmethod
-    async def _kernel(what: str, function: Callable[[], T]) -> T:
+    async def _kernel[T](what: str, function: Callable[[], T]) -> T:
         """Run blocking work in a thread; return only after the thread has ended."""
         try:
             return await uncancelled(in_new_thread(function))

@@ -17,11 +17,10 @@ import threading
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TypeVar
+from typing import override
 
 import msgspec
 import structlog
-from typing_extensions import override
 
 from disk.concurrency import ConcurrencyLimit
 from overlay import names
@@ -62,8 +61,6 @@ DEFAULT_RUN = Path("/run/swarm/netns")
 ATTACHES_AT_ONCE_MAX = max(2, os.cpu_count() or 1)
 # A node with very many containers is compared less often, so that it takes this part of one core.
 CHECK_SHARE_MAX = 0.02
-
-T = TypeVar("T")
 
 
 @functools.lru_cache(maxsize=2)
@@ -734,7 +731,7 @@ class BridgeNetwork(NodeNetwork):
         except OSError as error:
             log.warning("connections_not_forgotten", reason=reason_of(error))
 
-    async def _kernel(self, what: str, function: Callable[[], T]) -> T:
+    async def _kernel[T](self, what: str, function: Callable[[], T]) -> T:
         """Run blocking work in a thread; return only after the thread has ended."""
         try:
             return await uncancelled(in_new_thread(function))

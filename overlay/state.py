@@ -8,7 +8,6 @@ and a service may arrive in any order, also before their network or their node's
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TypeVar
 
 import msgspec
 from msgspec import structs
@@ -25,8 +24,6 @@ from proto.networking.networks import (
 from proto.objects import DATA_PATH_PORT
 from proto.routing.proxy import ProxyAccess
 
-K = TypeVar("K")
-V = TypeVar("V")
 PortKey = tuple[int, str]
 
 
@@ -145,7 +142,7 @@ class NetworkState:
         named_endpoints = {(one.network_id, one.id) for one in update.endpoints}
         named_services = {(one.network_id, one.id) for one in update.services}
         _drop(self.peers, _others(self.peers, {one.node_id for one in update.peers}), changes.peers)
-        ports = {(one.published_port, one.protocol) for one in update.ports}
+        ports: set[tuple[int, str]] = {(one.published_port, one.protocol) for one in update.ports}
         _drop(self.ports, _others(self.ports, ports), changes.ports)
         for network_id, endpoints in list(self.endpoints.items()):
             for endpoint_id in list(endpoints):
@@ -232,17 +229,17 @@ class NetworkState:
             del self.services[network_id]
 
 
-def _put(known: dict[K, V], key: K, value: V, touched: set[K]) -> None:
+def _put[K, V](known: dict[K, V], key: K, value: V, touched: set[K]) -> None:
     if known.get(key) != value:
         known[key] = value
         touched.add(key)
 
 
-def _drop(known: dict[K, V], keys: Iterable[K], touched: set[K]) -> None:
+def _drop[K, V](known: dict[K, V], keys: Iterable[K], touched: set[K]) -> None:
     for key in keys:
         if known.pop(key, None) is not None:
             touched.add(key)
 
 
-def _others(known: Iterable[K], named: set[K]) -> list[K]:
+def _others[K](known: Iterable[K], named: set[K]) -> list[K]:
     return [key for key in known if key not in named]

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Iterable, Sequence
-from typing import TypeVar
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
@@ -29,7 +28,6 @@ PEM_BYTES_MAX = 64 * 1024
 # Source: swarmkit ca/certificates.go (validateSignatureAlgorithm and the RSA minimum).
 RSA_BITS_MIN = 2_048
 
-E = TypeVar("E", bound=x509.ExtensionType)
 
 SigningKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
@@ -64,7 +62,7 @@ def is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> boo
     """Tell whether a certificate names this issuer and has a signature by the issuer's key."""
     try:
         certificate.verify_directly_issued_by(issuer)
-    except (ValueError, TypeError, InvalidSignature):
+    except ValueError, TypeError, InvalidSignature:
         return False
     return True
 
@@ -79,7 +77,7 @@ def find_issuer(
     return None
 
 
-def extension_of(certificate: x509.Certificate, kind: type[E]) -> E | None:
+def extension_of[E: x509.ExtensionType](certificate: x509.Certificate, kind: type[E]) -> E | None:
     """Return the extension of this kind; None if the certificate does not have it.
 
     Raises:
@@ -149,7 +147,7 @@ def load_signing_key(key_pem: bytes, what: str) -> SigningKey:
     """
     try:
         key = serialization.load_pem_private_key(key_pem, None)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise InvalidError(f"{what} is not an unencrypted PEM private key") from None
     if isinstance(key, ec.EllipticCurvePrivateKey):
         return key

@@ -82,7 +82,7 @@ def clock_ahead_seconds(date_header: str, now: float) -> float | None:
     """
     try:
         date = parsedate_to_datetime(date_header)
-    except (TypeError, ValueError, IndexError):
+    except TypeError, ValueError, IndexError:
         return None
     if date.tzinfo is None:
         date = date.replace(tzinfo=dt.UTC)

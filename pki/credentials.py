@@ -14,10 +14,10 @@ import asyncio
 import threading
 from collections.abc import Callable
 from pathlib import Path
+from typing import override
 
 import msgspec
 import structlog
-from typing_extensions import override
 
 from disk.files import Files, RealFiles
 from pki.chain import check_chain, check_key, load_certificates, load_signing_key

@@ -12,11 +12,11 @@ check the server's certificate.
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import override
 
 import msgspec
 from cryptography import x509
 from cryptography.x509.oid import NameOID
-from typing_extensions import override
 
 from proto.access.signin import renewal_advice
 from proto.errors import DeniedError

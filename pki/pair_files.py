@@ -18,10 +18,10 @@ from __future__ import annotations
 import struct
 import zlib
 from pathlib import Path
+from typing import override
 
 import msgspec
 import structlog
-from typing_extensions import override
 
 from disk.files import Files, disk_error
 from disk.replace import replace_file

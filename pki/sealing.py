@@ -75,6 +75,6 @@ def unseal_key(text: bytes, keks: Iterable[Kek], path: str) -> tuple[bytes, Kek]
         if hmac.compare_digest(kek.identifier, identifier):
             try:
                 return kek.cipher().decrypt(nonce, sealed, _CONTEXT + identifier), kek
-            except (InvalidTag, ValueError):
+            except InvalidTag, ValueError:
                 raise CorruptError(path, 0, "the sealed key failed authentication") from None
     raise InvalidError("swarm could not be unlocked: invalid key provided")

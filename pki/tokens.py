@@ -11,9 +11,9 @@ from __future__ import annotations
 import hashlib
 import hmac
 import re
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from proto.errors import InvalidError
 from proto.ids import base36

@@ -10,9 +10,7 @@ meanwhile, is measured by a `BootClock`.
 from __future__ import annotations
 
 import time
-from typing import Protocol
-
-from proto.marks import override
+from typing import Protocol, override
 
 
 class Clock(Protocol):

@@ -15,10 +15,7 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Awaitable, Callable, Iterable
-from typing import ParamSpec, TypeVar
-
-P = ParamSpec("P")
-R = TypeVar("R")
+from typing import override
 
 
 class LateName:
@@ -28,7 +25,8 @@ class LateName:
         """Begin with a dotted path."""
         self._path = path
 
-    def __str__(self) -> str:  # type: ignore[explicit-override] # the client starts without typing_extensions
+    @override
+    def __str__(self) -> str:
         """Return the path."""
         return self._path
 
@@ -58,7 +56,7 @@ def export_late(package: str, names: Iterable[object]) -> Callable[[str], object
     return load
 
 
-def call_late(function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
+def call_late[**P, R](function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
     """Return a function that imports the one with this `LateName` at its first call."""
     module, name = split_name(function)
 

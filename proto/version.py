@@ -38,6 +38,6 @@ def built_from() -> str:
         asked = subprocess.run(
             command, capture_output=True, text=True, check=False, timeout=_GIT_SECONDS_MAX
         )
-    except (FileNotFoundError, subprocess.TimeoutExpired):
+    except FileNotFoundError, subprocess.TimeoutExpired:
         return ""
     return asked.stdout.strip()

@@ -13,12 +13,9 @@ import contextvars
 import functools
 import random
 from collections.abc import Callable, Iterator
-from typing import NewType, ParamSpec, TypeVar
+from typing import NewType
 
 from proto.clock import Clock, SystemClock
-
-_P = ParamSpec("_P")
-_R = TypeVar("_R")
 
 SecureRandom = NewType("SecureRandom", random.Random)
 """The source of keys, tokens and nonces. mypy rejects an ordinary `rng` in its place."""
@@ -36,7 +33,7 @@ class World:
     rng: random.Random = random.SystemRandom()
     secure_rng = SecureRandom(random.SystemRandom())
 
-    def resolve(self, function: Callable[_P, _R]) -> Callable[_P, _R]:
+    def resolve[**P, R](self, function: Callable[P, R]) -> Callable[P, R]:
         """Return what does the work of an `external` function in this world."""
         return function
 
@@ -67,11 +64,11 @@ def create_context() -> contextvars.Context:
     return context
 
 
-def external(function: Callable[_P, _R]) -> Callable[_P, _R]:
+def external[**P, R](function: Callable[P, R]) -> Callable[P, R]:
     """Mark a function that reaches the machine, so that a world can put a model in its place."""
 
     @functools.wraps(function)
-    def call(*args: _P.args, **kwargs: _P.kwargs) -> _R:
+    def call(*args: P.args, **kwargs: P.kwargs) -> R:
         return get_world().resolve(function)(*args, **kwargs)
 
     return call

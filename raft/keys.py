@@ -26,10 +26,10 @@ import threading
 import zlib
 from collections.abc import Collection
 from pathlib import Path
+from typing import override
 
 import msgspec
 from cryptography.exceptions import InvalidTag
-from typing_extensions import override
 
 from disk.files import Files, Lock, RealFiles, disk_error
 from disk.replace import replace_file

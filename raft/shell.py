@@ -25,10 +25,10 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Awaitable, Sequence
+from typing import override
 
 import msgspec
 import structlog
-from typing_extensions import override
 
 from disk.files import disk_error
 from proto.errors import (

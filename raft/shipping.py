@@ -11,10 +11,10 @@ import asyncio
 import functools
 import struct
 from collections.abc import AsyncIterator, Iterator
+from typing import override
 
 import msgspec
 import structlog
-from typing_extensions import override
 
 from disk import jobthread
 from disk.files import disk_error

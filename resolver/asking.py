@@ -42,7 +42,7 @@ def look_up(name: str) -> tuple[Lookup, tuple[str, ...]]:
                     ask_at = now + _ASK_AGAIN_SECONDS
                 one.settimeout(max(0.001, min(ask_at, until) - now))
                 answer = one.recv(message.TCP_BYTES_MAX)
-            except (TimeoutError, ConnectionRefusedError):
+            except TimeoutError, ConnectionRefusedError:
                 pass  # It is asked again: the resolver may just have been started anew.
             else:
                 answers |= {

@@ -13,9 +13,9 @@ import contextlib
 import socket
 from collections.abc import Callable
 from pathlib import Path
+from typing import override
 
 import structlog
-from typing_extensions import override
 
 from overlay.kernel.netns import in_new_thread, uncancelled
 from proto.errors import RuntimeFailedError, SwarmError, reason_of

@@ -20,7 +20,6 @@ IPV4_BYTES, IPV6_BYTES = 4, 16
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
-    from typing import TypeVar
 
     # The network's ID and name.
     NetworkRecord = tuple[str, str]
@@ -34,8 +33,6 @@ if TYPE_CHECKING:
     ]
     # The IDs of networks; then (network ID, ID) of services, and of endpoints.
     Keys = tuple[tuple[str, ...], tuple[tuple[str, bytes], ...], tuple[tuple[str, bytes], ...]]
-
-    T = TypeVar("T")
 
 
 class ZoneEndpoint:
@@ -77,12 +74,12 @@ class ZoneService:
 Owner = ZoneEndpoint | ZoneService
 
 
-def _several(one: T | tuple[T, ...]) -> tuple[T, ...]:
+def _several[T](one: T | tuple[T, ...]) -> tuple[T, ...]:
     """Return a tuple of values. To save memory, a single value is stored without a tuple."""
     return one if isinstance(one, tuple) else (one,)
 
 
-def _one(several: tuple[T, ...]) -> T | tuple[T, ...]:
+def _one[T](several: tuple[T, ...]) -> T | tuple[T, ...]:
     """Return what to store for a tuple of values, so that `_several` gives the same tuple."""
     return several[0] if len(several) == 1 else several
 

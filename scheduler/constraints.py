@@ -11,9 +11,9 @@ from __future__ import annotations
 import ipaddress
 import re
 from enum import Enum
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from proto.errors import InvalidError
 from proto.images.platform import architecture_of

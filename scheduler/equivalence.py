@@ -7,15 +7,12 @@ differently. The result is only compared. What is stored and shown is a spelling
 from __future__ import annotations
 
 import posixpath
-from typing import TypeVar
 
 from msgspec.structs import replace
 
 from proto.containers.capabilities import kernel_name
 from proto.objects import ConfigReference, SecretReference, TaskSpec
 from proto.parsing.names import path_of_file
-
-F = TypeVar("F", SecretReference, ConfigReference)
 
 
 def normalize_template(task: TaskSpec) -> TaskSpec:
@@ -35,7 +32,9 @@ def normalize_template(task: TaskSpec) -> TaskSpec:
     return replace(task, container=container)
 
 
-def _normalize_files(files: tuple[F, ...], *, is_secret: bool) -> tuple[F, ...]:
+def _normalize_files[F: (SecretReference, ConfigReference)](
+    files: tuple[F, ...], *, is_secret: bool
+) -> tuple[F, ...]:
     absolute = (
         replace(row, file=replace(row.file, name=path_of_file(row.file.name, is_secret=is_secret)))
         for row in files

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 Rank = tuple[Any, ...]
 
@@ -29,12 +29,11 @@ class Ranked(Protocol):
         """
 
 
-N = TypeVar("N", bound=Ranked)
-Choose = Callable[[N], bool]
+type Choose[N] = Callable[[N], bool]
 """Gives the next task to a node; returns False if the node has no room, now and later."""
 
 
-class RankedNodes(Generic[N]):
+class RankedNodes[N: Ranked]:
     """Nodes that no preference divides any further.
 
     Attributes:
@@ -63,7 +62,7 @@ class RankedNodes(Generic[N]):
         return None
 
 
-class RankedGroups(Generic[N]):
+class RankedGroups[N: Ranked]:
     """Groups of nodes over which tasks are spread.
 
     Attributes:
@@ -93,12 +92,14 @@ class RankedGroups(Generic[N]):
         return None
 
 
-def _rank(group: RankedNodes[N] | RankedGroups[N]) -> Rank:
+def _rank[N: Ranked](group: RankedNodes[N] | RankedGroups[N]) -> Rank:
     first, *rest = group.best()
     return (first, group.tasks, *rest)
 
 
-def grouped(nodes: Iterable[tuple[N, tuple[str, ...]]]) -> RankedNodes[N] | RankedGroups[N]:
+def grouped[N: Ranked](
+    nodes: Iterable[tuple[N, tuple[str, ...]]],
+) -> RankedNodes[N] | RankedGroups[N]:
     """Group nodes by their values for each preference, all of them as many, the first outermost."""
     members = list(nodes)
     # A preference that does not divide the nodes needs no level. So the depth of the tree, and of

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import TypeVar
 
 import msgspec
 
@@ -231,12 +230,11 @@ def _has_claim(task: Task) -> bool:
     return task.has_claim and is_waiting
 
 
-_Key = TypeVar("_Key")
 # Looked up with each change of a task, so not by way of their enumeration.
 _ASSIGNED, _RUNNING = TaskState.ASSIGNED, TaskState.RUNNING
 
 
-def _count(counts: dict[_Key, int], key: _Key, sign: int) -> None:
+def _count[Key](counts: dict[Key, int], key: Key, sign: int) -> None:
     count = counts.get(key, 0) + sign
     assert count >= 0
     if count:

@@ -10,12 +10,11 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Iterator
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, override
 
 import yaml
 
 from proto.errors import InvalidError
-from proto.marks import override
 from proto.text import printable, quoted
 from stack.report import CHARACTERS_PER_VALUE, TOO_MANY, VALUES_MAX, LimitError, Report
 
@@ -108,7 +107,7 @@ def read_document(text: str, file: str, report: Report | None = None) -> Documen
 def _has_more(documents: Iterator[yaml.Node]) -> bool:
     try:
         return any(node.value for node in documents)
-    except (yaml.YAMLError, RecursionError):
+    except yaml.YAMLError, RecursionError:
         return True
 
 

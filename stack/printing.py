@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, override
 
 import yaml
-from typing_extensions import override
 
 from stack.compose_mode import IS_COMPOSE, PROJECT_MOUNT
 from stack.document import plain_value

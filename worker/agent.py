@@ -26,7 +26,7 @@ from collections.abc import (
 )
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import msgspec
 import structlog
@@ -106,7 +106,6 @@ REGISTER_SECONDS_MAX = 90.0
 # The longest pause between attempts. A new leader waits for twice three seconds until it marks a
 # node as DOWN, so the node has to try again before that.
 SESSION_PAUSE_SECONDS_MAX = 5.0
-T = TypeVar("T")
 
 
 async def nobody() -> Mapping[ContainerID, Attachment]:

@@ -65,7 +65,7 @@ def _read_note(directory: Path) -> DiskNote | None:
     try:
         note = msgspec.json.decode(Path(os.environ[NOTE_VARIABLE]).read_bytes(), type=DiskNote)
         return note if note.device == directory.stat().st_dev else None
-    except (KeyError, OSError, msgspec.DecodeError):
+    except KeyError, OSError, msgspec.DecodeError:
         return None  # The error that needs it is raised in any case.
 
 

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
-
-from proto.marks import override
+from typing import NamedTuple, override
 
 STDIN = "-"
 _REMOTE_PREFIXES = ("http://", "https://", "git://", "ssh://", "git@", "github.com/")

@@ -9,10 +9,10 @@ import sys
 import tarfile
 from collections.abc import Iterator
 from pathlib import Path
+from typing import override
 
 from cli.build.options import STDIN, Output
 from cli.errors import CommandError
-from proto.marks import override
 
 
 def store_output(output: Output, pieces: Iterator[bytes]) -> None:

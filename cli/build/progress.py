@@ -6,10 +6,9 @@ import binascii
 import re
 from collections import deque
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, override
 
 from cli.output.tables import ellipsis, text_width
-from proto.marks import override
 from proto.text import decode_text, printable
 
 TAIL_LINES = 5

@@ -150,7 +150,7 @@ def _names(console: Console, kind: str, beginning: str) -> list[str]:
     signal.setitimer(signal.ITIMER_REAL, ANSWER_SECONDS_MAX)
     try:
         return list(SOURCES[kind](console, beginning))
-    except (SwarmError, TimeoutError):
+    except SwarmError, TimeoutError:
         return []  # See the top of the module.
     finally:
         signal.setitimer(signal.ITIMER_REAL, 0)

@@ -92,7 +92,7 @@ def print_removal(console: Console, name: str, removal: Mapping[str, Any] | None
         )
     try:
         sets = console.engine.get(BACKUPS_PATH, {"name": name, "node": None})
-    except (DaemonError, CommandError):  # Only a manager knows of them; the removal has worked.
+    except DaemonError, CommandError:  # Only a manager knows of them; the removal has worked.
         return
     if any(found["Name"] == name and found["Backups"] for found in sets):
         console.warn(f"Backups of {name} are kept: see swarm volume backups {name}")

@@ -94,7 +94,7 @@ def names() -> list[str]:
     for path in (folder() / "contexts" / "meta").glob("*/meta.json"):
         try:
             found.append(str(json.loads(path.read_text())["Name"]))
-        except (OSError, ValueError, KeyError, TypeError):
+        except OSError, ValueError, KeyError, TypeError:
             continue  # Docker's client does not list it either.
     return sorted(found)
 

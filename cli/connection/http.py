@@ -10,9 +10,7 @@ import io
 import socket
 from collections.abc import Callable, Iterable, Mapping
 from http.client import HTTPConnection, HTTPException, HTTPResponse, IncompleteRead
-from typing import TYPE_CHECKING, Any
-
-from proto.marks import override
+from typing import TYPE_CHECKING, Any, override
 
 if TYPE_CHECKING:
     from cli.connection.tlsstream import TlsStream
@@ -100,7 +98,7 @@ class Connection:
             request.putrequest(method, address, skip_host=True)
             for name, value in sent.items():
                 request.putheader(name, value)
-        except (ValueError, HTTPException):
+        except ValueError, HTTPException:
             # Its own message would quote the header, which may have credentials.
             raise HTTPException(f"cannot send a request for {address!r}") from None
         self.open()

@@ -167,5 +167,5 @@ def _from_helper(helper: str, key: str) -> dict[str, str]:
             "password": answer["Secret"],
             "serveraddress": key,
         }
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         raise CommandError(f"the credential helper {program} did not answer in JSON") from None

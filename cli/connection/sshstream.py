@@ -9,10 +9,10 @@ from __future__ import annotations
 import shlex
 import socket
 import subprocess
+from typing import override
 from urllib.parse import unquote, urlsplit
 
 from cli.errors import CommandError
-from proto.marks import override
 
 _REMOTE = (
     'for name in {}; do command -v $name >/dev/null && exec $name "$@"; done; '

@@ -13,8 +13,7 @@ import io
 import socket
 import ssl
 import threading
-
-from proto.marks import override
+from typing import override
 
 PIECE_BYTES = 1 << 16
 
@@ -63,7 +62,7 @@ class TlsStream(io.RawIOBase):
                 self._ready += data
         except ssl.SSLWantReadError:
             return True
-        except (ssl.SSLZeroReturnError, ssl.SSLEOFError):
+        except ssl.SSLZeroReturnError, ssl.SSLEOFError:
             pass
         return False
 

@@ -12,7 +12,7 @@ import os
 import socket
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from http.client import HTTPException, HTTPResponse
-from typing import IO, Any, Self, TypeAlias
+from typing import IO, Any, Self
 
 from cli.connection.endpoint import DaemonAddress, connection_with, endpoint_of
 from cli.connection.http import Connection, read_some
@@ -35,7 +35,7 @@ _DISK_WARNING = (
     "warning: this manager's disk is full or failing: what it shows of the cluster may be stale"
 )
 
-Query: TypeAlias = Mapping[str, str | None]
+type Query = Mapping[str, str | None]
 
 
 class DuplexStream:
@@ -288,7 +288,7 @@ class Engine:
             try:
                 self._connection.send(method, address, body, headers)
                 return self._connection.receive()
-            except (BrokenPipeError, ConnectionResetError):
+            except BrokenPipeError, ConnectionResetError:
                 # The daemon may have closed the connection because it was idle, and has then not
                 # taken the request. This is not certain, so only a GET request is repeated.
                 self._connection.close()
@@ -309,7 +309,7 @@ class Engine:
     ) -> None:
         try:
             connection.send(method, address, body, headers)
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             # The daemon may refuse an upload before it has read all of it. Then read its answer.
             if body is None or isinstance(body, bytes):
                 raise
@@ -371,7 +371,7 @@ def user_of_certificate(folder: str) -> str:
 
     try:
         subject = x509.load_pem_x509_certificate(Path(folder, "cert.pem").read_bytes()).subject
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""  # The directory need not have a certificate.
     users = subject.get_attributes_for_oid(x509.NameOID.USER_ID)
     return str(users[0].value) if users else ""
@@ -389,7 +389,7 @@ def _expiry_notice(folder: str) -> str:
     path = Path(folder, "cert.pem")
     try:
         end = x509.load_pem_x509_certificate(path.read_bytes()).not_valid_after_utc
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""  # The caller reports the connection's own error.
     if SystemClock().wall() < end.timestamp():
         return ""
@@ -403,7 +403,7 @@ def _group_advice(path: str) -> str:
 
     try:
         group = Path(path).group()
-    except (OSError, KeyError):
+    except OSError, KeyError:
         group = "swarm"
     if group == "root":
         return "only root may use it; try again with sudo"
@@ -429,7 +429,7 @@ def decoded(status: int, text: bytes) -> Any:
     try:
         body = json.loads(text)
         reason, consequences = str(body["message"]), body.get("Consequences") or ()
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         reason, consequences = text.decode(errors="replace").strip() or f"HTTP status {status}", ()
     raise DaemonError(status, reason, consequences)
 

@@ -97,7 +97,7 @@ def by_passphrase(header: BackupHeader, passphrase: str) -> bytes:
     try:
         cipher = _cipher_of(passphrase, salt)
         return cipher.decrypt(rest[:NONCE_BYTES], rest[NONCE_BYTES:], KEY_PURPOSE)
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         raise CommandError("the passphrase is wrong, or the backup is corrupt") from None
 
 
@@ -139,7 +139,7 @@ def by_identity(header: BackupHeader, private_pem: str) -> bytes:
     """
     try:
         private = serialization.load_pem_private_key(private_pem.encode(), None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         private = None
     if not isinstance(private, X25519PrivateKey):
         raise CommandError(
@@ -147,5 +147,5 @@ def by_identity(header: BackupHeader, private_pem: str) -> bytes:
         )
     try:
         return KEY_SUITE.decrypt(header.wrapped, private, info=KEY_PURPOSE)
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         raise CommandError("the backup was encrypted with a different key, or is corrupt") from None

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypeAlias
+from typing import Literal
 
-Colour: TypeAlias = Literal["", "red", "green", "yellow"]
+type Colour = Literal["", "red", "green", "yellow"]
 
 _CODES = {"red": 31, "green": 32, "yellow": 33}
 _WORDS: dict[str, Colour] = {

@@ -47,8 +47,8 @@ def layout(rows: Sequence[Sequence[str]], fields: Sequence[str] = ()) -> str:
         if fields and lines:
             from cli.output.colours import painted  # noqa: PLC0415 -- only on a terminal
 
-            row = list(map(painted, fields, row))  # noqa: PLW2901 -- the same row, in colour
-        lines.append("".join(map(str.__add__, row, [*gaps, "\n"])) if row else "\n")
+            row = list(map(painted, fields, row, strict=False))  # noqa: PLW2901 -- in colour
+        lines.append("".join(map(str.__add__, row, [*gaps, "\n"], strict=True)) if row else "\n")
     return "".join(lines)
 
 

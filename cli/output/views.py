@@ -7,7 +7,7 @@ is imported only if a template was given, because this takes longer than all the
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple
 
 from cli.output.tables import layout
 from proto.errors import InvalidError
@@ -16,7 +16,7 @@ from proto.text import printable_json
 if TYPE_CHECKING:
     from gotext.template import Template
 
-Row: TypeAlias = Mapping[str, object]
+type Row = Mapping[str, object]
 
 
 class Listing(NamedTuple):

@@ -8,14 +8,14 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 from cli.parsing.flags import boolean
 from cli.parsing.values import csv_fields
 from proto.errors import InvalidError
 from proto.parsing.units.sizes import parse_bytes
 
-Mount: TypeAlias = dict[str, Any]
+type Mount = dict[str, Any]
 
 _BOOLEANS = frozenset({"readonly", "ro", "volume-nocopy", "bind-create-src"})
 _OPTIONS = {"bind": "BindOptions", "volume": "VolumeOptions", "tmpfs": "TmpfsOptions"}
@@ -148,7 +148,7 @@ def _tmpfs(mount: Mount, key: str, value: str) -> None:
             options["SizeBytes"] = parse_bytes(value)
         else:
             options["Mode"] = int(value, 8)
-    except (InvalidError, ValueError):
+    except InvalidError, ValueError:
         raise InvalidError(f"invalid value for {key}: {value}") from None
 
 

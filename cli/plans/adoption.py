@@ -10,10 +10,9 @@ import base64
 import copy
 import ipaddress
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, override
 
 from cli.connection.endpoint import DEFAULT_HOST
-from proto.marks import override
 
 Json = dict[str, Any]
 Kind = Literal["node", "network", "config", "secret", "service"]

@@ -36,7 +36,7 @@ def authorize(
     challenge = base64.urlsafe_b64encode(hashlib.sha256(verifier.encode()).digest()).rstrip(b"=")
     try:
         listener = socket.create_server(("127.0.0.1", port))
-    except (OSError, OverflowError):
+    except OSError, OverflowError:
         raise CommandError(
             f"cannot listen on port {port}: choose another --callback-port"
         ) from None

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
 from cli.parsing.flags import Flags
 from cli.parsing.values import csv_pairs
 from proto.errors import InvalidError
 
-ClusterSpec: TypeAlias = dict[str, Any]
+type ClusterSpec = dict[str, Any]
 
 AVAILABILITIES = ("active", "pause", "drain")
 _FIELDS: Mapping[str, tuple[str, str]] = {

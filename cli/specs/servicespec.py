@@ -7,7 +7,7 @@ A setting that the user did not give is not in the spec, so that the manager's d
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from cli.parsing.flags import Flags
 from cli.parsing.keyvalues import as_mapping
@@ -53,7 +53,7 @@ from stack.conversion.capabilities import effective_capabilities
 from stack.conversion.order import ROLLBACK, UPDATE, choose_orders
 from stack.schema.ports import Port, common_address
 
-Spec: TypeAlias = dict[str, Any]
+type Spec = dict[str, Any]
 
 SECOND = 1_000_000_000
 REPLICATED_ONLY = "can only be used with replicated or replicated-job mode"

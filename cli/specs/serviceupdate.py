@@ -253,7 +253,7 @@ def _generic_resources(new: Spec, flags: Flags) -> None:
         return
     reservations = at(new, "TaskTemplate", "Resources", "Reservations")
     by_kind: dict[str, Spec] = {}
-    listed = reservations.get("GenericResources") or []
+    listed: list[Spec] = reservations.get("GenericResources") or []
     for resource in [*listed, *generic_resources(flags.many("generic-resource-add"))]:
         discrete = resource.get("DiscreteResourceSpec") or resource.get("NamedResourceSpec") or {}
         by_kind[str(discrete.get("Kind"))] = resource

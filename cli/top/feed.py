@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from cli.connection.transport import DuplexStream, filters
 from cli.output.logstream import FrameReader, parse_line
 from cli.program import Console
 from cli.top.board import Answers, Questions, Selection
 from proto.errors import SwarmError
-from proto.marks import override
 from proto.routing.proxywire import ROUTES_PATH
 from proto.text import printable
 

@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar, override
 
 from rich.text import Text
 from textual import events, work
@@ -39,15 +39,12 @@ from cli.top.history import (
     ask_stats,
 )
 from proto.errors import SwarmError
-from proto.marks import override
 from proto.text import printable
 
 LOG_PERIOD_SECONDS = 0.2
 RETRY_SECONDS = 1.0
 SILENCE_SECONDS_MAX = 5.0
 THREADS_MAX = 16
-
-Result = TypeVar("Result")
 
 
 class Table(DataTable[Text]):
@@ -211,7 +208,9 @@ class TopScreen(App[None]):
         self.set_interval(LOG_PERIOD_SECONDS, self._write_log)
         self.set_interval(RETRY_SECONDS, self._write_status)
 
-    async def _in_thread(self, act: Callable[..., Result], *arguments: Any, **named: Any) -> Result:
+    async def _in_thread[Result](
+        self, act: Callable[..., Result], *arguments: Any, **named: Any
+    ) -> Result:
         """Run a function that blocks."""
         loop = asyncio.get_running_loop()
         return await loop.run_in_executor(self._threads, partial(act, *arguments, **named))

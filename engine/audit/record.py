@@ -93,7 +93,7 @@ def record_in(line: bytes) -> AuditRecord | None:
     """Decode a line; None if it is no record, as after a power loss in the middle of a write."""
     try:
         record = _DECODER.decode(line)
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         return None
     return record if record.time.tzinfo is not None else None
 

@@ -176,7 +176,7 @@ def read_in_context(directory: Path, path: str) -> bytes | None:
         stack.callback(os.close, root)
         try:
             descriptor = open_regular(root, path)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return None
         except OSError as error:
             raise InvalidError(f"cannot read {quoted(path)}: {system_reason(error)}") from error

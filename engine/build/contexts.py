@@ -81,7 +81,7 @@ class ContextStore:
                 boot_id, record = msgspec.json.decode(
                     (place / "record").read_bytes(), type=tuple[str, CacheRecord]
                 )
-            except (FileNotFoundError, msgspec.DecodeError):
+            except FileNotFoundError, msgspec.DecodeError:
                 boot_id, record = "", None
             if record is not None and boot_id == self._boot_id and (place / "index").exists():
                 self._records[place.name] = record

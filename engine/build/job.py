@@ -11,7 +11,7 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
-from typing import Any, Protocol, Self, TypeVar
+from typing import Any, Protocol, Self
 
 import msgspec
 
@@ -47,8 +47,6 @@ from worker.build.plan import UrlSource
 from worker.files import tree
 from worker.images.addresses import needs_host_access
 from worker.images.work import StreamReader, Watched, in_thread, sentence_of
-
-T = TypeVar("T")
 
 AGENT_CONNECTIONS_MAX = 64
 """How many connections a step may have with the client's SSH agent."""
@@ -121,7 +119,7 @@ class Request:
         self.built_tags: list[str] = []
         self.failure = ""
 
-    async def cancelable(self, build_id: str, work: Coroutine[Any, Any, T]) -> T:
+    async def cancelable[T](self, build_id: str, work: Coroutine[Any, Any, T]) -> T:
         """Run a build that `POST /build/cancel` can end, if it has an ID."""
         if not build_id:
             return await work

@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import socket
 from collections.abc import AsyncIterator, Callable, Coroutine
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 import msgspec
 
@@ -21,8 +21,6 @@ from proto.channel.streams import FrameStream
 from proto.deployments.buildwire import FRAMING, PIECE_BYTES, Frame, Kind
 from proto.errors import InvalidError, SwarmError, make_error
 from proto.system.machine import create_socket_pair
-
-T = TypeVar("T")
 
 UNEXPECTED = "the builder failed because of an unexpected error: see the daemon's log"
 
@@ -134,7 +132,7 @@ class Published(msgspec.Struct, frozen=True):
     refusal: str = ""
 
 
-def decode(payload: bytes, wanted: type[T]) -> T:
+def decode[T](payload: bytes, wanted: type[T]) -> T:
     """Decode a message from another process or node."""
     try:
         return msgspec.json.decode(payload, type=wanted)
@@ -217,7 +215,7 @@ class Tasks:
     def __init__(self) -> None:
         self._tasks: set[asyncio.Task[Any]] = set()
 
-    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def start[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run a coroutine. The caller takes its result, unless the block ends first."""
         task = asyncio.create_task(work)
         self._tasks.add(task)
@@ -245,7 +243,7 @@ class Tasks:
                 raise result
 
 
-async def until_closed(work: Coroutine[Any, Any, T], reading: Coroutine[Any, Any, None]) -> T:
+async def until_closed[T](work: Coroutine[Any, Any, T], reading: Coroutine[Any, Any, None]) -> T:
     """Return the result of `work`, which is cancelled if `reading` a connection ends first."""
     async with Tasks() as tasks:
         working, reader = tasks.start(work), tasks.start(reading)

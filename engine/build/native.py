@@ -8,7 +8,7 @@ import contextlib
 import itertools
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -31,8 +31,6 @@ from proto.deployments.buildwire import (
 from proto.errors import DockerfileError, InvalidError, SwarmError
 from proto.objects import RegistryAuth
 from worker.build.api import BuildEvent, BuildResult, StepFinished, StepOutput, StepStarted
-
-T = TypeVar("T")
 
 FRAMES_QUEUED_MAX = 8
 """How many frames of a call may wait; then the connection is not read."""
@@ -105,7 +103,7 @@ def _event_json(time: float, event: BuildEvent) -> Json:
             return {"Type": "warning", "Time": time, "Text": event.text}
 
 
-def _converted(value: Any, wanted: type[T]) -> T:
+def _converted[T](value: Any, wanted: type[T]) -> T:
     try:
         return msgspec.convert(value, wanted)
     except msgspec.ValidationError as error:

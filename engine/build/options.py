@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -17,8 +17,6 @@ from proto.objects import RegistryAuth
 from proto.text import quoted, whole_number
 from worker.build.api import BuildRequest
 from worker.build.dockerfile.sources import git_source
-
-T = TypeVar("T")
 
 _FALSE_WORDS = frozenset({"", "0", "no", "false", "none"})
 _HUB_HOSTS = frozenset({"index.docker.io", "registry-1.docker.io"})
@@ -73,7 +71,7 @@ def number_of(name: str, text: str) -> int:
     return number
 
 
-def json_of(name: str, text: str, wanted: type[T], default: T) -> T:
+def json_of[T](name: str, text: str, wanted: type[T], default: T) -> T:
     """Read a parameter that is JSON; `null` and "" give the default."""
     if text.strip() in {"", "null"}:
         return default
@@ -259,7 +257,7 @@ def registry_config_of(header: str) -> dict[str, RegistryAuth]:
     try:
         text = base64.urlsafe_b64decode(header + "==") or b"null"
         entries = msgspec.convert(json.loads(text) or {}, dict[str, dict[str, Any] | None])
-    except (ValueError, RecursionError, msgspec.ValidationError):
+    except ValueError, RecursionError, msgspec.ValidationError:
         raise InvalidError(
             "the X-Registry-Config header is not valid: it must be base64url of a JSON object"
         ) from None

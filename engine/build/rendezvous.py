@@ -5,12 +5,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Iterator
-from typing import TypeVar
 
 from proto.errors import ConflictError, InvalidError
 from proto.text import quoted
-
-T = TypeVar("T")
 
 WAIT_SECONDS_MAX = 60.0
 
@@ -39,7 +36,7 @@ class Rendezvous:
         finally:
             del self._offered[caller, name]
 
-    async def find(self, caller: str, name: str, kind: type[T]) -> T:
+    async def find[T](self, caller: str, name: str, kind: type[T]) -> T:
         """Wait until an object is offered."""
         try:
             async with asyncio.timeout(WAIT_SECONDS_MAX):

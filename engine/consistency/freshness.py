@@ -62,7 +62,7 @@ class Freshness:
                 await _passed(backend)
         except LockedError:
             raise
-        except (TimeoutError, UnavailableError, ResourceExhaustedError):  # Also its disk is full.
+        except TimeoutError, UnavailableError, ResourceExhaustedError:  # Also its disk is full.
             self._patience.failed(loop.time())
             return False
         self._patience.succeeded()

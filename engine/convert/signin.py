@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Literal, override
 
 import msgspec
-from typing_extensions import override
 
 from proto.access.signin import WEB_PORT_DEFAULT
 from proto.objects import WebSettings

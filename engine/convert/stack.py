@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any, Literal
+from typing import Any, Literal, override
 
 import msgspec
-from typing_extensions import override
 
 from proto.deployments.gitwire import CommitResult
 from proto.deployments.projects import WireProject

@@ -6,10 +6,9 @@ requests that are not domain objects.
 
 from __future__ import annotations
 
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any, override
 
 import msgspec
-from typing_extensions import override
 
 from engine.schema.exceptions import Given
 from engine.schema.read import Partly, WrongError, read_fields
@@ -17,10 +16,8 @@ from proto.errors import InvalidError
 from proto.objects import ClusterSpec, NodeAvailability
 from proto.objects.notes import Called
 
-S = TypeVar("S", bound=msgspec.Struct)
 
-
-def decoded(value: Any, wanted: type[S]) -> S:
+def decoded[S: msgspec.Struct](value: Any, wanted: type[S]) -> S:
     """Convert a body, which is decoded JSON, to a struct.
 
     Raises:

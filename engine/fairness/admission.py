@@ -6,7 +6,6 @@ import asyncio
 import itertools
 from collections.abc import Awaitable, Callable
 from http import HTTPStatus
-from typing import TypeVar
 
 from aiohttp import hdrs, web
 from aiohttp.typedefs import Handler
@@ -20,8 +19,6 @@ from engine.gate.route import Route
 from engine.gate.targets import Scope
 from engine.http.monitoring.figures import ApiFigures
 from engine.http.requests import json_response
-
-T = TypeVar("T")
 
 BULK_SLICE_SECONDS = 0.001
 _BULK_GAP_ITERATIONS = 4
@@ -148,7 +145,7 @@ async def take_turn(request: web.Request) -> None:
     await (asyncio.sleep(0) if ticket is None else ticket.take_turn())
 
 
-async def run_in_thread(
+async def run_in_thread[T](
     request: web.Request,
     work: Callable[[], T],
     begin: Callable[[Callable[[], T]], Awaitable[T]] = asyncio.to_thread,

@@ -10,13 +10,11 @@ from __future__ import annotations
 import asyncio
 import types
 from collections.abc import Awaitable, Callable, Generator
-from typing import Any, TypeVar
+from typing import Any
 
 from engine.fairness.limits import Flow
 from engine.fairness.priority import WritePriority
 from engine.fairness.queue import FairQueue
-
-T = TypeVar("T")
 
 # On a busy loop, a slice grows to this part of the time that other work took since the last one.
 _BUSY_SHARE = 0.25
@@ -143,7 +141,7 @@ class Ticket:
             self._running_since = now
 
     @types.coroutine
-    def measure(self, work: Awaitable[T]) -> Generator[Any, Any, T]:
+    def measure[T](self, work: Awaitable[T]) -> Generator[Any, Any, T]:
         """Await `work`, and charge for the time between each resumption and the next suspension."""
         steps = work.__await__()
         resume: Callable[[Any], Any] = steps.send

@@ -8,10 +8,9 @@ from __future__ import annotations
 import importlib
 import re
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from typing import Any, override
 
 from aiohttp import web
-from typing_extensions import override
 from yarl import URL
 
 from engine.gate.route import Route

@@ -105,7 +105,7 @@ def mandate_in(header: str) -> Mandate:
     try:
         text = zlib.decompress(base64.b64decode(header, validate=True))
         return msgspec.json.decode(text, type=Mandate)
-    except (ValueError, zlib.error, msgspec.DecodeError):
+    except ValueError, zlib.error, msgspec.DecodeError:
         raise DeniedError(
             "this node cannot read the rights that the manager has sent: upgrade swarmd on it"
         ) from None

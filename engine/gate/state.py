@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 
@@ -13,8 +13,6 @@ from engine.http.requests import backend_of
 if TYPE_CHECKING:
     from manager.store import Transaction, View
 
-R = TypeVar("R")
-
 
 def view_of(request: web.Request) -> View:
     """Return the state, whose `shows` is the visibility filter of these routes."""
@@ -22,6 +20,6 @@ def view_of(request: web.Request) -> View:
     return backend_of(request).control().view()
 
 
-async def transact(request: web.Request, change: Callable[[Transaction], R]) -> R:
+async def transact[R](request: web.Request, change: Callable[[Transaction], R]) -> R:
     """Run a transaction on behalf of the caller."""
     return await backend_of(request).control().transact(change)

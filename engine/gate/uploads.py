@@ -18,11 +18,11 @@ import threading
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
 from functools import cache, partial
+from typing import override
 
 from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 from aiohttp.web_protocol import RequestHandler
-from typing_extensions import override
 
 from engine.gate.route import Route
 from engine.http.transport.chunks import ChunkedBody

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
 from aiohttp import web
 
 from engine.gate.call import CALL, policy_of
 from engine.gate.policy import Policy, Resource
 from engine.interfaces.principal import Principal
-
-T = TypeVar("T")
 
 
 class Visibility:
@@ -29,7 +26,7 @@ class Visibility:
             self._policy.shows(self._principal, resource) for resource in resources
         )
 
-    def rows(self, rows: Iterable[T], describe: Callable[[T], Resource]) -> Iterable[T]:
+    def rows[T](self, rows: Iterable[T], describe: Callable[[T], Resource]) -> Iterable[T]:
         """Return the objects that the caller may see.
 
         Call this before applying the request's own filters and limits, whose results would
@@ -39,7 +36,7 @@ class Visibility:
             return rows
         return [row for row in rows if self._policy.shows(self._principal, describe(row))]
 
-    def rows_in(
+    def rows_in[T](
         self,
         rows: Iterable[T],
         describe: Callable[[T], Resource],
@@ -59,7 +56,9 @@ class Visibility:
                 shown.append(row)
         return shown
 
-    def reports(self, rows: Iterable[T], mentioned: Callable[[T], Iterable[Resource]]) -> list[T]:
+    def reports[T](
+        self, rows: Iterable[T], mentioned: Callable[[T], Iterable[Resource]]
+    ) -> list[T]:
         """Return the rows of a report that mention only objects that the caller may see."""
         return [row for row in rows if self.is_complete or self.shows(*mentioned(row))]
 

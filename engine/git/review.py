@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import AsyncIterator, Callable
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 from aiohttp import web
@@ -39,7 +39,6 @@ from worker.children import end_child
 from worker.files import tree
 
 _REVIEWS_MAX, _CALLER_REVIEWS_MAX = 4, 2
-_R = TypeVar("_R")
 
 
 class _Workspaces:
@@ -75,7 +74,7 @@ class _RehearsalStore:
 
     head = view
 
-    async def update(self, change: Callable[[Transaction], _R]) -> _R:
+    async def update[R](self, change: Callable[[Transaction], R]) -> R:
         return change(Transaction(self.view(), self._rehearsal.now))
 
 

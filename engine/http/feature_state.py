@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TypeVar, cast
+from typing import cast
 
 from aiohttp import web
-
-T = TypeVar("T")
 
 
 class SharedState:
@@ -16,7 +14,7 @@ class SharedState:
         """Begin empty."""
         self._objects: dict[type, object] = {}
 
-    def get(self, kind: type[T]) -> T:
+    def get[T](self, kind: type[T]) -> T:
         """Return the object of a class, which is created without arguments at the first call."""
         if kind not in self._objects:
             self._objects[kind] = kind()

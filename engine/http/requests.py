@@ -8,7 +8,7 @@ import random
 import re
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from functools import cache, wraps
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import structlog
@@ -41,8 +41,6 @@ from worker.images.formats.gojson import decode_like_go
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-S = TypeVar("S", bound=msgspec.Struct)
-T = TypeVar("T")
 
 BACKEND: web.AppKey[Backend] = web.AppKey("backend")
 PEERS: web.AppKey[Peers | None] = web.AppKey("peers")
@@ -107,7 +105,7 @@ replication_backend_of: Callable[[web.Request], ReplicationBackend] = daemon_of
 relay_backend_of: Callable[[web.Request], RelayBackend] = daemon_of
 
 
-async def to_the_end(request: web.Request, work: Coroutine[Any, Any, T]) -> T:
+async def to_the_end[T](request: web.Request, work: Coroutine[Any, Any, T]) -> T:
     """Await work of several steps that has to be finished even if the client disconnects."""
     tasks = request.app[LASTING]
     task = asyncio.create_task(work)
@@ -152,7 +150,7 @@ def flag_in(query: Mapping[str, str], name: str) -> bool:
     return query.get(name, "").strip().lower() not in _FALSE_WORDS
 
 
-def once_per_request(
+def once_per_request[T](
     decode: Callable[[web.Request], Awaitable[T]],
 ) -> Callable[[web.Request], Coroutine[Any, Any, T]]:
     """Keep a decoder's result or error, so that the gate and the handler get the same."""
@@ -257,7 +255,7 @@ async def json_body(request: web.Request) -> Any:
         raise InvalidError(f"the request body {error}") from None
 
 
-async def asked_of(request: web.Request, wanted: type[S]) -> S:
+async def asked_of[S: msgspec.Struct](request: web.Request, wanted: type[S]) -> S:
     """Read a JSON body as a struct. As in the Engine, names may be written in any case.
 
     Raises:
@@ -267,12 +265,14 @@ async def asked_of(request: web.Request, wanted: type[S]) -> S:
 
 
 @cache
-def body_decoder(wanted: type[S]) -> Callable[[web.Request], Coroutine[Any, Any, S]]:
+def body_decoder[S: msgspec.Struct](
+    wanted: type[S],
+) -> Callable[[web.Request], Coroutine[Any, Any, S]]:
     """Return the one decoder of bodies of a type, for a route's declaration and its handler."""
     return once_per_request(lambda request: asked_of(request, wanted))
 
 
-def struct_of(body: Any, wanted: type[S]) -> S:
+def struct_of[S: msgspec.Struct](body: Any, wanted: type[S]) -> S:
     """Convert a JSON body to a struct, as `asked_of`.
 
     Raises:

@@ -18,10 +18,9 @@ from collections.abc import (
     Sequence,
 )
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
-from typing import TYPE_CHECKING, Literal, Protocol
+from typing import TYPE_CHECKING, Literal, Protocol, override
 
 import msgspec
-from typing_extensions import override
 
 from engine.interfaces.principal import Principal
 from engine.interfaces.storedblobs import StoredBlobs

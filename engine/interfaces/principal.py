@@ -64,7 +64,7 @@ def voucher_in(header: str) -> Voucher:
     """
     try:
         return _DECODER.decode(base64.b64decode(header, validate=True))
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         raise DeniedError(
             f"this node cannot read the header {PRINCIPAL_HEADER}: upgrade swarmd on it"
         ) from None

@@ -232,7 +232,7 @@ def _refusal(remote_addr: str, status: int, body: bytes) -> SwarmError:
     """Return the error for a manager's response with an error status."""
     try:
         message = printable(decode_json(body, dict[str, str])["message"], MESSAGE_CHARACTERS_MAX)
-    except (JsonError, KeyError):
+    except JsonError, KeyError:
         message = f"{remote_addr} responded with status {status}"
     if status == HTTPStatus.FORBIDDEN:
         return DeniedError(message)

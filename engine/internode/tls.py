@@ -18,13 +18,12 @@ import socket
 import ssl
 from collections import Counter
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 import structlog
 from aiohttp import web
 from aiohttp.typedefs import Middleware
 from aiohttp.web_protocol import RequestHandler
-from typing_extensions import override
 
 from engine.gate.entrances import ENTRANCE
 from engine.http.requests import BACKEND, CALLER, CLIENT, CLOCK, PEERS

@@ -11,7 +11,6 @@ import contextlib
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from fnmatch import fnmatchcase
-from typing import TypeVar
 
 import msgspec
 
@@ -41,8 +40,6 @@ from proto.states import TaskState
 from worker.images.api import Image
 from worker.task.summary import ContainerSummary
 from worker.volume.record import Volume
-
-F = TypeVar("F", bound=File)
 
 Filters = Mapping[str, tuple[str, ...]]
 
@@ -208,7 +205,7 @@ def select_volumes(
     ]
 
 
-def select_files(files: Iterable[F], filters: Filters) -> list[F]:
+def select_files[F: File](files: Iterable[F], filters: Filters) -> list[F]:
     """Return the secrets or configs that match; the filter `names` has to be the whole name."""
     return [
         file

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from aiohttp import hdrs, web
@@ -26,10 +26,8 @@ _STEP_SECONDS = BULK_SLICE_SECONDS / 2
 KEPT_MAX = 1_000
 """Of how many services the JSON is kept, some 1 KiB each."""
 
-T = TypeVar("T")
 
-
-async def list_response(
+async def list_response[T](
     request: web.Request,
     rows: Sequence[T],
     to_json: Callable[[Sequence[T]], list[Any]],
@@ -60,7 +58,7 @@ async def list_response(
     return response
 
 
-async def buffer_list(
+async def buffer_list[T](
     request: web.Request, rows: Sequence[T], to_json: Callable[[Sequence[T]], list[Any]]
 ) -> web.Response:
     """Encode a list in steps like `list_response`, but return it as one body."""
@@ -73,7 +71,7 @@ async def buffer_list(
     return web.Response(body=b"".join([*parts, b"]"]), content_type="application/json")
 
 
-def _encode_parts(
+def _encode_parts[T](
     rows: Sequence[T], to_json: Callable[[Sequence[T]], list[Any]]
 ) -> Iterator[bytes]:
     """Yield a list without its closing bracket, in parts that take about `_STEP_SECONDS` each."""

@@ -9,11 +9,10 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from functools import cache, partial
-from typing import Annotated, Any, Literal, NamedTuple, TypeVar, get_args, get_origin
+from typing import Annotated, Any, Literal, NamedTuple, get_args, get_origin, override
 
 import msgspec
 from msgspec import structs
-from typing_extensions import override
 
 from engine.schema.exceptions import BESIDES, CHECKS, FORMS, Given
 from engine.schema.members import JsonMember, is_enumeration, is_struct, members_of
@@ -22,7 +21,6 @@ from proto.objects import PortConfig
 from proto.objects.notes import Rule
 from proto.parsing.address import PORT_MAX
 
-S = TypeVar("S", bound=msgspec.Struct)
 Read = Callable[[Any], Any]
 
 _TEXT = frozenset({str})
@@ -66,7 +64,7 @@ class UnknownWordError(WrongError):
         return f"invalid {self.noun or self.path.removeprefix('.')} {self.reason}"
 
 
-def read(struct: type[S], value: Any) -> S:
+def read[S: msgspec.Struct](struct: type[S], value: Any) -> S:
     """Convert decoded JSON to a struct.
 
     Raises:

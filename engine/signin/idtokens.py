@@ -64,7 +64,7 @@ def _public_keys(keys: Sequence[Mapping[str, Any]]) -> Iterator[jwk.Key]:
         if key.get("kty") in {"RSA", "EC"} and key.get("use", "sig") == "sig":
             try:
                 yield jwk.import_key(dict(key))
-            except (JoseError, ValueError, TypeError):
+            except JoseError, ValueError, TypeError:
                 continue  # One key that cannot be read must not disable the others.
 
 
@@ -74,7 +74,7 @@ def signed_claims(id_token: str, keys: Sequence[Mapping[str, Any]]) -> dict[str,
         try:
             payload = jws.deserialize_compact(id_token, key, registry=_REGISTRY).payload
             return decode_json(payload, dict[str, Any])
-        except (JoseError, JsonError, ValueError, TypeError):
+        except JoseError, JsonError, ValueError, TypeError:
             continue  # Another key may fit.
     return None
 

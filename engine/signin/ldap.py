@@ -52,7 +52,7 @@ def search_filter(template: str, values: Mapping[str, str]) -> sansldap.LDAPFilt
     )
     try:
         return sansldap.LDAPFilter.from_string(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise InvalidError(f"invalid LDAP filter {quoted(template)}") from None
 
 

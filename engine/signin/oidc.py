@@ -9,7 +9,7 @@ from __future__ import annotations
 import base64
 from collections.abc import Mapping
 from http import HTTPStatus
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 from urllib.parse import quote_plus, urlencode
 
 import aiohttp
@@ -23,8 +23,6 @@ from proto.errors import ProviderError, UnauthorizedError
 from proto.objects import IdentityProvider
 from proto.parsing.json_text import JsonError, decode_json
 from proto.text import quoted
-
-T = TypeVar("T")
 
 CACHE_SECONDS = 300.0
 """For how long a provider's endpoints and keys are remembered."""
@@ -169,7 +167,7 @@ async def _user_info(
     return info
 
 
-async def _fetch(
+async def _fetch[T](
     provider: IdentityProvider,
     url: str,
     wanted: type[T],

@@ -53,7 +53,7 @@ def _read(path: Path, *, accepts_gzip: bool) -> tuple[bytes, bool] | None:
     for candidate in (compressed, path) if accepts_gzip else (path,):
         try:
             return candidate.read_bytes(), candidate is compressed
-        except (FileNotFoundError, IsADirectoryError):
+        except FileNotFoundError, IsADirectoryError:
             continue
     return None
 

@@ -11,7 +11,7 @@ import contextlib
 from collections import defaultdict
 from collections.abc import AsyncGenerator, Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import structlog
@@ -51,7 +51,6 @@ from proto.system.waiting import closing
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-T = TypeVar("T", Node, Service, Task)
 
 BATCH_SECONDS = 0.05
 """The pause after a batch of changes, in which the next one gathers."""
@@ -214,7 +213,7 @@ class _Feed:
         )
         return self._lines("task", list(shown), convert, ids)
 
-    def _lines(
+    def _lines[T: (Node, Service, Task)](
         self, kind: str, rows: Sequence[T], convert: Callable[[T], object], ids: Iterable[str]
     ) -> Iterator[bytes]:
         """Yield the rows that the client lacks, and remove the other `ids` that it has."""

@@ -12,8 +12,7 @@ import shlex
 import subprocess
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from lab.host import Host, path_inside
 from lab.processes import ProcessRef, bearing, run, spawn, wait_for

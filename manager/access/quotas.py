@@ -81,7 +81,7 @@ def usage_of_service(view: View, service: Service) -> Usage:
     )
     if previous is None or not may_return:
         return usage
-    return Usage(*map(max, usage, _usage_of_spec(view, previous)))
+    return Usage(*map(max, usage, _usage_of_spec(view, previous), strict=True))
 
 
 def _usage_of_spec(view: View, spec: ServiceSpec) -> Usage:

@@ -127,10 +127,10 @@ def is_waiting_for_removal(view: View, cluster: Cluster, spec: NetworkSpec) -> b
         return False
     try:
         allocate_subnets(view, cluster, spec)
-    except (ConflictError, ResourceExhaustedError):
+    except ConflictError, ResourceExhaustedError:
         try:
             allocate_subnets(view, cluster, spec, counts_removed=False)
-        except (ConflictError, ResourceExhaustedError):
+        except ConflictError, ResourceExhaustedError:
             return False
         return True
     return False

@@ -16,7 +16,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -52,8 +51,6 @@ from proto.objects import (
     TLSInfo,
     root_certificates_pem,
 )
-
-R = TypeVar("R")
 
 # How long a certificate that a manager issues to itself is valid.
 ITSELF_SECONDS_MAX = 24 * 3_600
@@ -282,7 +279,7 @@ class CertificateAuthority:
 
         return await self._store.update(write)
 
-    async def _issue(
+    async def _issue[R](
         self,
         node_id: NodeID,
         csr_pem: bytes,

@@ -13,6 +13,7 @@ from __future__ import annotations
 import base64
 import datetime as dt
 from collections.abc import Sequence
+from typing import override
 
 import msgspec
 from cryptography import x509
@@ -20,7 +21,6 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
-from typing_extensions import override
 
 from manager.authority.root import key_usage
 from pki.chain import (

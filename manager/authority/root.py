@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import datetime as dt
+from typing import override
 
 import msgspec
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.x509.oid import NameOID
-from typing_extensions import override
 
 from pki.clocks import BACKDATE_SECONDS, compute_root_expiry
 from proto.access.keys import generate_private_key, generate_serial_number

@@ -23,12 +23,12 @@ from __future__ import annotations
 
 import datetime as dt
 from collections.abc import Iterable, Sequence
+from typing import override
 
 import msgspec
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
-from typing_extensions import override
 
 from manager.authority.external_rules import authorities_for
 from manager.authority.issue import (

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import re
-from typing import TypeVar
 from urllib.parse import urlsplit
 
 from msgspec.structs import replace
@@ -26,8 +25,6 @@ from proto.parsing.address import ip_of, join_port, split_port
 from proto.routing.issuer import ACME, LETS_ENCRYPT, DnsChange, IssuerChange, IssuerInfo
 from proto.routing.routes import ISSUERS, parse_host
 from proto.text import quoted
-
-T = TypeVar("T")
 
 DNS_WAIT_SECONDS_MAX = 3600
 SERVER_WAIT_SECONDS, HOOK_WAIT_SECONDS = 10.0, 30.0
@@ -100,7 +97,7 @@ def _new_account() -> AcmeAccount:
     return AcmeAccount(key_pem=key_pem, thumbprint=ECKey.import_key(key_pem).thumbprint())
 
 
-def _given(value: T | None, otherwise: T) -> T:
+def _given[T](value: T | None, otherwise: T) -> T:
     return otherwise if value is None else value
 
 

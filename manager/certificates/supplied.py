@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Sequence
+from typing import override
 
 import msgspec
 from cryptography import x509
@@ -12,7 +13,6 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.x509.oid import ExtendedKeyUsageOID
-from typing_extensions import override
 
 from pki.chain import (
     PEM_BYTES_MAX,
@@ -65,7 +65,7 @@ def read_supplied(certificate_data: bytes, key_data: bytes) -> Supplied:
         names = _server_names(chain[0])
     except InvalidError as error:
         return Supplied(problem=error.message)
-    except (UnsupportedAlgorithm, ValueError):  # Parts of a certificate are parsed on access.
+    except UnsupportedAlgorithm, ValueError:  # Parts of a certificate are parsed on access.
         return Supplied(problem="the certificate is damaged, or uses an unsupported algorithm")
     return Supplied(
         "".join(map(to_pem, chain)),
@@ -93,7 +93,7 @@ def _certificates_in(pem: bytes) -> list[x509.Certificate]:
         raise InvalidError(f"the secret has more than {CERTIFICATES_MAX} certificates")
     try:
         return list(dict.fromkeys(x509.load_pem_x509_certificates(pem)))
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         raise InvalidError("there is no valid PEM certificate") from None
 
 
@@ -105,7 +105,7 @@ def _key_in(pem: bytes) -> PrivateKeyTypes:
         key = serialization.load_pem_private_key(pem, None, unsafe_skip_rsa_key_validation=True)
     except TypeError:
         raise InvalidError("the private key is encrypted: store it without a passphrase") from None
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         raise InvalidError("the private key is damaged, or of an unsupported type") from None
     if not (
         (isinstance(key, rsa.RSAPrivateKey) and key.key_size >= RSA_BITS_MIN)

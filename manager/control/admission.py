@@ -9,7 +9,7 @@ the check and the write. Without a caller, objects keep their collections and ne
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -48,7 +48,6 @@ if TYPE_CHECKING:
 
 # ruff: noqa: PLC0415 -- Workers load this module with the checks of networks.
 
-R = TypeVar("R", Network, Secret, Config)
 replace = msgspec.structs.replace
 
 
@@ -122,7 +121,9 @@ def placed(view: View, kind: str, spec: NetworkSpec | FileSpec) -> str:
     return collection
 
 
-def with_spec(view: View, kind: str, row: R, spec: NetworkSpec | FileSpec) -> R:
+def with_spec[R: (Network, Secret, Config)](
+    view: View, kind: str, row: R, spec: NetworkSpec | FileSpec
+) -> R:
     """Check a change of a network, secret or config; return it with the spec, in its collection."""
     caller, collection = caller_of(view), row.collection
     if caller is not None:

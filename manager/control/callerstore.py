@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from manager.access.caller import Caller
 from manager.control.admission import finish_admission
 from manager.store import Store, Transaction, View
-
-R = TypeVar("R")
 
 
 class CallerStore:
@@ -35,7 +33,7 @@ class CallerStore:
         view = self._store.head()
         return View(view.version, view.tables, self._caller)
 
-    def update(self, fn: Callable[[Transaction], R]) -> asyncio.Future[R]:
+    def update[R](self, fn: Callable[[Transaction], R]) -> asyncio.Future[R]:
         """Run a transaction on behalf of the caller."""
 
         def run(tx: Transaction) -> R:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import random
 from collections.abc import Awaitable, Callable, Mapping
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, cast
 
 from manager.access.caller import Caller
 from manager.control.callerstore import CallerStore
@@ -37,8 +37,6 @@ if TYPE_CHECKING:
     from manager.control.images.control import ImageControl
     from manager.control.signin.control import SignInControl
     from manager.control.stacks.control import StackControl
-
-R = TypeVar("R")
 
 
 class Control:
@@ -129,7 +127,7 @@ class Control:
         """Return a control API that hides what a caller may not see, and checks its changes."""
         return self._with_store(cast("Store", CallerStore(self._store, caller)))
 
-    async def transact(self, change: Callable[[Transaction], R]) -> R:
+    async def transact[R](self, change: Callable[[Transaction], R]) -> R:
         """Run a transaction; see `Store.update`."""
         return await self._store.update(change)
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from typing import TypeVar
 
 from manager.store import TableView, View
 from proto.errors import InvalidError, NotFoundError
@@ -17,7 +16,6 @@ from proto.ids import container_id_of
 from proto.objects import ClientCertificate, Network, Node, Object, Service, Task, spec_version_id
 from proto.parsing import names
 
-T = TypeVar("T", bound=Object)
 _SLOT_DIGITS_MAX = 18
 
 
@@ -53,7 +51,7 @@ def find_network(view: View, ref: str) -> Network:
     return network
 
 
-def find_file(view: View, kind: type[T], ref: str) -> T:
+def find_file[T: Object](view: View, kind: type[T], ref: str) -> T:
     """Return the secret or config with this ID, name or beginning of an ID.
 
     `kind` is `Secret` or `Config`. Errors are as in `find_service`.
@@ -117,7 +115,7 @@ def _tasks_named(view: View, ref: str) -> Iterable[Task]:
                 yield task
 
 
-def _one(view: View, noun: str, table: TableView[T], ref: str, named: Sequence[T]) -> T:
+def _one[T: Object](view: View, noun: str, table: TableView[T], ref: str, named: Sequence[T]) -> T:
     if not ref:
         raise InvalidError(f"no {noun} specified: use a name or an ID")
     exact = table.get(ref)

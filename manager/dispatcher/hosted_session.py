@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container
-
-from typing_extensions import override
+from typing import override
 
 from manager.dispatcher.networking.networks import NetworkDirectory
 from manager.dispatcher.session import Session

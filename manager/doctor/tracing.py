@@ -120,7 +120,7 @@ class Tracer:
                     found = await self._examine(holder.node_id, request)
             except NotLeaderError:
                 raise
-            except (TimeoutError, SwarmError):
+            except TimeoutError, SwarmError:
                 return None  # The refused connection is told all the same.
             assert isinstance(found, ProgramPorts)
             return found.listeners

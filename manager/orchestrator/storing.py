@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 
@@ -39,8 +38,6 @@ from proto.objects import (
     UpdateCause,
     spec_version_id,
 )
-
-T = TypeVar("T")
 
 # What keeps a service from going back to its former spec.
 _ENDPOINT_REFUSED = (
@@ -90,7 +87,7 @@ def split(plan: ServicePlan) -> Iterable[ServicePlan]:
         )
 
 
-def _part(changes: tuple[T, ...], start: int) -> tuple[T, ...]:
+def _part[T](changes: tuple[T, ...], start: int) -> tuple[T, ...]:
     """Return `CHANGES_MAX` changes from the position `start`; there are none before position 0."""
     return changes[max(start, 0) : max(start + CHANGES_MAX, 0)]
 

@@ -9,13 +9,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Hashable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Generic, Literal, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 import structlog
 
-from manager.reconciler.schedule import DONE, RETRY, K, Result, Schedule
+from manager.reconciler.schedule import DONE, RETRY, Result, Schedule
 from proto.errors import SwarmError, reason_of
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ def _read_time() -> float:
     return asyncio.get_running_loop().time()
 
 
-class _Loop(Generic[K]):
+class _Loop[K: Hashable]:
     def __init__(self, schedule: Schedule[K], retry: Retry) -> None:
         self._schedule = schedule
         self._retry = retry
@@ -154,7 +154,7 @@ class Reconciler(_Loop[None]):
             await asyncio.get_running_loop().create_future()
 
 
-class WorkQueue(_Loop[K]):
+class WorkQueue[K: Hashable](_Loop[K]):
     """Runs a function for each of many keys, each in a task and with a backoff of its own."""
 
     def __init__(

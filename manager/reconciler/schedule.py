@@ -12,11 +12,9 @@ from __future__ import annotations
 import enum
 import math
 from collections.abc import Collection, Hashable, Mapping
-from typing import Final, Generic, Literal, TypeVar
+from typing import Final, Literal
 
 from proto.system.backoff import grow_pause
-
-K = TypeVar("K", bound=Hashable)
 
 
 class Signal(enum.Enum):
@@ -54,7 +52,7 @@ class _Entry:
         return max(self.due_at, self.held_until)
 
 
-class Schedule(Generic[K]):
+class Schedule[K: Hashable]:
     """The keys of one controller."""
 
     def __init__(

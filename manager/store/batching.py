@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from manager.store.tables import View
 from manager.store.transaction import (
@@ -17,9 +17,6 @@ from manager.store.transaction import (
     TRANSACTION_CHANGES_MAX,
     Transaction,
 )
-
-R = TypeVar("R")
-I = TypeVar("I")  # noqa: E741 -- an item
 
 # How many transactions of one `batch` wait for the log at a time.
 BATCH_TRANSACTIONS_MAX = 16
@@ -33,11 +30,11 @@ class BatchStore(Protocol):
     def head(self) -> View:
         """Return the state after all transactions that were proposed."""
 
-    def update(self, fn: Callable[[Transaction], R]) -> asyncio.Future[R]:
+    def update[R](self, fn: Callable[[Transaction], R]) -> asyncio.Future[R]:
         """Run a transaction."""
 
 
-async def batch(
+async def batch[I](
     store: BatchStore, items: Iterable[I], apply: Callable[[Transaction, I], object]
 ) -> int:
     """Apply a function to each item, in as few transactions as the limits allow.
@@ -78,7 +75,7 @@ async def batch(
     return count
 
 
-def _fill(
+def _fill[I](
     tx: Transaction,
     iterator: Iterator[I],
     held: list[I],
@@ -104,7 +101,7 @@ def _fill(
     return False
 
 
-def _is_exhausted(iterator: Iterator[I], held: list[I]) -> bool:
+def _is_exhausted[I](iterator: Iterator[I], held: list[I]) -> bool:
     """Tell whether no item is left; if one is, it has been taken and is put in `held`."""
     for item in iterator:
         held.append(item)

@@ -31,7 +31,7 @@ import gc
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import structlog
@@ -59,9 +59,6 @@ from proto.errors import (
 )
 from proto.levels import FEATURE_LEVEL, PREVIOUS_LEVEL
 from proto.objects import Object
-
-R = TypeVar("R")
-I = TypeVar("I")  # noqa: E741 -- an item
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -227,7 +224,7 @@ class Store:
         """The index in the log of the last committed transaction."""
         return self._applied_index
 
-    def update(self, fn: Callable[[Transaction], R]) -> asyncio.Future[R]:
+    def update[R](self, fn: Callable[[Transaction], R]) -> asyncio.Future[R]:
         """Run a transaction at once; answer when its changes and all that it read are committed.
 
         `fn` must be a plain function that neither awaits nor starts another transaction. If it
@@ -266,7 +263,7 @@ class Store:
             caller.set_exception(error)
         return caller
 
-    def update_without_barrier(self, fn: Callable[[Transaction], R]) -> asyncio.Future[R]:
+    def update_without_barrier[R](self, fn: Callable[[Transaction], R]) -> asyncio.Future[R]:
         """Run a transaction for a loop of this manager's own, such as the orchestrator's.
 
         It differs from `update` when `fn` changes nothing or raises an error: the result is there
@@ -288,7 +285,7 @@ class Store:
             caller.set_result(result)
         return caller
 
-    def _run(self, fn: Callable[[Transaction], R]) -> tuple[Transaction, R, bytes]:
+    def _run[R](self, fn: Callable[[Transaction], R]) -> tuple[Transaction, R, bytes]:
         """Run `fn`; return the transaction, the result, and the entry (b"" without changes)."""
         assert not self._is_in_transaction, "a transaction may not start another one"
         tx = Transaction(self._head, self._clock.wall())
@@ -307,7 +304,9 @@ class Store:
             )
         return tx, result, entry
 
-    def _propose(self, tx: Transaction, result: R, entry: bytes, caller: asyncio.Future[R]) -> None:
+    def _propose[R](
+        self, tx: Transaction, result: R, entry: bytes, caller: asyncio.Future[R]
+    ) -> None:
         """Propose a transaction's entry to the log, and add the transaction to the queue."""
         if len(entry) > TRANSACTION_BYTES_MAX:
             proposal = self._propose_parts(split_entry(entry))
@@ -332,7 +331,7 @@ class Store:
             self._queue.append(_Proposed(self._head, (), 0, None, None, proposal, part))
         return proposals[-1]
 
-    def _confirm(
+    def _confirm[R](
         self, caller: asyncio.Future[R], result: R | None, error: SwarmError | None
     ) -> None:
         """Answer a transaction without an entry once the state that it read is committed."""
@@ -347,7 +346,7 @@ class Store:
 
         self._confirmations.begin(caller, result, error, seen=seen, lost=lost)
 
-    async def batch(self, items: Iterable[I], apply: Callable[[Transaction, I], object]) -> int:
+    async def batch[I](self, items: Iterable[I], apply: Callable[[Transaction, I], object]) -> int:
         """Apply a function to each item in few transactions; see `manager.store.batching`."""
         return await batch(self, items, apply)
 

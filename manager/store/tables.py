@@ -12,7 +12,7 @@ Invariants: every row is stored under its own `id`; every index holds exactly th
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
-from typing import Any, Generic, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 
 import immutables
 import msgspec
@@ -100,18 +100,16 @@ from proto.services.autoscaling import AUTOSCALE
 from proto.services.choices import UPDATE_ON_PUSH, UPDATE_POLL
 from proto.states import TaskState
 
-T = TypeVar("T", bound=Object)
-
 # Most keys of an index belong to very few rows. For these a tuple of IDs is smaller and faster than
 # a trie.
 _TUPLE_BUCKET_MAX = 8
 
 _Bucket = tuple[str, ...] | immutables.Map[str, None]
-_Rows = immutables.Map[str, T]
+type _Rows[T] = immutables.Map[str, T]
 _IndexMap = immutables.Map[Hashable, _Bucket]
 
 
-class Index(msgspec.Struct, Generic[T], frozen=True):
+class Index[T: Object](msgspec.Struct, frozen=True):
     """The declaration of an index, by which rows are found without visiting all of them.
 
     Attributes:
@@ -129,7 +127,7 @@ class Index(msgspec.Struct, Generic[T], frozen=True):
     is_folded: bool = False
 
 
-class TableSpec(msgspec.Struct, Generic[T], frozen=True):
+class TableSpec[T: Object](msgspec.Struct, frozen=True):
     """The declaration of a table.
 
     Attributes:
@@ -657,7 +655,7 @@ def _bucket_without(bucket: _Bucket, row_id: str) -> _Bucket | None:
     return tuple(rest) if len(rest) <= _TUPLE_BUCKET_MAX else rest
 
 
-class TableView(Generic[T]):
+class TableView[T: Object]:
     """An immutable table with its indexes.
 
     Iteration and `find` give rows in no particular order: sort where the order matters.
@@ -828,7 +826,7 @@ class View:
         """All tables, in the order of `TABLES`."""
         return self._tables
 
-    def table(self, kind: type[T]) -> TableView[T]:
+    def table[T: Object](self, kind: type[T]) -> TableView[T]:
         """Return the table of a kind of object."""
         return self._tables[table_position(kind)]
 

@@ -7,7 +7,7 @@ the transaction and what it is afterwards. This module does no I/O.
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -18,8 +18,6 @@ from manager.store.watch import Change, Created, Deleted, Updated
 from proto.errors import ConflictError, NameConflictError, NotFoundError, SequenceConflictError
 from proto.levels import FEATURE_LEVEL
 from proto.objects import Cluster, Object, ObservedObject
-
-T = TypeVar("T", bound=Object)
 
 _Key = tuple[int, str]
 
@@ -82,7 +80,7 @@ class Transaction(View):
         """Let the transaction take several log entries."""
         self.bytes_max = LARGE_TRANSACTION_BYTES_MAX
 
-    def create(self, row: T) -> T:
+    def create[T: Object](self, row: T) -> T:
         """Add an object, and return it with its version and times.
 
         Raises:
@@ -114,7 +112,9 @@ class Transaction(View):
         self._put(table_position(type(row)), None, row)
         self.allow_parts()  # The revision of a stack may be larger than an entry.
 
-    def update(self, row: T, *, is_asked_for: bool = False, is_amendment: bool = False) -> T:
+    def update[T: Object](
+        self, row: T, *, is_asked_for: bool = False, is_amendment: bool = False
+    ) -> T:
         """Replace the object with the same ID, and return the new one with its version and times.
 
         An object that equals the stored one changes nothing and keeps its version, unless a user
@@ -227,7 +227,7 @@ class Transaction(View):
         return tuple(changes)
 
 
-def _check_unique(table: TableView[T], row: T) -> None:
+def _check_unique[T: Object](table: TableView[T], row: T) -> None:
     """Raise `NameConflictError` if another row has one of this row's unique keys."""
     spec: TableSpec[T] = table.spec
     for index in spec.indexes:

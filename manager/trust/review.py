@@ -12,7 +12,6 @@ service, or block its scaling or the replacement of its tasks.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -38,7 +37,6 @@ from proto.objects import RegistryAuth, ServiceSpec, TrustPolicy, ownership_of
 from proto.objects.images import DATA
 from proto.text import printable
 
-A = TypeVar("A", Resolved, Signers, Verdict)
 replace = msgspec.structs.replace
 
 _NAME_CHARACTERS_MAX = 400
@@ -176,7 +174,9 @@ class Review:
             if names:
                 self.warnings[f"image {_shown(name)}: {what}: {shortened(names)}"] = None
 
-    def _answers(self, queries: Sequence[Query], kind: type[A]) -> list[A]:
+    def _answers[A: (Resolved, Signers, Verdict)](
+        self, queries: Sequence[Query], kind: type[A]
+    ) -> list[A]:
         missing = [query for query in queries if query not in self.answers]
         if missing:
             self.open_queries |= dict.fromkeys(missing)

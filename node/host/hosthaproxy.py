@@ -22,7 +22,7 @@ def is_haproxy_idle(layout: cgroups.Layout, proc: Path = Path("/proc")) -> bool:
     pids = {pid for directory in directories for pid in cgroups.processes(directory)}
     try:
         return bool(pids) and not any(_has_ip_socket(proc / str(pid)) for pid in pids)
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return False  # A process has ended or is hidden, so it is not known.
 
 

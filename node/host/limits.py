@@ -81,7 +81,7 @@ def _raise_open_files() -> None:
         return
     try:
         resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES, max(hard, OPEN_FILES)))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         # Raising the hard limit needs CAP_SYS_RESOURCE, and fs.nr_open may be lower.
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
         if hard < OPEN_FILES_MIN:

@@ -13,9 +13,7 @@ from importlib.machinery import SourceFileLoader
 from importlib.util import cache_from_source, find_spec
 from pathlib import Path
 from types import CodeType
-from typing import Any
-
-from typing_extensions import override
+from typing import Any, override
 
 # None of them may read a function's annotations; `tests/unit/node/test_bytecode.py` checks that.
 _PACKAGES = (

@@ -25,7 +25,6 @@ REINSTALL = "reinstall Swarm in its own virtual environment (pipx reinstall swar
 _OPTIONAL_PROGRAMS = (
     (("nft",), "nftables", "containers have no networking"),
     (("skopeo",), "skopeo", "pulls with a signature policy or a SOCKS proxy fail"),
-    (("zstd",), "zstd", "layers compressed with zstd cannot be unpacked"),
     (("docker-init", "tini-static", "catatonit"), "tini", "--init fails"),
     (("ps",), "procps", "docker top fails"),
 )
@@ -108,7 +107,7 @@ def _has_egress_hook() -> bool:
             check=False,
             timeout=_TRIAL_SECONDS_MAX,
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return False
     return trial.returncode == 0
 

@@ -17,10 +17,10 @@ import random
 import threading
 from collections.abc import Coroutine, Sequence
 from pathlib import Path
+from typing import override
 
 import msgspec
 import structlog
-from typing_extensions import override
 
 from disk.files import Files, RealFiles
 from engine.interfaces.backend import RestoreRequest

@@ -57,7 +57,7 @@ async def refuse_living(request: RestoreRequest) -> None:
             return shown is not None and read_identity(shown).cluster_id == cluster_id
         except ssl.SSLError:
             return False  # Some other program has the port.
-        except (DeniedError, TimeoutError):
+        except DeniedError, TimeoutError:
             return True  # This is how a locked manager looks, or one that hangs.
 
     names = {_api_address(node): node.name for node in view.nodes if _api_address(node)}

@@ -13,10 +13,9 @@ import os
 import re
 from collections.abc import Sequence
 from pathlib import Path
-from typing import NoReturn
+from typing import NoReturn, override
 
 import msgspec
-from typing_extensions import override
 
 from node.settings.auditing import add_audit_options, audit_settings_of
 from node.settings.building import add_build_options, build_limits_of

@@ -105,7 +105,7 @@ def _list_container(path: Path) -> Iterator[Part]:
     try:
         config = directory.config()
         logs = {*paths(path, "log"), *paths(path, directory.json_log.name), directory.spool}
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         config, logs = None, set()  # It was removed meanwhile, or is no container.
     name = path.name[:12] if config is None else config.name
     for entry in _list_directory(path) or [path]:
@@ -118,7 +118,7 @@ def _list_container(path: Path) -> Iterator[Part]:
 def _list_directory(path: Path) -> list[Path]:
     try:
         return sorted(path.iterdir())
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return []
 
 

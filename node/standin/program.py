@@ -30,7 +30,7 @@ def started_at(pid: int) -> str:
     """Return a process's start time, which tells it from a later one; "" if it has ended."""
     try:
         fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return ""
     return "" if fields[_STATE] in b"ZX" else fields[_START_TIME].decode()
 
@@ -87,7 +87,7 @@ def serve(orders: dict[str, Any]) -> None:
             connection = connection or _connect(next(managers), context)
             if not _is_needed(connection, orders["path"], ended):
                 return
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             # The next manager is tried. If none answers, they take this host for silent.
             if connection is not None:
                 connection.close()

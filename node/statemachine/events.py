@@ -7,7 +7,7 @@ on the disk.
 
 from __future__ import annotations
 
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import msgspec
 
@@ -180,10 +180,10 @@ class IdentityWritten(msgspec.Struct, frozen=True, kw_only=True):
     identity: Identity
 
 
-Request: TypeAlias = InitRequested | JoinRequested | UnlockRequested | LeaveRequested
+type Request = InitRequested | JoinRequested | UnlockRequested | LeaveRequested
 """The requests of users. They wait until the node is at rest."""
 
-Event: TypeAlias = (
+type Event = (
     DaemonStarted
     | IdentityUnreadable
     | Request
@@ -413,7 +413,7 @@ class StopManager(msgspec.Struct, frozen=True, kw_only=True):
     """Stop the manager and close the log, as far as they are open. Never fails."""
 
 
-Instruction: TypeAlias = (
+type Instruction = (
     RefuseRequest
     | WriteIdentity
     | RemoveIdentity
@@ -455,5 +455,5 @@ Instruction: TypeAlias = (
     | StopManager
 )
 
-Instructions: TypeAlias = tuple[Instruction, ...]
+type Instructions = tuple[Instruction, ...]
 """Instructions in the order in which they are carried out, until one fails."""

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import Enum
-from typing import TypeAlias
 
 from node.statemachine import events as on
 
@@ -41,7 +40,7 @@ RETRYING = frozenset({State.BROKEN, State.PROMOTING, State.DEMOTING})
 TRYING = RETRYING | {State.WORKER, State.MANAGER, State.FORGETFUL}
 """States in which the node follows what the cluster wants it to be."""
 
-Row: TypeAlias = Mapping[type[on.Event], set[State]]
+type Row = Mapping[type[on.Event], set[State]]
 
 STATES: Mapping[State, Row] = {
     State.INACTIVE: {

@@ -40,7 +40,7 @@ async def is_answering(identity: Identity, credentials: Credentials) -> bool:
     name = full_name(identity.node_id, MANAGER_ROLE, identity.cluster_id)
     try:
         return await certificate_at(identity.advertise_addr, context, name) is not None
-    except (ssl.SSLError, TimeoutError):
+    except ssl.SSLError, TimeoutError:
         return False
 
 
@@ -57,13 +57,13 @@ async def certificate_at(
     try:
         async with asyncio.timeout(CONNECT_SECONDS_MAX):
             _, writer = await asyncio.open_connection(host, port)
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return None
     try:
         async with asyncio.timeout(HANDSHAKE_SECONDS_MAX):
             await writer.start_tls(context, server_hostname=name)
         shown = writer.get_extra_info("ssl_object").getpeercert(binary_form=True)
-    except (ssl.SSLError, TimeoutError):
+    except ssl.SSLError, TimeoutError:
         raise
     except OSError:
         return None

@@ -59,7 +59,7 @@ async def _relay(
     try:
         async with asyncio.timeout(SECONDS_MAX):
             body = await request.clone(client_max_size=WEBHOOK_BYTES_MAX).read()
-    except (TimeoutError, ConnectionError):
+    except TimeoutError, ConnectionError:
         return web.Response(status=408)
     headers = {name: request.headers[name] for name in SIGNATURE_HEADERS if name in request.headers}
     path = request.path.removesuffix("/")

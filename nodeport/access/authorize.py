@@ -16,12 +16,11 @@ from __future__ import annotations
 import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, override
 
 import grpc
 import structlog
 from grpc import aio
-from typing_extensions import override
 
 from nodeport.access.log_throttle import Throttle
 from nodeport.access.peer import Calls, identity_of

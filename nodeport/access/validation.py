@@ -16,7 +16,7 @@ import ipaddress
 import math
 import re
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -61,7 +61,6 @@ FILES_MAX = 10_000
 PROCESS_ID_MAX = 2**31 - 1
 EXIT_CODE_MAX = 2**31 - 1
 
-T = TypeVar("T")
 
 _COUNT = re.compile(r"[0-9]{1,19}")
 # 32 bytes in base 64: the last letter has two bits left, which are 0. Otherwise a key could be
@@ -71,7 +70,7 @@ _CONTAINER_ID = re.compile(r"[0-9A-Za-z_.-]{0,128}")
 _FILE_ID = re.compile(r"[0-9a-z]{1,32}\.[0-9]{1,18}")
 
 
-def decoded(decoder: msgspec.msgpack.Decoder[T], data: bytes, what: str) -> T:
+def decoded[T](decoder: msgspec.msgpack.Decoder[T], data: bytes, what: str) -> T:
     """Decode a part of a message from another node; errors call the message `what`.
 
     Raises:

@@ -8,10 +8,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any
+from typing import Any, override
 
 from grpc import aio
-from typing_extensions import override
 
 from nodeport.access.peer import identity_of
 from nodeport.access.validation import checked_text

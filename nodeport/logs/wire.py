@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -12,8 +11,6 @@ from proto.ids import NodeID, TaskID
 from proto.sessions.connections import ConnectionRequest, TaskRequest
 from proto.sessions.logs import LogOptions, LogRecord, LogRequest
 from proto.v1 import logs_pb2 as pb
-
-T = TypeVar("T")
 
 REQUEST_KEY = "swarm-log-request"
 """The metadata key of a stream of lines for the ID of the request that it answers."""
@@ -109,5 +106,5 @@ def lines_of(message: pb.LogLines) -> list[LogRecord]:
     return [checked_record(record) for record in _decoded(_records, message.records or _NONE)]
 
 
-def _decoded(decoder: msgspec.msgpack.Decoder[T], data: bytes) -> T:
+def _decoded[T](decoder: msgspec.msgpack.Decoder[T], data: bytes) -> T:
     return decoded(decoder, data, "a log message")

@@ -14,11 +14,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
+from typing import override
 
 import msgspec
 import structlog
 from grpc import aio
-from typing_extensions import override
 
 from nodeport.access.peer import Calls
 from nodeport.raft.exclusive import CutError, ExclusiveStreams

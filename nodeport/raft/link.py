@@ -238,7 +238,7 @@ class Stream:
                 elif self._wants_redial:
                     await self._finish(call)
                     return
-            except (aio.AioRpcError, asyncio.InvalidStateError):
+            except aio.AioRpcError, asyncio.InvalidStateError:
                 return
 
     async def _finish(self, call: Call) -> None:

@@ -62,5 +62,5 @@ async def _write_all(
         async with asyncio.timeout(limits.snapshot_stall_seconds_max):
             await call.write(raft_pb2.SnapshotChunk(is_last=True))
             await call.done_writing()
-    except (aio.AioRpcError, asyncio.InvalidStateError):
+    except aio.AioRpcError, asyncio.InvalidStateError:
         return

@@ -7,11 +7,10 @@ import contextlib
 import socket
 from collections import Counter
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, override
 
 import structlog
 from grpc import aio
-from typing_extensions import override
 
 from nodeport.access.peer import identity_of
 from nodeport.errors import abort

@@ -759,7 +759,7 @@ class _ClientSession:
                     await call.write(pb.FromAgent(goodbye=pb.Goodbye()))
                     await call.done_writing()
                 await call.code()
-        except (TimeoutError, aio.AioRpcError, asyncio.InvalidStateError):
+        except TimeoutError, aio.AioRpcError, asyncio.InvalidStateError:
             log.info("goodbye_not_heard")
 
     async def _watched(self, work: Callable[[], Coroutine[None, None, None]]) -> None:

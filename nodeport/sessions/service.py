@@ -9,12 +9,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import Any, override
 
 import structlog
 from google.protobuf.message import DecodeError
 from grpc import aio
-from typing_extensions import override
 
 from nodeport.access.peer import address_of, identity_of
 from nodeport.access.rate_limit import Allowance, Rate

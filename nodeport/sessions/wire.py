@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -35,8 +34,6 @@ from proto.sessions.connections import ConnectionRequest, TaskRequest
 from proto.sessions.hosting import Greeting
 from proto.sessions.managers import ManagerPeer
 from proto.v1 import dispatcher_pb2 as pb
-
-T = TypeVar("T")
 
 _encoder = msgspec.msgpack.Encoder()
 _counters = msgspec.msgpack.Decoder(list[RouteCounters])
@@ -306,5 +303,5 @@ def updates_of(data: bytes) -> list[StatusUpdate]:
     return _decoded(_updates, data)
 
 
-def _decoded(decoder: msgspec.msgpack.Decoder[T], data: bytes) -> T:
+def _decoded[T](decoder: msgspec.msgpack.Decoder[T], data: bytes) -> T:
     return decoded(decoder, data, "a message of the session")

@@ -12,7 +12,6 @@ import contextlib
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import structlog
 
@@ -31,8 +30,6 @@ from proto.errors import RuntimeFailedError, SwarmError, reason_of
 from proto.ids import ContainerID, NetworkID
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
-
-T = TypeVar("T")
 
 
 class UserBridges:
@@ -383,7 +380,7 @@ def _listing(nft: Nft, family: str, table: str) -> str:
     return nft.list_json(f"list table {family} {table}")
 
 
-async def in_kernel(what: str, function: Callable[[], T]) -> T:
+async def in_kernel[T](what: str, function: Callable[[], T]) -> T:
     """Run blocking work in a thread; return only after the thread has ended."""
     try:
         return await uncancelled(in_new_thread(function))

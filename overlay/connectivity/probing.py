@@ -15,7 +15,6 @@ import socket
 import struct
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -37,8 +36,6 @@ from proto.clock import Clock, SystemClock
 from proto.errors import reason_of
 from proto.ids import NetworkID, NodeID
 from proto.networking.examination import NetworkExamination
-
-K = TypeVar("K")
 
 SEND_AT_SECONDS = (0.0, 0.15, 0.4, 0.8, 1.3)
 """When the probes are sent: several times, since nodes do not begin at the same moment."""
@@ -202,7 +199,7 @@ def _received(link: socket.socket, examination_id: str, own: NodeID) -> list[Rec
     return found
 
 
-class Pinger(Generic[K]):
+class Pinger[K]:
     """Asks hosts for an answer: other nodes outside of the tunnels, or containers."""
 
     def __init__(
@@ -239,7 +236,7 @@ class Pinger(Generic[K]):
 
 
 @contextlib.contextmanager
-def opened_pinger(
+def opened_pinger[K](
     namespace: Path | int, hosts: Mapping[K, str], text: bytes
 ) -> Iterator[Pinger[K]]:
     """Open the sockets for pings in a namespace, in which the calling thread stays.

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Mapping
-from typing import TypeAlias
 
 import msgspec
 
@@ -86,7 +85,7 @@ class WriteSetting(msgspec.Struct, frozen=True):
     value: str
 
 
-Operation: TypeAlias = (
+type Operation = (
     DeleteLinks
     | RemoveNamespace
     | CreateBridge

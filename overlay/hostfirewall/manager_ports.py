@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Protocol, TypeVar
-
-from typing_extensions import override
+from typing import Protocol, override
 
 from disk import jobthread
 from disk.steps import BlockingSteps
@@ -21,8 +19,6 @@ from proto.errors import RuntimeFailedError, reason_of
 
 RULES_SECONDS_MAX = 10.0
 """The time limit for the kernel. A manager waits for it before it opens its ports."""
-
-T = TypeVar("T")
 
 
 class Firewall(Protocol):
@@ -76,7 +72,7 @@ class HostFirewall(Firewall):
 
         return await self._in_thread(find)
 
-    async def _in_thread(self, function: Callable[[], T]) -> T:
+    async def _in_thread[T](self, function: Callable[[], T]) -> T:
         async with self._lock:
             return await self._steps.run(
                 "the rules for swarm ports",

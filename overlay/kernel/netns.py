@@ -19,7 +19,6 @@ import os
 import threading
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 import structlog
 
@@ -37,10 +36,8 @@ _STACKED_MOUNTS_MAX = 16
 
 _libc = ctypes.CDLL(None, use_errno=True)
 
-T = TypeVar("T")
 
-
-def in_new_thread(function: Callable[[], T]) -> asyncio.Future[T]:
+def in_new_thread[T](function: Callable[[], T]) -> asyncio.Future[T]:
     """Run `function` in a thread that ends with it, and give back what it returns or raises.
 
     Cancelling the caller does not stop the thread: `uncancelled` waits for it.
@@ -48,7 +45,7 @@ def in_new_thread(function: Callable[[], T]) -> asyncio.Future[T]:
     return jobthread.begin(function)
 
 
-async def uncancelled(work: Awaitable[T]) -> T:
+async def uncancelled[T](work: Awaitable[T]) -> T:
     """Wait for `work` to end, even when cancelled; then raise the cancellation."""
     task = asyncio.ensure_future(work)
     try:

@@ -15,7 +15,7 @@ import ctypes
 import threading
 import time
 from collections.abc import Callable, Iterator
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 import structlog
@@ -53,9 +53,6 @@ class Closeable(Protocol):
 
     def close(self) -> None:
         """Close the socket, if there is one."""
-
-
-Opened = TypeVar("Opened", bound=Closeable)
 
 
 class Nft:
@@ -192,7 +189,7 @@ def open_nft() -> Nft:
 
 
 @contextlib.contextmanager
-def closing_soon(opened: Opened) -> Iterator[Opened]:
+def closing_soon[Opened: Closeable](opened: Opened) -> Iterator[Opened]:
     """Use a context or a socket of netfilter, and close it, but not at once, nor waiting for it.
 
     Closing one makes the kernel free at once what its transactions replaced. That takes some 10 ms,

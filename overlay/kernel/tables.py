@@ -11,9 +11,9 @@ import errno
 import hashlib
 import struct
 from collections.abc import Sequence
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from overlay.kernel import rtnetlink as rt
 from overlay.kernel.conntrack import NETLINK_NETFILTER

@@ -17,9 +17,9 @@ import ipaddress
 import itertools
 import socket
 from collections.abc import Sequence
+from typing import override
 
 import structlog
-from typing_extensions import override
 
 from overlay.gwbridge.rules import IS_KEPT
 from overlay.kernel.netns import in_new_thread

@@ -15,9 +15,9 @@ import contextlib
 import socket
 import zlib
 from collections.abc import Mapping, Sequence
+from typing import override
 
 import structlog
-from typing_extensions import override
 
 from overlay.gwbridge.links import has_ipv6
 from overlay.gwbridge.rules import IS_KEPT

@@ -18,6 +18,7 @@ import os
 import re
 import shutil
 import subprocess
+from typing import override
 
 import msgspec
 import structlog
@@ -46,7 +47,6 @@ from overlay.wireguard.tunnel_config import (
 )
 from proto.clock import Clock, SystemClock
 from proto.errors import RuntimeFailedError, UnavailableError
-from proto.marks import override
 from proto.networking.networks import mesh_network, tunnel_address, tunnel_networks, tunnel_ports
 from proto.system.linux import memfd_create
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import socket
 import struct
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -14,15 +13,13 @@ from proto.channel.messages import Message
 from proto.channel.streams import read_frame, translate_errors
 from proto.system.waiting import timeout_without_pauses
 
-T = TypeVar("T")
-
 SILENCE_SECONDS_MAX = 30.0
 """After this time without a message, the other side counts as lost."""
 MESSAGE_BYTES_MAX = 16 * 1024 * 1024
 _FRAMING = Framing(struct.Struct(">I"), MESSAGE_BYTES_MAX, "node")
 
 
-class Channel(Generic[T]):
+class Channel[T]:
     """One end of a connection; `peer` is what errors call the other."""
 
     def __init__(self, own: socket.socket, decoder: msgspec.json.Decoder[T], peer: str) -> None:

@@ -29,7 +29,7 @@ def translate_errors(peer: str, lost: str) -> Iterator[None]:
         raise UnavailableError(lost) from error
     except InvalidError:
         raise UnavailableError(f"{peer} has sent a message that is too large") from None
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         raise UnavailableError(f"{peer} has sent an invalid message") from None
 
 
@@ -60,5 +60,5 @@ class FrameStream:
         """Like `read_frame`; None when the connection has ended, even within a frame."""
         try:
             return await read_frame(self._framing, self._reader.readexactly)
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             return None

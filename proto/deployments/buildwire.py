@@ -10,7 +10,7 @@ import json
 import struct
 from collections.abc import Iterator
 from enum import IntEnum
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from proto.channel.frames import Framing
 from proto.errors import InvalidError
@@ -29,7 +29,7 @@ PIECE_BYTES = 256 * 1024
 MTIME_NS_MAX = 9_000_000_000 * 10**9
 """Times further from 1970 are clamped to this, since an entry has 64 bits for them."""
 
-FileEntry: TypeAlias = tuple[str, int, int, int, str, int]
+type FileEntry = tuple[str, int, int, int, str, int]
 """A context's path, `st_mode`, size, modification time in nanoseconds, link target and stamp.
 
 The stamp is any number that changes whenever the content does; 0 if the sender has none.
@@ -66,7 +66,7 @@ class Frame(NamedTuple):
         """Decode the payload. Python's own decoder keeps file names that are not UTF-8."""
         try:
             return json.loads(self.payload)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise InvalidError("a message of the build protocol is not valid JSON") from None
 
 

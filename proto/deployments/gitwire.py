@@ -5,10 +5,9 @@ Times are in RFC 3339, and "" if there is none.
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, override
 
 import msgspec
-from typing_extensions import override
 
 from proto.deployments.outcomes import DeploymentOutcome, OnFailure, RolloutCause
 from proto.deployments.projects import WireStoredProject

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import re
+from typing import override
 from urllib.parse import urlsplit
 
 import msgspec
-from typing_extensions import override
 
 from proto.errors import InvalidError
 from proto.objects.storage import Bucket

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-
-from typing_extensions import override
+from typing import override
 
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects.spec import Stored

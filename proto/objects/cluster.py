@@ -15,9 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import IntEnum, StrEnum
-from typing import Annotated
-
-from typing_extensions import override
+from typing import Annotated, override
 
 from proto.ids import ClusterID, NodeID, ServiceID, TaskID
 from proto.levels import FIRST_LEVEL, PREVIOUS_LEVEL

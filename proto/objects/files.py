@@ -7,10 +7,9 @@ the Engine API.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated
+from typing import Annotated, override
 
 import msgspec
-from typing_extensions import override
 
 from proto.objects.notes import Rule
 from proto.objects.spec import Driver, ServiceSpec, Stored

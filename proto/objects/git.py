@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-
-from typing_extensions import override
+from typing import override
 
 from proto.deployments.gitwire import INTERVAL_SECONDS, PREVIEW_SECONDS, PREVIEWS, RUNNING
 from proto.deployments.outcomes import DeploymentOutcome, OnFailure, RolloutCause

@@ -8,13 +8,9 @@ one class of exception for all of them. Pure.
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 import msgspec
 
 from proto.text import printable
-
-T = TypeVar("T")
 
 REASON_CHARACTERS_MAX = 300
 
@@ -23,7 +19,7 @@ class JsonError(ValueError):
     """JSON cannot be decoded; the text continues a sentence that begins with the JSON's name."""
 
 
-def decode_json(data: bytes | str, kind: type[T]) -> T:
+def decode_json[T](data: bytes | str, kind: type[T]) -> T:
     """Decode JSON as a value of the type `kind`; with `object` it may be any value.
 
     Raises:

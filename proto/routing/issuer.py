@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from typing import override
+
 import msgspec
-from typing_extensions import override
 
 ACME, CLUSTER, SUPPLIED = "acme", "cluster", "secret"
 """Where a certificate comes from: an ACME server, the private CA, or a user's secret."""

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from proto.ids import ContainerID, ServiceID, TaskID
 from proto.routing.outcomes import Counts

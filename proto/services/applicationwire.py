@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import msgspec
 
@@ -10,7 +10,7 @@ from proto.services.states import Cause, ServiceState, Tone
 
 APPLICATIONS_PATH = "/applications/v1"
 
-RemedyKind: TypeAlias = Literal[
+type RemedyKind = Literal[
     "run-again",
     "skip-migration",
     "resume",

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
-Tone: TypeAlias = Literal["good", "plain", "busy", "warn", "bad"]
-Cause: TypeAlias = Literal[
+type Tone = Literal["good", "plain", "busy", "warn", "bad"]
+type Cause = Literal[
     "",
     "task-failed",
     "run-failed",

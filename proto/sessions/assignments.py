@@ -5,8 +5,9 @@ They are the same whether the agent runs in the manager's own process or on anot
 
 from __future__ import annotations
 
+from typing import override
+
 import msgspec
-from typing_extensions import override
 
 from proto.access.collections import ROOT
 from proto.ids import ServiceID, TaskID

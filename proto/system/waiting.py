@@ -13,15 +13,11 @@ from collections.abc import (
     Iterable,
 )
 from contextlib import asynccontextmanager
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
 from proto.clock import Clock
-
-S = TypeVar("S")
-T = TypeVar("T")
-K = TypeVar("K", bound=Hashable)
 
 AHEAD_MAX = 256
 """How many items are read ahead of a consumer that is slow, over all iterators together."""
@@ -82,7 +78,7 @@ async def timeout_without_pauses(seconds: float) -> AsyncIterator[None]:
             timer.cancel()
 
 
-class Changes(Generic[K]):
+class Changes[K: Hashable]:
     """Lets tasks of asyncio wait until a certain object changes."""
 
     def __init__(self) -> None:
@@ -122,7 +118,7 @@ class _End(msgspec.Struct, frozen=True):
     error: Exception | None = None
 
 
-class _Merge(Generic[T]):
+class _Merge[T]:
     """A task for each iterator, and one queue for what they yield."""
 
     def __init__(self, ahead_max: int) -> None:
@@ -139,13 +135,15 @@ class _Merge(Generic[T]):
 
         self._begin(sources, take)
 
-    def _begin(self, source: AsyncIterator[S], take: Callable[[S], Awaitable[None]]) -> None:
+    def _begin[S](self, source: AsyncIterator[S], take: Callable[[S], Awaitable[None]]) -> None:
         self._left += 1
         task = asyncio.create_task(self._read(source, take))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    async def _read(self, source: AsyncIterator[S], take: Callable[[S], Awaitable[None]]) -> None:
+    async def _read[S](
+        self, source: AsyncIterator[S], take: Callable[[S], Awaitable[None]]
+    ) -> None:
         error: Exception | None = None
         try:
             async with closing(source):
@@ -175,7 +173,7 @@ class _Merge(Generic[T]):
         await cancel_tasks(self._tasks)
 
 
-async def merge_batches(
+async def merge_batches[T](
     sources: Iterable[AsyncIterator[T]],
     more: AsyncIterator[AsyncIterator[T]] | None = None,
     *,
@@ -204,7 +202,7 @@ async def merge_batches(
         await merged.close()
 
 
-async def merge(
+async def merge[T](
     sources: Iterable[AsyncIterator[T]], more: AsyncIterator[AsyncIterator[T]] | None = None
 ) -> AsyncGenerator[T]:
     """Merge several iterators and yield their items one by one; see `merge_batches`."""
@@ -215,7 +213,7 @@ async def merge(
 
 
 @asynccontextmanager
-async def closing(iterator: AsyncIterator[T]) -> AsyncGenerator[AsyncIterator[T]]:
+async def closing[T](iterator: AsyncIterator[T]) -> AsyncGenerator[AsyncIterator[T]]:
     """Close an async generator at the end of a block, not when it is garbage-collected."""
     try:
         yield iterator

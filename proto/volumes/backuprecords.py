@@ -42,7 +42,7 @@ def wrap_key(key: bytes, public_pem: str) -> bytes:
         public = serialization.load_pem_public_key(public_pem.encode())
         if isinstance(public, X25519PublicKey):
             return KEY_SUITE.encrypt(key, public, info=KEY_PURPOSE)
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         raise refusal from None
     raise refusal
 
@@ -80,5 +80,5 @@ def open_record(record: bytes, key: bytes) -> BackupSet:
     try:
         plain = AESGCM(key).decrypt(body[:NONCE_BYTES], body[NONCE_BYTES:], _PURPOSE)
         return msgspec.json.decode(plain, type=BackupSet)
-    except (InvalidTag, ValueError):
+    except InvalidTag, ValueError:
         raise InvalidError("the backup record is damaged, or has another key") from None

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from typing import override
+
 import msgspec
-from typing_extensions import override
 
 TARGET_PATH = "/backups/v1/target"
 STATUS_PATH = "/backups/v1/status"

@@ -41,7 +41,7 @@ def variables_in(
     spot.add_values(text.count("\n"))
     try:
         lines = env_lines(text, variables, path)
-    except (LimitError, SecretVariableError):
+    except LimitError, SecretVariableError:
         raise
     except InvalidError:
         return read_dotenv(text, variables, path)

@@ -9,9 +9,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping
 from functools import cached_property
+from typing import override
 
 from proto.errors import InvalidError
-from proto.marks import override
 from proto.text import system_reason
 from stack.report import LimitError
 from stack.variables.interpolation import ExpressionError, Variables, expand, refuse_references
@@ -89,7 +89,7 @@ class OptionalDotenv(Mapping[str, str]):
     def _found(self) -> dict[str, str]:
         try:
             text = self._read().replace("\r\n", "\n")
-        except (FileNotFoundError, IsADirectoryError):
+        except FileNotFoundError, IsADirectoryError:
             return {}
         except OSError as error:
             self._warn(f"{self._path} is skipped: {system_reason(error)}")

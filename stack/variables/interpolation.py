@@ -10,10 +10,9 @@ from __future__ import annotations
 import copy
 import re
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any
+from typing import Any, override
 
 from proto.errors import InvalidError
-from proto.marks import override
 from stack.report import LimitError
 from stack.variables.secret_references import (
     allows_references,

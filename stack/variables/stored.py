@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from typing import Any
+from typing import Any, override
 
 from proto.deployments.gitwire import HOST_VARIABLE
 from proto.deployments.stacks import Substitution, is_password_name
-from proto.marks import override
 from stack.variables.interpolation import SecretVariableError, Variables
 from stack.variables.secret_references import find_references
 

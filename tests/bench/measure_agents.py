@@ -184,7 +184,7 @@ async def act(directory, port, first, count):
                     await client.register(name, description)
                 async for _ in client.assignments(name):
                     backoff.reset()
-            except (SwarmError, TimeoutError):
+            except SwarmError, TimeoutError:
                 await asyncio.sleep(backoff.next_seconds())
 
     lives = []

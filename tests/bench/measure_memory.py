@@ -32,7 +32,7 @@ def memory_kib(pid, field):
     name = "smaps_rollup" if field == "Pss" else "status"
     try:
         text = Path(f"/proc/{pid}/{name}").read_text()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return 0
     for line in text.splitlines():
         if line.startswith((f"{field}:", f"Vm{field}:")):
@@ -49,7 +49,7 @@ def monitors():
             try:
                 if comm.read_text().strip() in {"conmon", "crun", "runc"}:
                     found.append(int(entry.name))
-            except (FileNotFoundError, ProcessLookupError):
+            except FileNotFoundError, ProcessLookupError:
                 continue
     return found
 

@@ -143,7 +143,7 @@ class Run:
                 version = service["Version"]["Index"]
                 spec = service["Spec"] | {"Labels": {"version": str(version)}}
                 return api.timed("POST", f"/services/model/update?version={version}", spec)
-            except (RefusedError, BlockingIOError):
+            except RefusedError, BlockingIOError:
                 return float("inf")
 
     def wait_until_normal(self, extra_seconds=0.0):

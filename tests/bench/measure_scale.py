@@ -127,7 +127,7 @@ def fail_over(cluster, nodes, running=None):
                 cluster.until(is_whole)
                 of_leader.update(figures)
                 return
-        except (TimeoutError, RefusedError):
+        except TimeoutError, RefusedError:
             if figures["elections"] == ELECTIONS_MAX or cluster.leader.ask("look")["is_leader"]:
                 raise
 

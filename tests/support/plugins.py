@@ -12,9 +12,7 @@ import socketserver
 import sys
 import time
 from pathlib import Path
-from typing import Any, ClassVar
-
-from typing_extensions import override
+from typing import Any, ClassVar, override
 
 
 class Handler(http.server.BaseHTTPRequestHandler):

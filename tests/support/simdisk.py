@@ -21,10 +21,9 @@ import random
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, override
 
 import structlog.testing
-from typing_extensions import override
 
 from disk.files import Files, Lock, in_use
 from proto.errors import SwarmError
@@ -107,7 +106,7 @@ class SimFiles(Files):
         self.operations, self.crash_at = 0, operation
         try:
             yield
-        except (OSError, SwarmError):
+        except OSError, SwarmError:
             if not self.is_stopped:
                 raise
 

@@ -11,14 +11,11 @@ import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextvars import ContextVar
 from pathlib import Path
-from typing import TypeVar
 
 from disk import jobthread
 from proto.system.waiting import cancel_tasks
 from worker.backups.effort import Effort, EffortMeter
 from worker.children import TOOL_OBSERVER
-
-_T = TypeVar("_T")
 
 _SAMPLE_SECONDS = 1.0
 _CHILDREN_WEIGHT = 0.1
@@ -116,7 +113,7 @@ def ignore_progress() -> Iterator[None]:
         _CURRENT.reset(current)
 
 
-async def run_on_disk(work: Callable[[], _T]) -> _T:
+async def run_on_disk[T](work: Callable[[], T]) -> T:
     """Run work on the node's own disk in a thread. It counts as progress: a sync shows none."""
     with assume_progress():
         return await jobthread.begin(work)
@@ -177,5 +174,5 @@ def _read_efforts(pids: Iterable[int]) -> dict[int, Effort]:
 def _read_file(pid: int, name: str) -> bytes:
     try:
         return Path(f"/proc/{pid}/{name}").read_bytes()
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return b""  # The process has ended, or the kernel does not count this.

@@ -22,7 +22,7 @@ def _list_disks(path: str) -> set[str]:
         return set()
     try:
         number = _format_device(Path(path).stat().st_dev)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return set()
     # Each subvolume of btrfs and each dataset of ZFS has a number, which is that of no device.
     kind, source = _find_mount(Path(path).resolve())

@@ -154,6 +154,6 @@ def _has_only_files(path: Path) -> bool:
                         return False
                     if entry.is_dir(follow_symlinks=False):
                         pending.append(entry.path)
-        except (FileNotFoundError, PermissionError):
+        except FileNotFoundError, PermissionError:
             continue  # It was just removed, or the task cannot enter it either.
     return True

@@ -15,10 +15,9 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 import msgspec
-from typing_extensions import override
 
 from proto.errors import PreconditionError, RuntimeFailedError, SwarmError
 from proto.system.waiting import cancel_tasks
@@ -326,7 +325,7 @@ def count_written_bytes(pid: int) -> int:
     """Return how much a process has written; 0 once it has ended."""
     try:
         found = re.search(r"wchar: ([0-9]+)", Path(f"/proc/{pid}/io").read_text())
-    except (FileNotFoundError, ProcessLookupError, PermissionError):
+    except FileNotFoundError, ProcessLookupError, PermissionError:
         return 0
     return int(found[1]) if found else 0
 

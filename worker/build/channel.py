@@ -13,7 +13,7 @@ import itertools
 import socket
 import struct
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import structlog
@@ -27,7 +27,6 @@ from worker.images.work import to_the_end
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-T = TypeVar("T")
 Notify = Callable[[str], None]
 Handler = Callable[[Call, Notify], Awaitable[object]]
 
@@ -56,7 +55,7 @@ def _send(frames: FrameStream, message: _Request | _Response) -> None:
     frames.post(msgspec.msgpack.encode(message))
 
 
-async def _receive(frames: FrameStream, kind: type[T]) -> T | None:
+async def _receive[T](frames: FrameStream, kind: type[T]) -> T | None:
     """Return the next message; None at the end of the connection."""
     frame = await frames.receive()
     return None if frame is None else msgspec.msgpack.decode(frame[1], type=kind)

@@ -9,15 +9,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from gotext.units import binary_size
 from proto.errors import ResourceExhaustedError, SwarmError
 from proto.system.waiting import until_first
 from worker.diskspace import RESERVE_BYTES_MAX, check_reserve, spare_bytes
 from worker.files import tree
-
-T = TypeVar("T")
 
 _POLL_SECONDS_MIN, _POLL_SECONDS_MAX = 0.002, 0.05
 _WRITTEN_BYTES_PER_SECOND_MAX = 4 << 30
@@ -39,7 +37,7 @@ class DiskWatch:
         """Refuse to write so much that the reserve would be used; for any thread."""
         check_reserve(self._directory, needed_bytes)
 
-    async def guard(
+    async def guard[T](
         self, work: Coroutine[Any, Any, T], *, written: Path | None = None, needed_bytes: int = 0
     ) -> T:
         """Run work, and cancel it at a limit. The directory `written` has a step's limit.

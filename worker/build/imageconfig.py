@@ -52,7 +52,7 @@ def recipes_of(config: bytes) -> list[str]:
     """Return the recipes of an image's layers; an image of another builder has none."""
     try:
         return msgspec.json.decode(config, type=_WithRecipes).recipes
-    except (msgspec.MsgspecError, UnicodeDecodeError):
+    except msgspec.MsgspecError, UnicodeDecodeError:
         return []
 
 

@@ -84,7 +84,7 @@ async def _save(
 def _time_of(header: str) -> float:
     try:
         return max(parsedate_to_datetime(header).timestamp(), 0)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0
 
 

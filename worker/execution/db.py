@@ -284,7 +284,7 @@ class WorkerDB:
                             for task_id, status in write.statuses.items()
                         ],
                     )
-        except (sqlite3.Error, OSError):
+        except sqlite3.Error, OSError:
             self._drop()
             if write.is_last:
                 for path in _files(self._path):

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Mappi
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import cached_property, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar, assert_never
+from typing import TYPE_CHECKING, Any, assert_never
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -124,8 +124,6 @@ HEALTHCHECK_OUTPUT_CHARACTERS_MAX = 4096
 HEALTHCHECK_NOT_RUN = -1
 NOT_SWAPPED = "cannot swap its secrets and configs, so the task is replaced"
 CONTENT_KEPT = "keeps its previous secrets and configs because the new ones are invalid"
-
-T = TypeVar("T")
 
 
 class Runner:
@@ -401,7 +399,7 @@ class Runner:
                 await stack.enter_async_context(self._limit.acquired())
             yield
 
-    async def _cancellable(self, task_id: TaskID, work: Coroutine[Any, Any, T]) -> T:
+    async def _cancellable[T](self, task_id: TaskID, work: Coroutine[Any, Any, T]) -> T:
         """Await an operation that may take long, and that `CancelPrepare` can cancel."""
         if task_id in self._cancelled:
             work.close()
@@ -848,7 +846,7 @@ async def _all_of(*works: Awaitable[None]) -> None:
             raise result
 
 
-async def _attempt(work: Awaitable[T], doing: str) -> T:
+async def _attempt[T](work: Awaitable[T], doing: str) -> T:
     """Await `work`, and convert any error, even a bug, to a `_WorkFailedError` with a message."""
     try:
         return await work

@@ -11,13 +11,11 @@ import errno
 import os
 from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import Self
 
 import msgspec
 
 from worker.files import kernel
-
-T = TypeVar("T")
 
 DIRECTORY_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 # How often the removal of a tree begins again if new entries appear in it meanwhile.
@@ -219,7 +217,7 @@ def remove_directories(path: str | Path) -> None:
         return
 
 
-def walked(
+def walked[T](
     top: int, look: Callable[[int, list[str]], Iterable[T]], *, crosses_mounts: bool = True
 ) -> Iterator[T]:
     """Call a function for an open directory and for all below it, and yield its results.
@@ -266,7 +264,7 @@ def size_bytes(path: str) -> int:
     """Return the disk space of all files below a directory; 0 if the directory does not exist."""
     try:
         top = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return 0
     try:
         return sum(status.st_blocks * _BLOCK_BYTES for status in walked(top, _files))

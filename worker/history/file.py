@@ -10,7 +10,6 @@ import sqlite3
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 import structlog
 
@@ -22,7 +21,6 @@ from worker.history.writing import write_samples
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-T = TypeVar("T")
 
 BYTES_MAX = 128 << 20
 """The size that the file never exceeds."""
@@ -91,7 +89,7 @@ class HistoryFile:
 
         return self._use(lambda db: read_requests(db, until, span_seconds, routes))
 
-    def _use(self, act: Callable[[sqlite3.Connection], T]) -> T:
+    def _use[T](self, act: Callable[[sqlite3.Connection], T]) -> T:
         """Call a function with the open file; if that is damaged, again after a repair."""
         try:
             try:

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 import msgspec
 import structlog
@@ -21,7 +21,6 @@ from worker.history.samples import subtract_requests
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-T = TypeVar("T")
 
 PERIOD_SECONDS = TIERS[0].step_seconds
 FRESH_SECONDS = 10.0
@@ -129,7 +128,7 @@ class Recorder:
         self._is_closed = True
         self._thread.shutdown(wait=False)
 
-    async def _call(self, job: Callable[[], T]) -> T:
+    async def _call[T](self, job: Callable[[], T]) -> T:
         if self._is_closed:
             raise UnavailableError("cannot measure this node: its daemon is stopping")
         try:

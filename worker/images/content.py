@@ -21,7 +21,6 @@ from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, closing
 from pathlib import Path
-from typing import TypeVar
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -51,7 +50,6 @@ from worker.images.work import CHUNK_BYTES, Reader, Watched, in_thread, sentence
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-T = TypeVar("T")
 ProgressSink = Callable[[ProgressMessage], None]
 _REPORT_STEPS = 50
 _REPORT_BYTES_MIN = 512 * 1024
@@ -129,7 +127,7 @@ class Content:
             return None
         return holdings.proven(self.whole, self.access, served)
 
-    async def in_thread(self, function: Callable[[threading.Event], T]) -> T:
+    async def in_thread[T](self, function: Callable[[threading.Event], T]) -> T:
         """Run a blocking function in a thread; errors of the disk name the store's directory."""
         return await in_thread(function, self.disk.root)
 

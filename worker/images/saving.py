@@ -47,7 +47,7 @@ class _SavedEntry(msgspec.Struct, rename="pascal"):
 
 def archive(
     disk: StoreDirectory, images: Sequence[Saved], stop: threading.Event
-) -> Generator[bytes, None, None]:
+) -> Generator[bytes]:
     """Yield the archive in chunks that are not empty; it has each blob once. This blocks.
 
     Raises:

@@ -16,7 +16,7 @@ import threading
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import Self
 
 import msgspec
 
@@ -50,7 +50,6 @@ from worker.images.transfer import registry
 from worker.images.transfer.pull_through import PullCache
 from worker.images.work import Reader, StreamReader, Watched, in_thread
 
-T = TypeVar("T")
 Source = AsyncIterator[bytes] | Path
 
 # How long the layers of an interrupted pull are kept for the next attempt.
@@ -655,7 +654,9 @@ class ImageStore:
 
     # Helpers.
 
-    async def _consume(self, source: Source, function: Callable[[Reader, threading.Event], T]) -> T:
+    async def _consume[T](
+        self, source: Source, function: Callable[[Reader, threading.Event], T]
+    ) -> T:
         """Run `function` in a thread, with a reader of a stream or file."""
         loop = asyncio.get_running_loop()
 

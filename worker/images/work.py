@@ -13,7 +13,7 @@ import threading
 from collections.abc import AsyncIterator, Callable, Coroutine
 from concurrent.futures import Executor
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import structlog
 
@@ -22,7 +22,6 @@ from worker.diskspace import FULL_ERRNOS, explain_space
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-T = TypeVar("T")
 
 CHUNK_BYTES = 256 * 1024
 _POLL_SECONDS = 0.1
@@ -115,7 +114,7 @@ class StreamReader:
         return chunks[0] if len(chunks) == 1 else b"".join(chunks)
 
 
-async def in_thread(
+async def in_thread[T](
     function: Callable[[threading.Event], T], where: Path, threads: Executor | None = None
 ) -> T:
     """Run `function` in a thread, and wait until it has ended, even if the caller is cancelled.
@@ -140,7 +139,7 @@ async def in_thread(
         raise
 
 
-async def await_shielded(future: asyncio.Future[T]) -> T:
+async def await_shielded[T](future: asyncio.Future[T]) -> T:
     """Wait for work that a cancellation does not stop; the caller then has to collect its error.
 
     In Python 3.14, `asyncio.shield` would log that error with a traceback, as if it were a bug.
@@ -149,7 +148,7 @@ async def await_shielded(future: asyncio.Future[T]) -> T:
     return future.result()
 
 
-async def to_the_end(steps: Coroutine[object, object, T]) -> T:
+async def to_the_end[T](steps: Coroutine[object, object, T]) -> T:
     """Run steps that must not be interrupted; a cancellation takes effect when they are done."""
     task = asyncio.ensure_future(steps)
     try:
@@ -159,7 +158,7 @@ async def to_the_end(steps: Coroutine[object, object, T]) -> T:
         raise
 
 
-async def _settled(future: asyncio.Future[T]) -> None:
+async def _settled[T](future: asyncio.Future[T]) -> None:
     """Wait until a stopped thread has ended, even if the caller is cancelled again."""
     while not future.done():
         try:
@@ -172,10 +171,12 @@ async def _settled(future: asyncio.Future[T]) -> None:
         log.warning("cancelled_work_failed", error=reason_of(error))
 
 
-def _translated(function: Callable[[threading.Event], T], stop: threading.Event, where: Path) -> T:
+def _translated[T](
+    function: Callable[[threading.Event], T], stop: threading.Event, where: Path
+) -> T:
     try:
         return function(stop)
-    except (SwarmError, ConnectionError, TimeoutError):
+    except SwarmError, ConnectionError, TimeoutError:
         raise
     except OSError as error:
         raise sentence_of(error, where) from error

@@ -34,7 +34,7 @@ def probe_paths(paths: Iterable[str], *, creates: bool) -> dict[str, PathReport]
 def _probe_path(path: Path) -> PathReport:
     try:
         status = path.stat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return PathReport()
     if stat.S_ISREG(status.st_mode):
         return PathReport(PathState.DATA if status.st_size else PathState.EMPTY, status.st_ctime)

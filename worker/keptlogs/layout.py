@@ -14,7 +14,7 @@ def list_names(directory: Path) -> list[str]:
     """Return the names in a directory, which may have been deleted."""
     try:
         return os.listdir(directory)  # noqa: PTH208 -- names
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return []
 
 

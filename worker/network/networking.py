@@ -15,11 +15,10 @@ import ipaddress
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol, override
 
 import msgspec
 import structlog
-from typing_extensions import override
 
 from disk.steps import BlockingSteps
 from overlay.api import Attachment, NodeNetwork, Overlays, PortKey, PublishedPort
@@ -55,7 +54,6 @@ __all__ = [
     "NameSettings",
     "NetworkFigures",
     "Networking",
-    "T",
 ]
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -69,8 +67,6 @@ time limit."""
 
 NETWORK_SECONDS_MAX = 10.0
 """How long a container waits for the managers' word of its network."""
-
-T = TypeVar("T")
 
 
 _NODE = "the node's networks"
@@ -220,7 +216,7 @@ class Networking(ContainerNetworks):
         self._is_started = False
         self._steps = BlockingSteps("the kernel")
 
-    async def _step(
+    async def _step[T](
         self,
         what: str,
         doing: str,
@@ -236,7 +232,7 @@ class Networking(ContainerNetworks):
             former_seconds_max=former_seconds_max,
         )
 
-    async def _container_step(
+    async def _container_step[T](
         self, container_id: ContainerID, doing: str, work: Callable[[], Coroutine[Any, Any, T]]
     ) -> T:
         # It may wait long for an earlier one, as that holds nobody else.

@@ -10,7 +10,6 @@ import ipaddress
 import struct
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import TypeVar
 
 from overlay.api import Outlook
 from overlay.connectivity.tracing import connect_all, mtu_to, ping_all
@@ -40,8 +39,6 @@ LISTENERS_MAX = 20
 
 _LISTENING = "0A"
 
-T = TypeVar("T")
-
 
 async def trace(examination: TraceExamination, outlook: Outlook) -> TraceReport:
     """Follow a connection from a container.
@@ -68,7 +65,7 @@ async def listeners(examination: ListenersExamination, outlook: Outlook) -> Prog
     return await _inside(examination.container_id, read)
 
 
-async def _inside(container_id: ContainerID, work: Callable[[], T]) -> T:
+async def _inside[T](container_id: ContainerID, work: Callable[[], T]) -> T:
     """Do something in a thread that may stay in a container's network namespace."""
     try:
         return await netns.in_new_thread(work)

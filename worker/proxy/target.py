@@ -12,9 +12,9 @@ import hashlib
 import ipaddress
 import re
 from collections.abc import Iterable, Mapping, Sequence
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from proto.errors import InvalidError
 from proto.ids import TaskID

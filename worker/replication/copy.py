@@ -6,7 +6,7 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -20,11 +20,10 @@ from worker.replication.cutparts import CutPart, write_parts
 from worker.replication.host import ReplicationHost
 from worker.replication.image import CopyRecord, Image
 
-T = TypeVar("T")
 _DUPLICATE = "duplicate"
 
 
-async def run_blocking(work: Callable[..., T], *arguments: object) -> T:
+async def run_blocking[T](work: Callable[..., T], *arguments: object) -> T:
     """Run work on the disk in a thread. A cancelled caller waits for its end."""
     return await uncancelled(jobthread.begin(partial(work, *arguments)))
 

@@ -9,7 +9,7 @@ import ssl
 import struct
 from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import msgspec
 import structlog
@@ -27,8 +27,6 @@ from worker.replication.messages import FromPeer
 from worker.replication.trees import PIECE_BYTES
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
-M = TypeVar("M", bound=Message)
-T = TypeVar("T")
 
 CONNECT_SECONDS_MAX = 3.0
 SILENCE_SECONDS_MAX = 30.0
@@ -103,7 +101,7 @@ class Peer:
         """Send a message."""
         await self._write(msgspec.json.encode(message), is_data=False)
 
-    async def receive(self, kind: type[M], seconds: float = SILENCE_SECONDS_MAX) -> M:
+    async def receive[M: Message](self, kind: type[M], seconds: float = SILENCE_SECONDS_MAX) -> M:
         """Return the next message, which has to be of a kind."""
         found = await self._read(seconds)
         if not isinstance(found, kind):
@@ -116,7 +114,7 @@ class Peer:
             await self._write(piece, is_data=True)
         await self._write(b"", is_data=True)
 
-    async def receive_stream(self) -> AsyncGenerator[bytes, None]:
+    async def receive_stream(self) -> AsyncGenerator[bytes]:
         """Yield the pieces of a stream; raise an error if it is cut."""
         while piece := await self._read(SILENCE_SECONDS_MAX):
             if not isinstance(piece, bytes):
@@ -124,7 +122,7 @@ class Peer:
             yield piece
             await asyncio.sleep(0)  # Nothing else here waits while data is buffered.
 
-    async def keep_alive(self, work: Awaitable[T]) -> T:
+    async def keep_alive[T](self, work: Awaitable[T]) -> T:
         """Await work that may take long, and keep the other side from giving up."""
 
         async def signal() -> None:

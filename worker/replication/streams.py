@@ -28,7 +28,7 @@ class Receiver:
             await feed_input(self._command, rewritten if self._can_punch else pieces)
 
 
-async def _punch_holes(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
+async def _punch_holes(pieces: AsyncIterator[bytes]) -> AsyncGenerator[bytes]:
     holes = HoleFilter()
     async for piece in pieces:
         if output := holes.feed(piece):

@@ -46,7 +46,7 @@ async def run_tool(
             yield process
             if process.stdin is not None:
                 process.stdin.close()
-        except (BrokenPipeError, ConnectionResetError):
+        except BrokenPipeError, ConnectionResetError:
             # If the program has stopped reading, it says why.
             await asyncio.wait([errors], timeout=1.0)
             if not errors.done():
@@ -77,7 +77,7 @@ async def _read_errors(process: asyncio.subprocess.Process) -> str:
     return " ".join(kept.decode(errors="replace").split())
 
 
-async def read_output(command: Sequence[str]) -> AsyncGenerator[bytes, None]:
+async def read_output(command: Sequence[str]) -> AsyncGenerator[bytes]:
     """Yield what a program writes."""
     async with run_tool(command) as process:
         assert process.stdout is not None

@@ -11,10 +11,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
-from typing import Literal, Protocol
+from typing import Literal, Protocol, override
 
 import msgspec
-from typing_extensions import override
 
 from proto.containers.logtargets import LogTarget
 from proto.ids import ContainerID

@@ -144,7 +144,7 @@ class ContainerDirectory:
             return msgspec.json.decode(
                 (self.path / "container.json").read_bytes(), type=ContainerConfig
             )
-        except (FileNotFoundError, msgspec.DecodeError):
+        except FileNotFoundError, msgspec.DecodeError:
             return None
 
     def record(self) -> ProcessRecord | None:
@@ -153,7 +153,7 @@ class ContainerDirectory:
             return msgspec.json.decode(
                 (self.path / "process.json").read_bytes(), type=ProcessRecord
             )
-        except (FileNotFoundError, msgspec.DecodeError):
+        except FileNotFoundError, msgspec.DecodeError:
             return None
 
     def read_pid(self, name: str) -> int | None:

@@ -7,14 +7,11 @@ do not keep the program from ending.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from disk import jobthread
 from disk.concurrency import ConcurrencyLimit
 from disk.steps import BlockingSteps
 from proto.ids import ContainerID
-
-T = TypeVar("T")
 
 STEP_SECONDS_MAX = 600.0
 """The time limit of a function. It is long, as copying or deleting a large volume may take
@@ -33,7 +30,7 @@ class Threads:
         self._limit = ConcurrencyLimit(count)
         self._steps = BlockingSteps("the disk")
 
-    async def run(self, container_id: ContainerID, function: Callable[[], T]) -> T:
+    async def run[T](self, container_id: ContainerID, function: Callable[[], T]) -> T:
         """Run a function for a container ("" for none), and return its result.
 
         If the caller is cancelled, this still waits until the function has ended.

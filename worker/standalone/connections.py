@@ -12,7 +12,7 @@ import ipaddress
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -39,7 +39,6 @@ from worker.standalone.record import Record
 STEP_SECONDS_MAX = 60.0
 """The time limit of a change of the bridge."""
 
-T = TypeVar("T")
 
 _BRIDGE = "the network bridge"
 _IPV4, _IPV6 = 4, 6
@@ -506,12 +505,12 @@ class Connections:
 
     # --- the kernel ---
 
-    async def _in_kernel(self, container_id: ContainerID, verb: str, work: Callable[[], T]) -> T:
+    async def _in_kernel[T](self, container_id: ContainerID, verb: str, work: Callable[[], T]) -> T:
         what = _what(container_id)
         job = partial(in_kernel, f"{verb} the network namespace of {what}", work)
         return await self.step("was having its network namespace changed", job, what)
 
-    async def step(
+    async def step[T](
         self, doing: str, work: Callable[[], Coroutine[Any, Any, T]], what: str = _BRIDGE
     ) -> T:
         """Await a change of the kernel, and give up after a while; see `BlockingSteps.run`."""

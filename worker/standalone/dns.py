@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection
+from typing import override
 
 import msgspec
 import structlog
-from typing_extensions import override
 
 from proto.errors import SwarmError
 from proto.ids import ContainerID, NetworkID

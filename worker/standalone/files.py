@@ -12,7 +12,6 @@ import os
 import threading
 from collections.abc import AsyncGenerator, Callable
 from pathlib import Path
-from typing import TypeVar
 
 from disk import jobthread
 from overlay.kernel.netns import uncancelled
@@ -25,8 +24,6 @@ from worker.images.layers.compression import decompressed
 from worker.images.layers.unpack import FileUnpacker
 from worker.images.work import Reader, StoppedError, await_shielded
 from worker.runtime.api import ConsoleRuntime, OpenedRoot
-
-T = TypeVar("T")
 
 _MISSING = frozenset({errno.ENOENT, errno.ENOTDIR})
 _AHEAD_MAX = 2
@@ -168,7 +165,7 @@ class ContainerFiles:
             # If the client has left, nobody is to be told of a failure.
             await asyncio.gather(await_shielded(working), return_exceptions=True)
 
-    async def _run(self, path: str, function: Callable[[OpenedRoot], T]) -> T:
+    async def _run[T](self, path: str, function: Callable[[OpenedRoot], T]) -> T:
         def work() -> T:
             with self._runtime.root_of(self._id, is_mounted=self._is_mounted) as root:
                 return function(root)

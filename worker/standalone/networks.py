@@ -80,7 +80,7 @@ from worker.standalone.configurations import (
     check_removal,
     configured,
 )
-from worker.standalone.connections import STEP_SECONDS_MAX, Connections, T, port_of
+from worker.standalone.connections import STEP_SECONDS_MAX, Connections, port_of
 from worker.standalone.dns import ContainerDns
 from worker.standalone.hostports import has_address
 from worker.standalone.layout import ContainerInterface
@@ -89,7 +89,7 @@ from worker.standalone.record import Record
 from worker.standalone.sharing import network_of
 from worker.task.summary import NetworkMembership
 
-__all__ = ["BRIDGE_ID", "STEP_SECONDS_MAX", "StandaloneNetworks", "T"]
+__all__ = ["BRIDGE_ID", "STEP_SECONDS_MAX", "StandaloneNetworks"]
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -310,7 +310,7 @@ class StandaloneNetworks:
                 await self._follow(converted)
                 log.info("network_converted", network=network.spec.name)
 
-    async def _step(self, work: Callable[[], Coroutine[Any, Any, T]], what: str = _BRIDGES) -> T:
+    async def _step[T](self, work: Callable[[], Coroutine[Any, Any, T]], what: str = _BRIDGES) -> T:
         return await self._connections.step("were being changed", work, what)
 
     async def remove(self, name: str) -> Network:

@@ -80,7 +80,7 @@ class _Decompressor:
     def read(self, size: int, /) -> bytes:
         try:
             data = self._file.read(size)
-        except (gzip.BadGzipFile, EOFError, zlib.error):
+        except gzip.BadGzipFile, EOFError, zlib.error:
             # The library's message quotes the data, which may be any secret.
             raise InvalidError("the archive is not a complete gzip file") from None
         self._limit.spend(len(data))

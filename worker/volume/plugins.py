@@ -19,11 +19,10 @@ import ssl
 import threading
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TypeVar
+from typing import override
 from urllib.parse import urlsplit
 
 import msgspec
-from typing_extensions import override
 
 from proto.errors import InvalidError, NotFoundError, RuntimeFailedError, reason_of
 from proto.system.paths import is_directory
@@ -38,8 +37,6 @@ LIST_SECONDS_MAX = 2.0
 _ANSWER_BYTES_MAX = 4 << 20
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 _SPEC_SUFFIXES = (".spec", ".json")
-
-T = TypeVar("T")
 
 
 class PluginVolume(msgspec.Struct, rename="pascal"):
@@ -78,7 +75,7 @@ _KEYS = {
 }
 
 
-def _decoded(text: bytes, kind: type[T]) -> T:
+def _decoded[T](text: bytes, kind: type[T]) -> T:
     """Decode JSON as Go does: the case of keys does not matter, and null is like no key."""
 
     def normalized(value: object) -> object:
@@ -219,7 +216,7 @@ class VolumePlugin:
             raise self._too_late(method)
         try:
             answer = _decoded(text, _PluginAnswer) if text.strip() else _PluginAnswer()
-        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
             answer = _PluginAnswer(err=text[:200].decode(errors="replace").strip())
         if answer.err or response.status != http.client.OK:
             said = answer.err or f"status {response.status}"

@@ -592,7 +592,7 @@ class VolumeStore:
             return msgspec.structs.replace(
                 volume, name=name, mountpoint=str(record.with_name(DATA))
             )
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return None
         except (OSError, msgspec.MsgspecError) as error:
             message = (

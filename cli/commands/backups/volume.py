@@ -123,7 +123,7 @@ def _parse_moment(text: str, now: float) -> float:
         try:
             # The list shows whole seconds, and such a time includes its backup.
             return float(since_to_instant(text, now)) + 0.999
-        except (InvalidError, ValueError):
+        except InvalidError, ValueError:
             raise CommandError(
                 f"invalid --at {quoted(text)}: use an age such as 2h or 3d, or a time such as "
                 "2026-01-31T03:00:00Z"

@@ -12,9 +12,7 @@ import tarfile
 import threading
 from collections.abc import Iterator
 from pathlib import Path
-from typing import IO, Any
-
-from typing_extensions import override
+from typing import IO, Any, override
 
 from cli.commands.containers.targets import container_of
 from cli.errors import CommandError, DaemonError

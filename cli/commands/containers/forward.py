@@ -100,7 +100,7 @@ def _serve(
                 while data := stream.read():
                     client.sendall(data)
                 client.shutdown(socket.SHUT_WR)
-            except (OSError, CommandError):
+            except OSError, CommandError:
                 # One side has gone: the other one is to notice.
                 stream.cut()
                 with contextlib.suppress(OSError):

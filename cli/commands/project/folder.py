@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 from cli.commands.stacks.files import LoadedStack, NoFilesError, load_stack, name_project
 from cli.commands.stacks.folder import find_origin, name_folder
@@ -13,7 +13,6 @@ from cli.errors import CommandError
 from cli.parsing.flags import Flags
 from cli.program import Console
 from proto.deployments.projects import is_same_project
-from proto.marks import override
 from proto.text import printable
 
 

@@ -184,7 +184,7 @@ def pin(spec: Any, image: str, headers: dict[str, str], answers: RegistryAnswers
     found = answers.of(image, headers)
     try:
         digest = found["Descriptor"]["digest"]
-    except (KeyError, TypeError):
+    except KeyError, TypeError:
         return bool(reference.digest)
     if not reference.digest:
         container = at(spec, "TaskTemplate", "ContainerSpec")

@@ -8,10 +8,9 @@ import stat
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from proto.errors import SwarmError
-from proto.marks import override
 
 if TYPE_CHECKING:
     from cli.build.directory import Directory

@@ -39,7 +39,7 @@ def send_plan(
     try:
         may_ask = not (is_dry_run or flags.is_on("yes"))
         return post_change(console, path, body, query=query, may_ask=may_ask)
-    except (DaemonError, DeclinedError):
+    except DaemonError, DeclinedError:
         raise
     except CommandError as error:
         if is_dry_run:

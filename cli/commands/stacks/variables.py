@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import cached_property
-from typing import Any
+from typing import Any, override
 
 from cli.commands.stacks.objects import stack_path
 from cli.program import Console
-from proto.marks import override
 from stack.variables.stored import StackSource, StoredVariables
 
 

@@ -60,7 +60,7 @@ def _request(
         return data
     try:
         reason = str(json.loads(data)["errors"][0]["message"])
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         decoded(response.status, data)  # It is not the registry's own error; this raises it.
         raise
     raise DaemonError(response.status, f"cannot store the signature: {reason}")

@@ -15,7 +15,7 @@ import threading
 import unicodedata
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any
 
 from cryptography.exceptions import InvalidKey
 
@@ -26,8 +26,6 @@ from engine.gate.credentials.throttle import CLEAN_PENALTY
 from proto.errors import InvalidError, TooManyRequestsError
 from proto.system.machine import start_thread
 from proto.world import draw_secret
-
-T = TypeVar("T")
 
 PASSWORD_CHARACTERS_MIN = 8
 PASSWORD_CHARACTERS_MAX = 256
@@ -51,7 +49,7 @@ class _HashQueue:
         self._numbers = itertools.count()
         self._is_running = False
 
-    async def run(self, job: Callable[[], T], penalty: float) -> T:
+    async def run[T](self, job: Callable[[], T], penalty: float) -> T:
         future: Future[T] = Future()
         with self._lock:
             bisect.insort(self._waiting, (penalty, next(self._numbers), job, future))

@@ -5,14 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Collection
-from typing import TypeVar
 
 from engine.http.terminals.detachkeys import KeyScanner
 from engine.http.transport.frames import frame
 from engine.http.transport.takeover import Conversation
 from worker.runtime.api import ContainerConsole
-
-T = TypeVar("T")
 
 _READ_BYTES = 1 << 15
 _LOOK_SECONDS = 1.0
@@ -20,7 +17,7 @@ _LOOK_SECONDS = 1.0
 _AHEAD_BYTES_MAX = 1 << 18
 
 
-async def while_connected(user: Conversation, wanted: Awaitable[T]) -> T | None:
+async def while_connected[T](user: Conversation, wanted: Awaitable[T]) -> T | None:
     """Wait for a result, such as a container's start; return None if the client has gone before."""
     waiting = asyncio.ensure_future(wanted)
     try:

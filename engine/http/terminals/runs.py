@@ -36,7 +36,7 @@ class RunStreams:
         self._session.has_client.set()
         try:
             await until_first(self._send_output(), self._receive(), self._feed())
-        except (OSError, InvalidError, asyncio.QueueFull):
+        except OSError, InvalidError, asyncio.QueueFull:
             # The client is silent or breaks the protocol, so it would not read the rest either.
             self._user.output.transport.abort()
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+from typing import override
 
 from aiohttp.web_protocol import RequestHandler
-from typing_extensions import override
 
 from engine.http.transport.earlyinput import UpgradeFilter
 

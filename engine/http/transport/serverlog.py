@@ -8,9 +8,9 @@ gets the status 400 all the same. A client that leaves during a response is no e
 from __future__ import annotations
 
 import logging
+from typing import override
 
 from aiohttp.http import HttpProcessingError
-from typing_extensions import override
 
 
 class _NoStrangers(logging.Filter):

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterator
-from typing import TypeVar
 
 import structlog
 from aiohttp import web
@@ -18,8 +17,6 @@ from aiohttp import web
 from engine.http.transport.frames import error_line, progress_line
 from proto.errors import SwarmError
 from worker.images.api import ProgressMessage
-
-T = TypeVar("T")
 
 # How many progress messages of an operation may wait for the client; then the oldest are dropped.
 PROGRESS_QUEUED_MAX = 256
@@ -148,7 +145,7 @@ def _nothing(_: object) -> bytes:
     return b""
 
 
-async def with_progress(
+async def with_progress[T](
     operation: Callable[[Callable[[ProgressMessage], None]], Awaitable[T]],
     *,
     finish: Callable[[T], bytes] = _nothing,

@@ -15,9 +15,9 @@ import socket
 import struct
 import termios
 from collections.abc import AsyncIterator
+from typing import override
 
 from aiohttp import web
-from typing_extensions import override
 
 from engine.http.transport.earlyinput import UpgradeFilter
 from engine.http.transport.tlsbridge import bridged

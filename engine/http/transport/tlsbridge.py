@@ -15,8 +15,7 @@ import contextlib
 import socket
 import ssl
 from collections.abc import AsyncIterator
-
-from typing_extensions import override
+from typing import override
 
 from proto.system.machine import create_socket_pair
 

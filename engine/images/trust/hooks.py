@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 
@@ -20,8 +20,6 @@ if TYPE_CHECKING:
     from manager.trust.queries import Answer, Query
 
 # ruff: noqa: PLC0415 -- See above.
-
-R = TypeVar("R")
 
 
 def has_policies(request: web.Request) -> bool:
@@ -43,7 +41,7 @@ def inspector_of(request: web.Request) -> Inspector:
     )
 
 
-async def with_review(
+async def with_review[R](
     request: web.Request,
     change: Callable[..., Awaitable[R]],
     answer: Callable[[Query], Awaitable[Answer]] | None = None,
@@ -55,7 +53,7 @@ async def with_review(
     if not has_policies(request):
         try:
             return await change(), []
-        except (PreconditionError, InvalidError, DeniedError):
+        except PreconditionError, InvalidError, DeniedError:
             if not has_policies(request):  # Otherwise the transaction has met the first policy.
                 raise
     from engine.images.trust.inspector import reviewed

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing
-from typing import TypeVar, assert_never
+from typing import assert_never
 
 import structlog
 
@@ -34,7 +34,6 @@ from proto.images.trust import REVIEW_SECONDS_MAX
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-R = TypeVar("R")
 
 QUERIES_AT_ONCE_MAX = 8
 # A digest, signatures and a scan take a run each; the others are for policies that change.
@@ -121,7 +120,7 @@ def merged(results: Iterable[Signers]) -> Signers:
     return Signers(keys=keys, count=first.count, error=first.error)
 
 
-async def reviewed(
+async def reviewed[R](
     answer: Callable[[Query], Awaitable[Answer]], change: Callable[[Review], Awaitable[R]]
 ) -> tuple[R, list[str]]:
     """Run a change whose images have to be checked; return its result, and the warnings.

@@ -130,7 +130,7 @@ def open_remote(
     )
 
 
-async def remote_signatures(image: RemoteImage, digest: str) -> AsyncGenerator[Found, None]:
+async def remote_signatures(image: RemoteImage, digest: str) -> AsyncGenerator[Found]:
     """Yield what each mirror and then the registry has for a digest."""
     async with open_remote(image) as repositories:
         for repository in repositories:

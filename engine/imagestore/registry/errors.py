@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from http import HTTPStatus
-from typing import TypeVar
 
 import msgspec
 from aiohttp import web
@@ -16,8 +15,6 @@ from engine.http.requests import json_response
 from proto.errors import SwarmError
 from proto.parsing.json_text import JsonError, decode_json
 from proto.text import printable_lines
-
-E = TypeVar("E", bound=SwarmError)
 
 _CODE: web.RequestKey[str] = web.RequestKey("registry error", str)
 _CODES: Mapping[int, str] = {
@@ -38,7 +35,7 @@ class _Body(msgspec.Struct, frozen=True):
     errors: list[object] = []
 
 
-def coded(request: web.Request, code: str, error: E) -> E:
+def coded[E: SwarmError](request: web.Request, code: str, error: E) -> E:
     """Give the error that a handler is about to raise a code of the specification."""
     request[_CODE] = code
     return error

@@ -73,7 +73,7 @@ def verified(view: View, text: str, now: float) -> Claims | None:
     payload += "=" * (-len(payload) % 4)
     try:
         claims = msgspec.json.decode(base64.urlsafe_b64decode(payload), type=Claims)
-    except (ValueError, msgspec.MsgspecError):
+    except ValueError, msgspec.MsgspecError:
         return None
     parent = view.tokens.get(claims.token_id)
     if parent is None or not signature.isascii() or now >= claims.expires_at:

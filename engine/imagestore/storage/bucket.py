@@ -109,7 +109,7 @@ async def _claim_bucket(request: web.Request, change: BucketChange) -> StorageSe
             ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(
                 cadata=wanted.bucket.ca_pem
             )
-        except (ssl.SSLError, TypeError, ValueError):
+        except ssl.SSLError, TypeError, ValueError:
             raise InvalidError("the CA file has no valid PEM certificate") from None
     await backend.cluster_images.claim_bucket(view, wanted)
     return wanted

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from http import HTTPStatus
+from typing import override
 
 from aiohttp import web
-from typing_extensions import override
 
 from engine.gate.call import CALL
 from engine.gate.clusterpolicy import ClusterPolicy

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
 from http import HTTPStatus
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import structlog
@@ -52,7 +52,6 @@ from worker.network.addressing import endpoints_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-T = TypeVar("T")
 replace = msgspec.structs.replace
 
 UNREACHABLE_HEADER = "Swarm-Unreachable-Nodes"
@@ -168,10 +167,10 @@ async def _created(
             return await passed_back(request, answer)
 
 
-def _decoded(body: bytes, kind: type[T]) -> T:
+def _decoded[T](body: bytes, kind: type[T]) -> T:
     try:
         return msgspec.json.decode(body, type=kind)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         raise UnavailableError("the node has sent an invalid response") from None
 
 
@@ -197,7 +196,7 @@ async def _repeated(
         yield answer
 
 
-async def fetched(
+async def fetched[T](
     request: web.Request, node: Node, target: str, kind: type[T], *, rights: Rights | None = None
 ) -> T:
     """Return the JSON of another node's response to a GET request on behalf of the caller.
@@ -231,7 +230,7 @@ async def stream_response(
                 yield piece
 
 
-async def gathered(
+async def gathered[T](
     nodes: Iterable[Node], ask: Callable[[Node], Awaitable[T]]
 ) -> tuple[dict[str, T], list[str]]:
     """Ask many nodes; return their results by ID, and the IDs of those without one."""

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterator
 from functools import partial
-from typing import TypeVar
 
 from aiohttp import web
 
@@ -28,8 +27,6 @@ from worker.images.work import to_the_end
 from worker.upload.receiving import Receiver
 from worker.upload.staging import Staging
 from worker.volume.record import Volume
-
-T = TypeVar("T")
 
 _BATCH_BYTES = 2 * 1024 * 1024
 _FIELDS = (Field("Labels", "labels"),)
@@ -68,7 +65,7 @@ class _Upload:
             ) from error
 
 
-async def _run(function: Callable[[], T]) -> T:
+async def _run[T](function: Callable[[], T]) -> T:
     """A thread has descriptors that its caller closes, so a cancellation waits for it."""
     return await to_the_end(asyncio.to_thread(function))
 

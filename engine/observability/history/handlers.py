@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 from urllib.parse import urlencode
 
 import msgspec
@@ -38,7 +37,6 @@ from proto.objects import Node
 from proto.text import printable, quoted, whole_number
 from worker.history.recorder import Recorder
 
-T = TypeVar("T")
 replace = msgspec.structs.replace
 
 ONE_NODE_SECONDS_MAX = 15.0
@@ -95,7 +93,7 @@ async def measure_local(request: web.Request) -> web.StreamResponse:
     return json_response(await _find_recorder(request).measure())
 
 
-async def _fetch(request: web.Request, node: Node, target: str, kind: type[T]) -> T:
+async def _fetch[T](request: web.Request, node: Node, target: str, kind: type[T]) -> T:
     """Ask another node for all that it has; the caller leaves out what the user may not see."""
     return await fetched(request, node, target, kind, rights=ADMINISTRATOR)
 
@@ -132,7 +130,7 @@ def _describe_silence(node: Node, seconds: float) -> str:
     return f"node {node.name} did not respond within {seconds:.0f} s"
 
 
-async def _ask_nodes(
+async def _ask_nodes[T](
     nodes: list[Node], ask: Callable[[Node], Awaitable[T]]
 ) -> tuple[dict[str, T], dict[str, str]]:
     """Ask many nodes; return their results, and the reasons of those without one, by ID."""

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, override
 
 from aiohttp import web
-from typing_extensions import override
 
 from engine.consistency.attempts import Kind
 from engine.gate.policy import Resource

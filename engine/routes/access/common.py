@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 from aiohttp import web
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from manager.store import Transaction, View
 
 PREFIX = "/access/v1"
-S = TypeVar("S", bound=msgspec.Struct)
 Details = Callable[[web.Request, Any], Mapping[str, str]]
 
 
@@ -37,7 +36,7 @@ class WireCreated(Wire, frozen=True):
     i_d: str
 
 
-def decoder(kind: type[S]) -> Callable[[web.Request], Awaitable[S]]:
+def decoder[S: msgspec.Struct](kind: type[S]) -> Callable[[web.Request], Awaitable[S]]:
     """Return the function by which the gate and a handler read one kind of body."""
 
     async def decode(request: web.Request) -> S:

@@ -40,7 +40,7 @@ def _selection_of(request: web.Request) -> Selection:
     since_ns = parse_moment(request.query.get("since", ""), "since")
     try:
         since = moment_of(since_ns / NANOSECONDS) if since_ns else None
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise InvalidError("invalid value for since: the time is out of range") from None
     return Selection(since, request.query.get("user", ""))
 

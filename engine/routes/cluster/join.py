@@ -8,10 +8,10 @@ to a server that has proved by a certificate of this root that it is a manager.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import override
 
 import msgspec
 from aiohttp import web
-from typing_extensions import override
 
 from engine.consistency.attempts import Kind
 from engine.convert.wire import decoded

@@ -430,7 +430,7 @@ async def _prune(request: web.Request, filters: Filters, tell: Removed) -> Json:
         if is_old and is_chosen and rights_of(request).allows("container.prune", one.collection):
             try:
                 await to_the_end(request, backend.standalone.remove(one.id))
-            except (NotFoundError, ConflictError):
+            except NotFoundError, ConflictError:
                 continue  # Somebody has removed or started it meanwhile.
             removed.append(one.id)
             tell(one.id)

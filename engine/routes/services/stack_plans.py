@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import difflib
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -48,8 +48,6 @@ from scheduler import Difference, difference_of
 from stack.plan.changes import changes_of, lines_of
 from stack.plan.compose_terms import reword_object_changes, reword_service_changes
 
-T = TypeVar("T")
-
 CONVERTED_PER_TURN = 20
 COMPARED_LINES_MAX = 1_000
 """For a config with more changed lines, only that its content changes is shown."""
@@ -63,7 +61,9 @@ async def deployment_of(stack: str, wire: WireDeployment) -> Deployment:
     """
     problems: list[str] = []
 
-    async def converted(noun: str, items: list[Any], convert: Callable[[Any], T]) -> tuple[T, ...]:
+    async def converted[T](
+        noun: str, items: list[Any], convert: Callable[[Any], T]
+    ) -> tuple[T, ...]:
         if len(items) > STACK_OBJECTS_MAX:
             raise InvalidError(
                 f"stack {stack} has {len(items)} {noun}s, but the limit is {STACK_OBJECTS_MAX}: "

@@ -7,11 +7,11 @@ import contextlib
 import socket
 from collections import Counter
 from collections.abc import AsyncIterator, Callable
+from typing import override
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
 from aiohttp.web_protocol import RequestHandler
-from typing_extensions import override
 
 from engine.gate.call import CALL
 from engine.gate.entrances import ENTRANCE, reject_voucher

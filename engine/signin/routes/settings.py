@@ -160,7 +160,7 @@ async def _state_of(
         async with asyncio.timeout(MANAGER_SECONDS_MAX), asking as response:
             is_good = response.status == HTTPStatus.OK
             return decode_json(await response.read(), wire.WireWebNode) if is_good else None
-    except (aiohttp.ClientError, OSError, JsonError):
+    except aiohttp.ClientError, OSError, JsonError:
         return None  # It is shown as unreachable.
 
 

@@ -162,7 +162,7 @@ async def move(request: web.Request, collection: str) -> web.StreamResponse:
 
 async def _require_space(request: web.Request, name: str) -> None:
     """Refuse a removal that would be kept, but not by the trash of the volume's owner."""
-    from engine.volumes.trash.nodes import is_short_of_space  # noqa: PLC0415 -- only then
+    from engine.volumes.trashorders import is_short_of_space  # noqa: PLC0415 -- only then
 
     view = get_store(request).view()
     trial = Transaction(view, 0.0)

@@ -21,7 +21,8 @@ from engine.listing.journal import JOURNAL
 from engine.nodes.resources.inventory import refresh_names
 from engine.volumes.trash import choice
 from engine.volumes.trash.choice import Found
-from engine.volumes.trash.nodes import find_entries, find_kept_seconds, send_order
+from engine.volumes.trash.nodes import find_entries, find_kept_seconds
+from engine.volumes.trashorders import send_order
 from gotext.timestamps import rfc3339
 from manager.store import View
 from manager.store.volumes import rows

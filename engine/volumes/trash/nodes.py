@@ -1,11 +1,9 @@
-"""Sends orders to the trash of nodes, and keeps the entries that the caller may know of."""
+"""Asks the nodes for the entries of their trash that the caller may know of."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from http import HTTPStatus
 
-import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
@@ -17,47 +15,19 @@ from engine.gate.visibility import visibility_of
 from engine.http.requests import BACKEND, backend_of, volume_backend_of
 from engine.nodes.resources.sending import gathered
 from engine.volumes.trash.choice import Found, find_heir
+from engine.volumes.trashorders import is_short_of_space, send_order
 from manager.store import View
 from manager.store.volumes.replicated.rows import is_up
 from manager.store.volumes.trash import get_trash_seconds
-from proto.channel.sockets import Channel
 from proto.errors import (
-    ConflictError,
     InvalidError,
-    NotFoundError,
-    RuntimeFailedError,
     UnavailableError,
 )
 from proto.ids import NodeID
 from proto.objects import Node, TrashedVolume
-from proto.text import printable
 from proto.volumes.trash import TrashEntry
-from worker.inventory.messages import ListTrash, TrashList, TrashOrder
+from worker.inventory.messages import ListTrash
 from worker.volume.orders import read_orders
-
-_DECODER = msgspec.json.Decoder(TrashList)
-_TEXT_CHARACTERS_MAX = 1000
-
-
-async def send_order(request: web.Request, node_id: NodeID, order: TrashOrder) -> TrashList:
-    """Have a node carry out an order, and return its answer.
-
-    Raises:
-        SwarmError: the node cannot be reached, or the order has failed.
-    """
-    backend = volume_backend_of(request)
-    if node_id == backend.node_id:
-        answer = await backend.order_trash(order)
-    else:
-        async with backend.volume_links.connect(node_id) as own:
-            channel = Channel(own, _DECODER, "the node")
-            await channel.send(order)
-            answer = await channel.receive()
-    if not (message := printable(answer.error, _TEXT_CHARACTERS_MAX)):
-        return answer
-    if answer.status == HTTPStatus.NOT_FOUND:
-        raise NotFoundError("volume", "", message)
-    raise (ConflictError if answer.status == HTTPStatus.CONFLICT else RuntimeFailedError)(message)
 
 
 async def find_entries(
@@ -101,17 +71,6 @@ async def find_kept_seconds(request: web.Request, node_reference: str) -> float:
         if await is_short_of_space(request, view, node.id):
             return 0.0
     return get_trash_seconds(view)
-
-
-async def is_short_of_space(request: web.Request, view: View, node_id: NodeID) -> bool:
-    """Ask a node whether its trash would have to give way; one that is down deletes nothing."""
-    if not is_up(view, node_id):
-        return False
-    answers, _ = await gathered(
-        [view.nodes.get(node_id) or Node(id=node_id)],
-        lambda node: send_order(request, node.id, ListTrash(())),
-    )
-    return any(answer.is_disk_short for answer in answers.values())
 
 
 async def _list_nodes(request: web.Request, view: View, reference: str) -> list[Node]:

@@ -11,12 +11,11 @@ from __future__ import annotations
 import hmac
 import struct
 from collections.abc import Iterator, Sequence
-from typing import Annotated, Literal
+from typing import Annotated, Literal, override
 
 import msgspec
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.poly1305 import Poly1305
-from typing_extensions import override
 
 IV_BYTES = 16
 _MAC_BYTES = 16

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import lru_cache
+from typing import override
 
 import msgspec
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
-from typing_extensions import override
 
 from manager.backups.targets.validation import Location, list_fingerprints, parse_location
 from proto.errors import InvalidError
@@ -74,7 +74,7 @@ def _convert_key(text: str) -> str:
         try:
             loaded = serialization.load_pem_private_key(key.encode(), None)
             key = loaded.private_bytes(*form, serialization.NoEncryption()).decode()
-        except (ValueError, UnsupportedAlgorithm):
+        except ValueError, UnsupportedAlgorithm:
             raise InvalidError(_EXPLANATIONS["Load key"]) from None
     return key
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Mapping
-from typing import TypeVar
 
 import msgspec
 
@@ -35,8 +34,6 @@ from proto.objects import (
 from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.choices import VERSIONS_KEPT
 
-F = TypeVar("F", Secret, Config)
-
 
 def content_of(view: View, file_id: str, number: int) -> bytes:
     """Return a content that is known to be stored."""
@@ -51,7 +48,7 @@ def keep_content(tx: Transaction, file_id: str, number: int, data: bytes) -> Non
     tx.create(FileVersion(id=version_id, file_id=file_id, number=number, data=data))
 
 
-def set_content(tx: Transaction, row: F, data: bytes) -> F:
+def set_content[F: (Secret, Config)](tx: Transaction, row: F, data: bytes) -> F:
     """Make `data` the present content of a file, and return the file; services are not changed.
 
     If a stored version has this content, the file gets that one, so that tasks which have it stay.

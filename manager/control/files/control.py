@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 import re
 from collections.abc import Iterable, Mapping
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -49,8 +49,6 @@ from proto.objects import (
 )
 from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.choices import VERSIONS_KEPT
-
-F = TypeVar("F", Secret, Config)
 
 # Source: swarmkit manager/controlapi/{common,secret,config}.go.
 _NAME = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?")
@@ -104,7 +102,7 @@ def check_file_spec(spec: FileSpec, kind: FileKind) -> None:
         )
 
 
-class FileControl(Generic[F]):
+class FileControl[F: (Secret, Config)]:
     """The operations on secrets, or those on configs.
 
     The argument `ref` of its methods is an ID, a name, or the beginning of an ID that no other has.

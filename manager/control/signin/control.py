@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Concatenate, ParamSpec, TypeVar
+from typing import Concatenate
 
 from manager.store import Store, Transaction, View
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class SignInControl:
@@ -22,7 +19,7 @@ class SignInControl:
         """Return the committed state."""
         return self._store.view()
 
-    async def commit(
+    async def commit[**P, T](
         self, change: Callable[Concatenate[Transaction, P], T], *args: P.args, **kwargs: P.kwargs
     ) -> T:
         """Run a function of this package in a transaction, and wait until that is committed."""

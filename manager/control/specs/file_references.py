@@ -7,7 +7,6 @@ content that its version of the spec was made with.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -25,8 +24,6 @@ from proto.objects import (
     ServiceSpec,
     contents_of,
 )
-
-F = TypeVar("F", Secret, Config)
 
 NOUNS: Mapping[type[File], str] = {Secret: "secret", Config: "config"}
 
@@ -84,7 +81,9 @@ def with_file_ids(
     return msgspec.structs.replace(spec, task=task)
 
 
-def _found(view: View, kind: type[F], file_id: str, name: str, known: Mapping[str, int]) -> F:
+def _found[F: (Secret, Config)](
+    view: View, kind: type[F], file_id: str, name: str, known: Mapping[str, int]
+) -> F:
     noun = NOUNS[kind]
     # A service keeps the files that it has, also if the caller may not see them.
     kept = view.table(kind).get(file_id) if file_id in known else None

@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -79,7 +79,6 @@ if TYPE_CHECKING:
     from manager.control.specs.together import Homes
     from manager.trust.review import Review
 
-F = TypeVar("F", Secret, Config)
 replace = msgspec.structs.replace
 
 
@@ -282,7 +281,7 @@ class _Application:
         tx.update(with_spec(tx, "network", row, changed))
         return ""
 
-    def _put_file(self, kind: type[F], spec: FileSpec) -> str:
+    def _put_file[F: (Secret, Config)](self, kind: type[F], spec: FileSpec) -> str:
         tx, noun = self._tx, KINDS[kind].noun
         check_file_spec(spec, KINDS[kind])
         stored = replace(spec, data=b"")

@@ -80,7 +80,7 @@ async def _run_job(channel: AlertChannel, job: Job) -> str:
             async with asyncio.timeout(SECONDS_MAX):
                 process.stdin.write(msgspec.json.encode(job) + b"\n")
                 return (await process.stdout.readuntil()).decode().strip()
-        except (TimeoutError, asyncio.IncompleteReadError):
+        except TimeoutError, asyncio.IncompleteReadError:
             raise UnavailableError("Apprise has crashed, or did not finish in time") from None
         finally:
             await end_child(process)

@@ -5,8 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
-
-from typing_extensions import override
+from typing import override
 
 from gotext.units import human_size
 from manager.backups import damage, jobs, tasks

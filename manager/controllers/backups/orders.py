@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -25,7 +25,6 @@ from worker.backups.activity import (
 if TYPE_CHECKING:
     from manager.controllers.host import BackupLinks
 
-R = TypeVar("R", bound=m.Result)
 
 PING_SECONDS = 5.0
 REQUESTS_MAX = 16
@@ -46,7 +45,7 @@ class Assistance(NamedTuple):
     serve_by_volume: Mapping[str, Callable[[socket.socket], Awaitable[None]]] = {}
 
 
-async def send_order(
+async def send_order[R: m.Result](
     links: BackupLinks, node: Node, order: m.Order, kind: type[R], help_: Assistance | None = None
 ) -> R:
     """Have a node carry out an order, and return the result.

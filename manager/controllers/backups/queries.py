@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TypeVar
 
 import msgspec
 
 from proto.errors import RuntimeFailedError
 from worker.backups.restic import PIECE_BYTES, Restic
-
-T = TypeVar("T")
 
 _OUTPUT_BYTES_MAX = 256 << 20
 """Bounds an index or a list of snapshots, which nodes can add to."""
@@ -30,7 +27,7 @@ async def read_output(restic: Restic, command: str, *arguments: str) -> bytearra
     return data
 
 
-async def read_json(restic: Restic, kind: type[T], command: str, *arguments: str) -> T:
+async def read_json[T](restic: Restic, kind: type[T], command: str, *arguments: str) -> T:
     """Return the decoded output of a command."""
     try:
         return msgspec.json.decode(await read_output(restic, command, *arguments), type=kind)

@@ -262,7 +262,7 @@ class Repository:
         self.storage.backend.may_be_full = False
         try:
             await self.open_restic(Access.FULL).run("prune", *options)
-        except (ProviderError, RuntimeFailedError):
+        except ProviderError, RuntimeFailedError:
             if not self.storage.backend.may_be_full:
                 raise
             return False

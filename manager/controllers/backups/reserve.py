@@ -54,7 +54,7 @@ async def run_with_reserve(storage: Storage, step: Callable[[], Awaitable[None]]
         storage.backend.may_be_full = False
         try:
             return await step()
-        except (ProviderError, RuntimeFailedError):
+        except ProviderError, RuntimeFailedError:
             if not (storage.backend.may_be_full and await release_reserve(storage)):
                 raise
     return await step()

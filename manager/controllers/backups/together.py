@@ -9,10 +9,10 @@ import contextlib
 import socket
 from collections.abc import Iterator, Sequence
 from functools import partial
+from typing import override
 
 import structlog
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.backups import jobs
 from manager.backups.targets.requestfilter import Access

@@ -143,7 +143,7 @@ class Work:
         while True:
             try:
                 return await update_sets(self._store, self._links, node)
-            except (UnavailableError, RuntimeFailedError):
+            except UnavailableError, RuntimeFailedError:
                 is_down = self._require_node(node.id).status.state is NodeState.DOWN
                 if is_down or self._context.clock.monotonic() > deadline:
                     raise

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from datetime import datetime
 from email.utils import mktime_tz, parsedate_tz
 from http import HTTPStatus
-from typing import Any
+from typing import Any, override
 
 import josepy.errors
 import msgspec
@@ -26,7 +26,6 @@ from cryptography.hazmat.primitives import hashes, serialization
 from josepy.interfaces import JSONDeSerializable
 from josepy.jwa import ES256
 from josepy.jwk import JWKEC
-from typing_extensions import override
 
 from manager.controllers.certificates.messages import (
     Failed,
@@ -148,7 +147,7 @@ def retry_after(text: str, now: float) -> float:
     try:
         date = parsedate_tz(text)
         return max(0.0, mktime_tz(date) - now) if date else 0.0
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0.0
 
 
@@ -324,7 +323,7 @@ class _Client:
                     self._post(challenge.url, {})
             try:
                 found = self._await_validation(url)
-            except (OSError, errors.Error):
+            except OSError, errors.Error:
                 # The server may still look for the record. The resumed order removes it.
                 if found.status == "pending" and not self._is_rejection():
                     stack.pop_all()

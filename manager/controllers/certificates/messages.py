@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from typing import override
+
 import msgspec
-from typing_extensions import override
 
 from proto.objects.certificates import AcmeAccount, IssuerSettings, ManagedCertificate
 

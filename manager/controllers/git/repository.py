@@ -13,8 +13,7 @@ import shutil
 import subprocess
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from manager.git.deployments import Commit
 from manager.git.jobs import Remote

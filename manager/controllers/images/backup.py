@@ -71,7 +71,7 @@ class _Cipher:
             return self._cipher.decrypt(
                 data[:NONCE_BYTES], data[NONCE_BYTES:], self._next_context()
             )
-        except (InvalidTag, ValueError):
+        except InvalidTag, ValueError:
             raise _corrupt() from None
 
 

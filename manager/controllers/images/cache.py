@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, NamedTuple
 from weakref import WeakValueDictionary
 
 import msgspec
@@ -42,7 +42,6 @@ if TYPE_CHECKING:
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-T = TypeVar("T")
 
 REQUESTS_MAX = 5000
 """How many requests the leader works on at once; further nodes pull directly."""
@@ -248,7 +247,7 @@ class ImageCache:
         log.info("image_cached", image=name.familiar, part=key, size_bytes=row.size_bytes)
         return row
 
-    def _started(self, work: Callable[[], Awaitable[T]]) -> asyncio.Task[T | SwarmError]:
+    def _started[T](self, work: Callable[[], Awaitable[T]]) -> asyncio.Task[T | SwarmError]:
         """Start work that several requests share, and that goes on without them."""
 
         async def outcome() -> T | SwarmError:
@@ -263,7 +262,7 @@ class ImageCache:
         return task
 
 
-def _result(outcome: T | SwarmError) -> T:
+def _result[T](outcome: T | SwarmError) -> T:
     if isinstance(outcome, SwarmError):
         raise copy_error(outcome)
     return outcome

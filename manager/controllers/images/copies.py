@@ -346,7 +346,7 @@ class Copies:
                 await self.ensure(manager, image, blob)
                 try:
                     await read()
-                except (CorruptError, RuntimeFailedError):
+                except CorruptError, RuntimeFailedError:
                     if await self.verify(blob.digest):
                         raise
                 else:

@@ -18,13 +18,12 @@ from collections.abc import Iterator
 from functools import lru_cache
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, BinaryIO, assert_never
+from typing import Any, BinaryIO, assert_never, override
 
 import msgspec
 from botocore import exceptions
 from botocore.config import Config
 from botocore.session import Session
-from typing_extensions import override
 
 from manager.controllers.s3 import calls
 from manager.controllers.s3.calls import Call, Result

@@ -70,7 +70,7 @@ async def scratch_in(root: Path) -> AsyncIterator[Path]:
     try:
         yield scratch
     finally:
-        await asyncio.shield(asyncio.to_thread(shutil.rmtree, scratch))
+        await asyncio.shield(asyncio.to_thread(lambda: shutil.rmtree(scratch)))
 
 
 def _describe_child(scratch: Path, limits: Limits) -> tuple[Program, list[str]]:

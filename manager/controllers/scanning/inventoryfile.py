@@ -9,14 +9,11 @@ from __future__ import annotations
 import zlib
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
 from manager.scanning.inventory import ImageInventory, LayerInventory
 from proto.errors import CorruptError
-
-T = TypeVar("T")
 
 _PIECE_BYTES = 16 * 1024
 
@@ -30,7 +27,7 @@ def write(
             file.write(zlib.compress(msgspec.msgpack.encode(part)))
 
 
-def _read(path: str, position: int, kind: type[T]) -> T:
+def _read[T](path: str, position: int, kind: type[T]) -> T:
     pending, pieces = b"", []
     try:
         with Path(path).open("rb") as file:

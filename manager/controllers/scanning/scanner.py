@@ -177,5 +177,5 @@ class Scanner:
             async with asyncio.timeout(CATCH_UP_SECONDS_MAX):
                 if await self.backlog.catch_up(self._view(), tasks):
                     await self._files.manager().store.read_barrier()
-        except (TimeoutError, UnavailableError):
+        except TimeoutError, UnavailableError:
             log.info("findings_listed_before_all_scans")

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import structlog
 
@@ -42,7 +42,6 @@ if TYPE_CHECKING:
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-T = TypeVar("T")
 
 PROBE_SECONDS = 15.0
 """How often the leader asks whether the bucket responds."""
@@ -59,7 +58,9 @@ _RETRY_SECONDS = 3.0
 _REQUESTS_MAX = 6
 
 
-async def _for_each(items: Iterable[T], work: Callable[[T], Awaitable[object]], width: int) -> None:
+async def _for_each[T](
+    items: Iterable[T], work: Callable[[T], Awaitable[object]], width: int
+) -> None:
     """Work on a few items at a time, until the first error."""
     shared = iter(items)
 

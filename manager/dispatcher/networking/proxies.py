@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from typing import TypeVar
 
 import msgspec
 
@@ -59,8 +58,6 @@ from proto.routing.proxy import (
 )
 from proto.routing.routes import route_labels
 from proto.states import TaskState
-
-V = TypeVar("V")
 
 
 class _RoutedTask(msgspec.Struct, frozen=True):
@@ -276,7 +273,7 @@ class ProxyDirectory:
             self._config, self._config_version = config, self._version
             self._are_proxies_concerned = True
 
-    def _replace(self, entries: VersionedMap[str, V], wanted: Mapping[str, V]) -> None:
+    def _replace[V](self, entries: VersionedMap[str, V], wanted: Mapping[str, V]) -> None:
         for key in [*sorted(entries.current.keys() - wanted.keys()), *wanted]:
             self._are_proxies_concerned |= entries.put(key, wanted.get(key), self._version)
 

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Generic, TypeVar
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 CHANGES_KEPT_MIN = 1_000
 """How many removed entries are remembered at least; of a large dictionary, as many as it has
 entries."""
 
 
-class VersionedMap(Generic[K, V]):
+class VersionedMap[K, V]:
     """A dictionary whose changes have versions.
 
     Attributes:

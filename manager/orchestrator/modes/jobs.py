@@ -13,8 +13,7 @@ Source: swarmkit manager/orchestrator/jobs.
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-
-from typing_extensions import override
+from typing import override
 
 from manager.orchestrator.draft import Draft
 from manager.orchestrator.jobs.runs import Window, windows_of

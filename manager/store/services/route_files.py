@@ -5,17 +5,15 @@ A name means the object of the service's own stack if there is one, and otherwis
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from manager.store.tables import View
 from proto.access.collections import is_within
 from proto.objects import Config, Secret, ServiceSpec, ownership_of
 from proto.parsing.names import NAMESPACE_LABEL
 
-F = TypeVar("F", Secret, Config)
 
-
-def find_route_file(view: View, kind: type[F], spec: ServiceSpec, name: str) -> F | None:
+def find_route_file[F: (Secret, Config)](
+    view: View, kind: type[F], spec: ServiceSpec, name: str
+) -> F | None:
     """Return the secret or config that a route of a spec names."""
     collection, stack = ownership_of(spec.task).collection, spec.labels.get(NAMESPACE_LABEL)
     for file in view.table(kind).find("name", f"{stack}_{name}") if stack else ():

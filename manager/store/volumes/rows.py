@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterator
 from functools import lru_cache
-
-from typing_extensions import override
+from typing import override
 
 from gotext import template
 from gotext.placeholders import task_fields

@@ -10,7 +10,6 @@ import binascii
 import hashlib
 import re
 from collections.abc import Callable
-from typing import TypeAlias
 
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
@@ -19,8 +18,8 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
 from proto.errors import InvalidError
 from proto.images.signatures import keybox
 
-PublicKey: TypeAlias = ec.EllipticCurvePublicKey | rsa.RSAPublicKey | ed25519.Ed25519PublicKey
-PrivateKey: TypeAlias = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
+type PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey | ed25519.Ed25519PublicKey
+type PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
 
 KEY_FILE_CHARACTERS_MAX = 64 * 1024
 RSA_BITS_MIN = 2048
@@ -64,7 +63,7 @@ def _blocks(text: str, what: str) -> list[tuple[str, str]]:
 def _decoded(body: str, what: str) -> bytes:
     try:
         return base64.b64decode("".join(body.split()), validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise InvalidError(f"{what} is damaged: its key is not valid base64") from None
 
 
@@ -146,12 +145,14 @@ def load_private_key(text: str, what: str, password: Callable[[], bytes]) -> Pri
         key = serialization.load_der_private_key(data, secret)
     except UnsupportedAlgorithm:
         raise _unsupported(what) from None
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         if secret is not None:
             raise keybox.wrong_password(what) from None
         raise InvalidError(f"{what} is damaged: its private key cannot be read") from None
     _supported(key.public_key(), what)
-    assert isinstance(key, PrivateKey)
+    assert isinstance(
+        key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey | ed25519.Ed25519PrivateKey
+    )
     return key
 
 

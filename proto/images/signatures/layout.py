@@ -131,7 +131,7 @@ def signature_in(layer: oci.Descriptor, blob: bytes) -> Signature | None:
             value = base64.b64decode(text, validate=True)
             return Signature(Format.TAG, blob, value) if value else None
         envelope = decode_json(blob, _Bundle).dsse_envelope
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return None
     # A bundle has exactly one signature.
     if envelope.payload_type != IN_TOTO or len(envelope.signatures) != 1:
@@ -160,7 +160,7 @@ def _kept(data: bytes | None, member: str, tag: str) -> list[dict[str, Any]]:
     try:
         document = {member: []} if data is None else decode_json(data, dict[str, Any])
         return msgspec.convert(document[member] or [], list[dict[str, Any]])
-    except (JsonError, KeyError, msgspec.ValidationError):
+    except JsonError, KeyError, msgspec.ValidationError:
         raise InvalidError(
             f"cannot add a signature to the tag {tag}, whose manifest has no valid list of "
             f"{member}: remove that tag"

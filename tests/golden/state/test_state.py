@@ -90,7 +90,7 @@ def cluster_of(view: View) -> Any:
 
 
 def check_contents(view: View, recording: Recording) -> None:
-    """Compare a state, which was converted when it was opened, with what `record.py` has created."""
+    """Compare a state, which its opening has converted, with what `record.py` has created."""
     level, answers = recording.level, recording.read_answers()["m1"]
     assert view.feature_level == PREVIOUS_LEVEL
     assert {row.id for row in view.nodes} == {row["ID"] for row in answers["/nodes"]}

@@ -450,7 +450,7 @@ def is_closed(response):
             pass
     except TimeoutError:
         raise
-    except (OSError, http.client.IncompleteRead):
+    except OSError, http.client.IncompleteRead:
         pass
     return True
 

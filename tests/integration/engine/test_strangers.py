@@ -60,7 +60,7 @@ async def raw(managers: Managers, data: bytes) -> bytes:
         writer.write(data)
         async with asyncio.timeout(120):
             return await reader.read(65_536)
-    except (TimeoutError, ConnectionError):
+    except TimeoutError, ConnectionError:
         return b""
     finally:
         writer.close()

@@ -300,7 +300,7 @@ def runs_skopeo(pid: str) -> bool:
     """Whether a process is skopeo; one that has ended, reaped or not, runs nothing."""
     try:
         return Path(f"/proc/{pid}/cmdline").read_bytes().startswith(b"skopeo")
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return False
 
 

@@ -60,6 +60,6 @@ class Client:
                     time.sleep(0.1 if len(pieces) > 1 else 0)
                 while received := connected.recv(1 << 16):
                     answer += received
-            except (BrokenPipeError, ConnectionResetError):
+            except BrokenPipeError, ConnectionResetError:
                 pass  # The daemon does not have to read all of a request that it refuses.
             return answer

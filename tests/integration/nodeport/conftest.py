@@ -3,12 +3,12 @@
 import asyncio
 import random
 import time
+from typing import override
 
 import grpc
 import msgspec
 import pytest
 from grpc import aio
-from typing_extensions import override
 
 from manager.authority.issue import issue_certificate
 from manager.authority.root import create_root

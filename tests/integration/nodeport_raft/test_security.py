@@ -266,7 +266,7 @@ async def test_old_versions_of_tls_are_refused(member, authority, tmp_path):
         context.set_ciphers("DEFAULT:@SECLEVEL=0")
         try:
             _reader, writer = await asyncio.open_connection("127.0.0.1", b.port, ssl=context)
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             assert not is_fine, version
         else:
             assert is_fine, version
@@ -305,7 +305,7 @@ async def test_strangers_on_the_port_disturb_nobody(
         try:
             while await reader.read(65536):
                 pass
-        except (ConnectionError, ssl.SSLError):
+        except ConnectionError, ssl.SSLError:
             pass
 
     async def drip():

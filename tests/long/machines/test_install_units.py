@@ -38,7 +38,7 @@ def test_units_give_a_running_node(home, tmp_path):
         assert "was not written by --install-units" in lab.on("m1", install, fails=True)
         lab.on("m1", "cd /etc/systemd/system; rm swarmd.socket; test ! -e swarmd.service")
 
-        assert "apt-get install zstd" in lab.on("m1", install)
+        assert "apt-get install skopeo" in lab.on("m1", install)
         assert lab.on("m1", "systemd-analyze verify /etc/systemd/system/swarm*") == ""
         lab.on("m1", "echo 'debug = false' >/etc/swarm/swarmd.toml")
         written = lab.on("m1", WRITTEN)

@@ -81,7 +81,7 @@ def keep_writing(cluster, managers):
             config = {"Name": os.urandom(8).hex(), "Data": "eA=="}
             try:
                 acknowledged.add(cluster.api(name, "POST", "/configs/create", config)["ID"])
-            except (SwarmError, OSError):
+            except SwarmError, OSError:
                 continue  # This manager is the one that restarts.
 
     writer = threading.Thread(target=write)

@@ -15,7 +15,7 @@ import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from concurrent.futures import Future
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -41,7 +41,6 @@ from tests.netns.overlay.checker import differences
 from tests.netns.overlay.conftest import Lab, in_thread
 from tests.netns.overlay.shell import sh
 
-T = TypeVar("T")
 _SCENARIO_SECONDS_MAX = 300.0
 _CALL_SECONDS_MAX = 120.0
 
@@ -99,7 +98,7 @@ class Host:
         self.loop.run_forever()
         self.loop.close()
 
-    async def do(self, work: Coroutine[Any, Any, T]) -> T:
+    async def do[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run something on the node's own loop."""
         running = asyncio.run_coroutine_threadsafe(work, self.loop)
         return await asyncio.wait_for(asyncio.wrap_future(running), _CALL_SECONDS_MAX)

@@ -81,7 +81,7 @@ async def _answers(cluster: Cluster, client: Attachment, server: Attachment) -> 
     try:
         async with cluster.tcp_server(server, 80, "web"), asyncio.timeout(_ATTEMPT_SECONDS_MAX):
             return (await cluster.ask(client, "10.0.1.2", 80)).server == "web"
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return False
 
 

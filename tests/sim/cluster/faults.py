@@ -40,7 +40,9 @@ async def disconnect(cluster, seconds):
     """Cut all hosts from each other, as a switch that restarts. The last port may be slow."""
     hosts = list(cluster.hosts.values())
     delays = _draw_delays(hosts)
-    await asyncio.gather(*map(partial(isolate, cluster), (seconds + d for d in delays), hosts))
+    await asyncio.gather(
+        *map(partial(isolate, cluster), (seconds + d for d in delays), hosts, strict=True)
+    )
 
 
 def _draw_delays(hosts):
@@ -92,7 +94,9 @@ async def black_out(cluster, seconds):
     """Cut the power of all hosts, which return one by one. The last may be slow to boot."""
     hosts = list(cluster.hosts.values())
     delays = _draw_delays(hosts)
-    await asyncio.gather(*map(partial(unplug, cluster), (seconds + d for d in delays), hosts))
+    await asyncio.gather(
+        *map(partial(unplug, cluster), (seconds + d for d in delays), hosts, strict=True)
+    )
 
 
 async def restart(cluster, seconds, host, *, is_shutdown=False):

@@ -207,7 +207,7 @@ class Story:
 
         try:
             call.result = await manager.call(read)
-        except (SwarmError, KilledError):
+        except SwarmError, KilledError:
             return
         call.ended = self._now()
         call.answer = Answer.DONE
@@ -220,14 +220,14 @@ class Story:
         history.append(call)
         try:
             await manager.call(lambda: _asked(manager, call))
-        except (NotLeaderError, ResourceExhaustedError):
+        except NotLeaderError, ResourceExhaustedError:
             history.remove(call)  # surely nothing was done
             return
         except NotFoundError:
             call.answer = Answer.NOT_FOUND
         except ConflictError:
             call.answer = Answer.CONFLICT
-        except (SwarmError, KilledError):
+        except SwarmError, KilledError:
             return  # perhaps it was done, perhaps it will be
         else:
             call.answer = Answer.DONE

@@ -243,7 +243,7 @@ class Simulation(Host):
 
         try:
             await self.call(report)
-        except (SwarmError, KilledError):
+        except SwarmError, KilledError:
             self.note("late report is lost", task=task.id)
 
     # --- the end ---

@@ -70,7 +70,7 @@ class Disk:
                 try:
                     with self.files.stopping_at(self._rng.randint(0, OPERATIONS_MAX)):
                         job()
-                except (SwarmError, OSError):
+                except SwarmError, OSError:
                     continue
         self._lanes.clear()
         if is_power_lost:

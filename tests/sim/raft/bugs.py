@@ -7,7 +7,7 @@ for it. A run has at most one bug. `tests.sim.raft.mistakes` has more of them.
 from __future__ import annotations
 
 from contextlib import AbstractContextManager
-from typing import ClassVar
+from typing import ClassVar, override
 from unittest.mock import patch
 
 import msgspec
@@ -16,7 +16,6 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.ciphers.algorithms import AES
 from cryptography.hazmat.primitives.ciphers.modes import CTR
 from msgspec import structs
-from typing_extensions import override
 
 from raft import format as layout
 from raft.core import NOBODY, Core, Entries, RaftID, Refused, Snapshot

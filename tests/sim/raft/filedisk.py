@@ -12,10 +12,10 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
+from typing import override
 
 import msgspec
 from msgspec import structs
-from typing_extensions import override
 
 from raft import format as layout
 from raft.core import Entries, HardState, RaftID, Ready, Snapshot

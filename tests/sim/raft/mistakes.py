@@ -6,10 +6,9 @@ Most of them were written without a scenario in mind that would find them.
 from __future__ import annotations
 
 from operator import attrgetter
-from typing import Any, ClassVar
+from typing import Any, ClassVar, override
 
 from msgspec import structs
-from typing_extensions import override
 
 from raft.core import NOBODY, Core, Entries, HardState, Snapshot
 from raft.core.log import Log

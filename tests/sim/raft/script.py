@@ -24,8 +24,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-
-from typing_extensions import override
+from typing import override
 
 from raft.core import (
     AddLearner,

@@ -247,7 +247,7 @@ class Worker:
                 continue
             try:
                 await self._client.update_statuses(self.name, updates)
-            except (UnavailableError, RemovedError):
+            except UnavailableError, RemovedError:
                 self._has_news.set()
                 await asyncio.sleep(0.2)
             else:

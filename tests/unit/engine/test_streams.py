@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
+from typing import override
 
 import msgspec
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import make_mocked_request
-from typing_extensions import override
 
 from engine.http.transport.streams import TURN_SECONDS_MAX, Streams, with_progress
 from proto.errors import NotFoundError

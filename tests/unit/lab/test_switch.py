@@ -1,7 +1,8 @@
 """The switch's links, which the kernel removes as well."""
 
+from typing import override
+
 import pytest
-from typing_extensions import override
 
 from lab.switch import Switch
 from proto.errors import RuntimeFailedError

@@ -204,7 +204,7 @@ def reopen(files: SimFiles, *candidates: Kek | None) -> KeyRing:
     for kek in (None, *candidates):
         try:
             return KeyRing.open(PLACE, kek, files=files)
-        except (LockedError, InvalidError):
+        except LockedError, InvalidError:
             continue
     pytest.fail("locked out: no key opens the ring")
 

@@ -45,7 +45,7 @@ class Story:
             data = b"%d" % self.number
             try:
                 index = await peer.propose(data)
-            except (NotLeaderError, ResourceExhaustedError):
+            except NotLeaderError, ResourceExhaustedError:
                 self.refused.append(data)
             except UnavailableError:
                 continue

@@ -1,7 +1,6 @@
 """Only bugs leave a traceback in the log, with every version of Python."""
 
 import asyncio
-import sys
 
 import pytest
 from structlog.testing import capture_logs
@@ -20,8 +19,7 @@ async def test_error_after_a_cancelled_wait_has_no_traceback(caplog):
     with capture_logs() as lines, pytest.raises(ConnectionError):
         await asyncio.shield(work)
     assert not caplog.records
-    if sys.version_info >= (3, 14):
-        assert [line["error"] for line in lines] == ["ConnectionError"]
+    assert [line["error"] for line in lines] == ["ConnectionError"]
 
 
 async def test_failed_callback_has_a_traceback(caplog):

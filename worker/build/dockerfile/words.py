@@ -81,7 +81,7 @@ def json_words(text: str) -> list[str] | None:
         return None
     try:
         words = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if not all(isinstance(word, str) for word in words):
         raise InvalidError("when using JSON array syntax, arrays must be comprised of strings only")

@@ -285,6 +285,6 @@ def _is_archive(file: Watched, what: str) -> bool:
             ):
                 block += data
             tarfile.TarInfo.frombuf(block, "utf-8", "surrogateescape")
-        except (InvalidError, tarfile.HeaderError):
+        except InvalidError, tarfile.HeaderError:
             return False
     return True

@@ -28,7 +28,7 @@ def lstat(root: int, path: str) -> os.stat_result | None:
     """Return the status of a file whose directory has been resolved; None if it is missing."""
     try:
         return os.stat(path, dir_fd=root, follow_symlinks=False)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
 
 

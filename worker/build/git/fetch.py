@@ -11,7 +11,7 @@ import shutil
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from proto.errors import InvalidError, UnavailableError
 from proto.text import printable
@@ -25,7 +25,6 @@ SUBMODULE_DEPTH_MAX = 8
 COMMIT = re.compile(r"[0-9a-f]{40}|[0-9a-f]{64}")
 
 _REFS = "/info/refs?service=git-upload-pack"
-_T = TypeVar("_T")
 
 
 class Clone(NamedTuple):
@@ -35,9 +34,9 @@ class Clone(NamedTuple):
     url: str
 
 
-async def follow_redirects(
-    git: Git, url: str, resolver: Resolver | None, attempt: Callable[[str], Awaitable[_T]]
-) -> _T:
+async def follow_redirects[T](
+    git: Git, url: str, resolver: Resolver | None, attempt: Callable[[str], Awaitable[T]]
+) -> T:
     """Make an attempt with an address, and again with each one to which its server redirects.
 
     GitLab redirects an address without `.git`, and most servers that of a renamed repository.

@@ -138,7 +138,7 @@ async def _find_endpoint(clone: Clone, configured: str, resolver: Resolver | Non
     output = await asking.run_on_server(ssh, "git-lfs-authenticate", ssh.path, "download")
     try:
         granted = msgspec.json.decode(output, type=Action)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         reason = "the response to git-lfs-authenticate is invalid"
         raise UnavailableError(f"cannot fetch {asking.shown}: {reason}") from None
     return Action(granted.href.rstrip("/") or url, granted.header)

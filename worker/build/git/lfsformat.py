@@ -86,5 +86,5 @@ def parse_batch(data: bytes) -> Batch:
     """Read a response; that of a server without LFS has no objects."""
     try:
         return msgspec.json.decode(data, type=Batch)
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return Batch(message="this is no response of an LFS server")

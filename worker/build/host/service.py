@@ -84,7 +84,8 @@ class HostService:
                 await own.mark_published(call.tags, call.image_id)
                 return None
             case messages.EndBuild():
-                return await to_the_end(self._end(call.build))
+                await to_the_end(self._end(call.build))
+                return None
             case _:
                 assert_never(call)
 

@@ -7,7 +7,6 @@ import stat
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 from worker.build import plan
 from worker.build.api import BuildWarning
@@ -19,8 +18,6 @@ from worker.build.steps.session import Session
 from worker.build.steps.snapshots import Snapshot, directories_of
 from worker.build.steps.sources import Layered, Sources, selections_of
 from worker.runtime.spec.users import read_in_root
-
-T = TypeVar("T")
 
 
 async def is_independent(
@@ -67,7 +64,7 @@ def _plain_parts(root: int, path: str, owner: Owner) -> str | None:
     return here
 
 
-async def _read(session: Session, snapshot: Snapshot, look: Callable[[int], T]) -> T:
+async def _read[T](session: Session, snapshot: Snapshot, look: Callable[[int], T]) -> T:
     """Call a function with the open root of a file system."""
     layers = await directories_of(session, snapshot)
     async with session.temporary() as place:

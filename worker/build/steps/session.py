@@ -9,7 +9,7 @@ import tempfile
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Hashable, Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -33,8 +33,6 @@ from worker.diskspace import FULL_ERRNOS, reserve_error
 from worker.files import tree
 from worker.images.formats.config import ImagePlatform
 from worker.images.work import in_thread, to_the_end
-
-T = TypeVar("T")
 
 _PATH_CHARACTERS = 200
 
@@ -78,7 +76,9 @@ class Session:
         self._tasks: dict[Hashable, asyncio.Task[Any]] = {}
         self._held: dict[str, Entry] = {}
 
-    def once(self, key: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Future[T]:
+    def once[T](
+        self, key: Hashable, work: Callable[[], Coroutine[Any, Any, T]]
+    ) -> asyncio.Future[T]:
         """Return the result of work that is done once for each key, whoever waits for it."""
         if key not in self._tasks:
             self._tasks[key] = asyncio.create_task(work())
@@ -118,7 +118,7 @@ class Session:
         finally:
             await to_the_end(asyncio.to_thread(tree.remove, directory))
 
-    async def in_thread(self, function: Callable[[threading.Event], T]) -> T:
+    async def in_thread[T](self, function: Callable[[threading.Event], T]) -> T:
         """Run a file operation, which ends soon after the event is set by a cancellation."""
 
         def run(stop: threading.Event) -> T:

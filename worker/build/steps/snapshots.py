@@ -54,7 +54,7 @@ class Snapshot(msgspec.Struct, frozen=True):
 def snapshot_of(image: messages.BaseImage, count: int | None = None) -> Snapshot:
     """Return the file system of an image, or of its first layers."""
     times = [e.created or "" for e in imageconfig.history_of(image.config) if not e.empty_layer]
-    layers = tuple(map(ImageLayer, image.diff_ids, image.directories, times))[:count]
+    layers = tuple(map(ImageLayer, image.diff_ids, image.directories, times, strict=False))[:count]
     return Snapshot(keys.digest(image.diff_ids[:count]) if layers else "", layers)
 
 

@@ -229,7 +229,7 @@ class Stages:
 def _changes(file: Path, listing: dict[bytes, bytes]) -> list[str]:
     try:
         former = msgspec.msgpack.decode(file.read_bytes(), type=dict[bytes, bytes])
-    except (FileNotFoundError, msgspec.MsgspecError):
+    except FileNotFoundError, msgspec.MsgspecError:
         former = {}  # The step had no files, or has just been removed.
     return keys.changed_files(former, listing)
 

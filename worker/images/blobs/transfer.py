@@ -16,11 +16,10 @@ from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from http import HTTPStatus
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple, override
 
 import msgspec
 import structlog
-from typing_extensions import override
 
 from proto.errors import (
     ConflictError,
@@ -45,7 +44,6 @@ from worker.images.work import Reader, Watched, await_shielded
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-T = TypeVar("T")
 
 CONNECT_SECONDS_MAX = 2.0
 SILENCE_SECONDS_MAX = 10.0
@@ -167,7 +165,7 @@ def read_all(body: Reader) -> bytes:
     return body.read(ANSWER_BYTES_MAX)
 
 
-async def request(
+async def request[T](
     peer: Peer,
     method: str,
     path: str,

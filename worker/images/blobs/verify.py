@@ -11,14 +11,11 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TypeVar
 
 from proto.errors import CorruptError, InvalidError, SwarmError
 from proto.objects import ImageBlob
 from worker.images.layers.compression import Hashing
 from worker.images.work import Reader, Watched, in_thread
-
-T = TypeVar("T")
 
 THREADS_MAX = 16
 
@@ -38,7 +35,7 @@ def ignore(_: object) -> None:
     """Do nothing with a blob."""
 
 
-async def in_blob_thread(function: Callable[[threading.Event], T], where: Path) -> T:
+async def in_blob_thread[T](function: Callable[[threading.Event], T], where: Path) -> T:
     """Run a function as `in_thread` does, in one of the threads for blobs."""
     return await in_thread(function, where, _THREADS)
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 import base64
 import re
 from collections.abc import Iterable
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from proto.errors import InvalidError, UnavailableError
 from proto.objects import RegistryAuth

@@ -12,7 +12,6 @@ from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from http import HTTPStatus
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 import structlog
@@ -32,7 +31,6 @@ from worker.images.formats.config import digest_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-T = TypeVar("T")
 
 DOCUMENT_BYTES_MAX = 16 * 1024 * 1024
 TAG_PAGES_MAX = 1000
@@ -233,7 +231,7 @@ class RepositoryClient:
         except RequestError as failure:
             raise failure.error from None
 
-    async def _retried(
+    async def _retried[T](
         self,
         request: Callable[[Server], Awaitable[T]],
         limits: Limits,
@@ -256,7 +254,7 @@ class RepositoryClient:
             self._on_retry(reason, pause)
             await asyncio.sleep(pause)
 
-    async def _from_any(self, request: Callable[[Server], Awaitable[T]]) -> T:
+    async def _from_any[T](self, request: Callable[[Server], Awaitable[T]]) -> T:
         failures: dict[Server, RequestError] = {}
         for server in dict.fromkeys([self._preferred, *self._servers]):
             try:

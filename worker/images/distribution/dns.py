@@ -10,9 +10,9 @@ import asyncio
 import ipaddress
 import os
 import socket
+from typing import override
 
 from aiohttp.abc import AbstractResolver, ResolveResult
-from typing_extensions import override
 
 from resolver.routes import explain_ipv6_only
 from worker.images.registriesconf import LOOKUP_ENVIRONMENT

@@ -6,12 +6,11 @@ As in Go, the proxy resolves names, whether the scheme is `socks5` or `socks5h`.
 from __future__ import annotations
 
 import ssl
-from typing import Any
+from typing import Any, override
 
 import aiohttp
 from aiohttp.connector import Connection
 from aiohttp_socks import ProxyConnectionError, ProxyConnector, ProxyError, ProxyTimeoutError
-from typing_extensions import override
 from yarl import URL
 
 from proto.errors import InvalidError

@@ -11,9 +11,9 @@ import hashlib
 import re
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from proto.errors import InvalidError
 from proto.ids import ImageID

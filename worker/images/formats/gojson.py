@@ -7,19 +7,17 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from functools import cache
-from typing import TypeVar, cast
+from typing import cast
 
 import msgspec
 from msgspec import inspect
 
 from proto.parsing.json_text import decode_json
 
-T = TypeVar("T")
-
 _NULL = b"null"
 
 
-def decode_like_go(data: bytes, kind: type[T], *, lists_from_text: Collection[str] = ()) -> T:
+def decode_like_go[T](data: bytes, kind: type[T], *, lists_from_text: Collection[str] = ()) -> T:
     """Decode JSON as a struct of the type `kind`.
 
     The members named in `lists_from_text` may be a string in place of a list of one string.

@@ -1,30 +1,25 @@
 """Decompresses streams and computes their digests, in constant memory.
 
 `decompressed` recognises gzip, bzip2, xz and zstd by their first bytes, and passes other data
-through. Damaged data raises `InvalidError`. For zstd it runs the program `zstd`, as Python 3.11 has
-no module.
+through. Damaged data raises `InvalidError`.
 """
 
 from __future__ import annotations
 
 import bz2
 import hashlib
-import io
 import lzma
-import shutil
-import subprocess
-import threading
 import zlib
 from collections.abc import Callable, Iterator
+from compression import zstd
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Protocol, cast
+from typing import Protocol
 
 from proto.errors import InvalidError
 from worker.images.work import CHUNK_BYTES, Reader
 
 _MAGIC_BYTES = 6
-_FEEDER_SECONDS_MAX = 0.5
 _GZIP = b"\x1f\x8b"
 _ZSTD = b"\x28\xb5\x2f\xfd"
 # A zstd stream may begin with a skippable frame, whose magic number has 16 values.
@@ -63,7 +58,7 @@ class Hashing:
 
 
 class _Decompressor(Protocol):
-    """The interface of decompressors in bz2 and lzma, to which zlib is adapted."""
+    """The interface of decompressors in bz2, lzma and zstd, to which zlib is adapted."""
 
     @property
     def eof(self) -> bool: ...
@@ -124,7 +119,7 @@ class _Inflating:
     def _decompress(self, data: bytes, size: int) -> bytes:
         try:
             return self._inner.decompress(data, size)
-        except (zlib.error, lzma.LZMAError, ValueError, OSError) as error:
+        except (zlib.error, lzma.LZMAError, zstd.ZstdError, ValueError, OSError) as error:
             # bz2 reports damaged data as an OSError.
             raise InvalidError(f"{self._what} is corrupt: {error}") from error
 
@@ -137,63 +132,6 @@ class _Inflating:
                 break
             rest = data.lstrip(b"\0")
         return rest
-
-
-class _Zstd:
-    """A reader that decompresses by the program `zstd`, to which a thread writes the data."""
-
-    def __init__(self, source: Reader, what: str) -> None:
-        self._source = source
-        self._what = what
-        self._failure: BaseException | None = None
-        program = shutil.which("zstd")
-        if program is None:
-            raise InvalidError(
-                f"{what} is compressed with zstd; install the package zstd to read it"
-            )
-        self._process = subprocess.Popen(
-            [program, "-dcq"],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
-        )
-        self._feeder = threading.Thread(target=self._feed, name="zstd-feeder", daemon=True)
-        self._feeder.start()
-
-    def read(self, size: int, /) -> bytes:
-        # `read` would wait until there are so many bytes, which a slow sender may never send.
-        data = cast("io.BufferedReader", self._process.stdout).read1(size)
-        if not data:
-            self._feeder.join()
-            if self._failure is not None:
-                raise self._failure
-            if self._process.wait() != 0:
-                raise InvalidError(
-                    f"{self._what} is corrupt or truncated: zstd cannot decompress it"
-                )
-        return data
-
-    def close(self) -> None:
-        """End the program and the thread."""
-        assert self._process.stdout is not None
-        self._process.kill()
-        self._process.wait()
-        # The thread may wait for a silent stream. It ends when the whole operation has ended.
-        self._feeder.join(_FEEDER_SECONDS_MAX)
-        self._process.stdout.close()
-
-    def _feed(self) -> None:
-        assert self._process.stdin is not None
-        try:
-            with self._process.stdin as pipe:
-                while data := self._source.read(CHUNK_BYTES):
-                    pipe.write(data)
-        except BrokenPipeError:
-            # The program has ended; its exit code says whether there was an error.
-            return
-        except BaseException as error:  # noqa: BLE001 -- raised again by the reading thread
-            self._failure = error
-            self._process.kill()
 
 
 class _Peeked:
@@ -231,11 +169,7 @@ def decompressed(
     elif peeked.head.startswith(_XZ):
         yield _Inflating(peeked, lzma.LZMADecompressor, what)
     elif peeked.head.startswith((_ZSTD, *_ZSTD_SKIPPABLE)):
-        reader = _Zstd(peeked, what)
-        try:
-            yield reader
-        finally:
-            reader.close()
+        yield _Inflating(peeked, zstd.ZstdDecompressor, what)
     else:
         yield peeked
 

@@ -83,7 +83,7 @@ def write_split(source: Reader, target: Path, what: str) -> None:
                 splitter.omit_file(b"/".join(parts), member.offset_data, member.size)
 
 
-def join_split(split: Path, directory: Path, diff_id: str) -> Generator[bytes, None, None]:
+def join_split(split: Path, directory: Path, diff_id: str) -> Generator[bytes]:
     """Yield a layer's archive in chunks that are not empty.
 
     Raises:
@@ -105,7 +105,7 @@ def join_split(split: Path, directory: Path, diff_id: str) -> Generator[bytes, N
     yield bytes(buffer)
 
 
-def _pieces(split: Path, directory: Path) -> Generator[bytes, None, None]:
+def _pieces(split: Path, directory: Path) -> Generator[bytes]:
     with contextlib.ExitStack() as stack:
         records = stack.enter_context(gzip.open(split))
         root = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

@@ -19,9 +19,7 @@ from tarfile import (  # type: ignore[attr-defined]  # typeshed leaves these two
     EmptyHeaderError,
     EOFHeaderError,
 )
-from typing import IO, cast
-
-from typing_extensions import override
+from typing import IO, cast, override
 
 from proto.errors import InvalidError
 from worker.images.work import CHUNK_BYTES, Reader

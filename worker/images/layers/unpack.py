@@ -24,10 +24,9 @@ import threading
 from collections.abc import Callable
 from functools import cache
 from pathlib import Path
-from typing import Self
+from typing import Self, override
 
 import msgspec
-from typing_extensions import override
 
 from proto.errors import InvalidError
 from proto.system.nesting import IS_UNPRIVILEGED, OVERLAY_PREFIX
@@ -248,7 +247,7 @@ class LayerUnpacker:
         path = b"/".join(parts) or b"."
         try:
             return beneath.open_in_root(self._root, path, _DIRECTORY_FLAGS)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             if not create:
                 raise
         return beneath.make_directories(

@@ -19,7 +19,6 @@ import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 import structlog
@@ -47,8 +46,6 @@ from worker.images.registriesconf import (
 from worker.images.work import sentence_of
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
-
-T = TypeVar("T")
 
 
 class _TagList(msgspec.Struct, rename="pascal"):
@@ -504,7 +501,7 @@ async def _call(
     return output
 
 
-async def _unless(stalling: asyncio.Future[None], work: asyncio.Future[T]) -> T:
+async def _unless[T](stalling: asyncio.Future[None], work: asyncio.Future[T]) -> T:
     """Return the result of `work`.
 
     Raises:

@@ -92,7 +92,7 @@ class MonitorConsole:
         while True:
             try:
                 return self._receive()
-            except (BlockingIOError, ConnectionResetError):
+            except BlockingIOError, ConnectionResetError:
                 # If the monitor has ended without reading all input, the kernel reports a reset
                 # once, and only then gives what the monitor had sent before.
                 await spawn.readable(self._socket.fileno())

@@ -21,9 +21,9 @@ import subprocess
 import termios
 from collections.abc import Callable, Mapping
 from pathlib import Path
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from proto.errors import ResourceExhaustedError, RuntimeFailedError
 from worker.diskspace import FULL_ERRNOS

@@ -129,7 +129,7 @@ def _list_host_processes(cgroup: Path) -> Iterator[tuple[int, list[bytes]]]:
         try:
             words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
             is_outside = Path(f"/proc/{pid}/ns/pid").readlink() == own_namespace
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue
         if pid != os.getpid() and is_outside:
             yield pid, words

@@ -54,7 +54,7 @@ def _lines(pid: int, file: str) -> list[str]:
     """
     try:
         data = Path(f"/proc/{pid}/{file}").read_bytes()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return []
     return lines_of(data.decode(errors="replace"))
 
@@ -63,7 +63,7 @@ def _stat_fields(pid: int) -> list[bytes] | None:
     """Return the fields of /proc/PID/stat after the name; None if the process does not exist."""
     try:
         data = Path(f"/proc/{pid}/stat").read_bytes()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     # The name is in parentheses, and may contain spaces and parentheses itself.
     return data[data.rindex(b")") + 2 :].split()

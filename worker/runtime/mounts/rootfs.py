@@ -219,7 +219,7 @@ def _bind_below(root: int, one: ContainerMount) -> None:
     with contextlib.ExitStack() as stack:
         try:
             source = binds.opened_source(one)
-        except (FileNotFoundError, RuntimeFailedError):
+        except FileNotFoundError, RuntimeFailedError:
             return
         stack.callback(os.close, source)
         try:

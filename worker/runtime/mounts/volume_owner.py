@@ -61,7 +61,7 @@ def _is_new(root_fd: int, volume: int, mount: ContainerMount) -> bool:
         return False
     try:
         os.close(beneath.open_in_root(root_fd, mount.target, os.O_PATH))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return filling.is_due(mount.source, Path(mount.fill_record))
     return False
 

@@ -6,9 +6,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from proto.containers.variables import PLACEHOLDER
 from proto.errors import InvalidError

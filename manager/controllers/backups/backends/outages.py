@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 
 import structlog
 
@@ -15,7 +14,6 @@ from worker.backups.activity import get_activity
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-_T = TypeVar("_T")
 
 WAIT_SECONDS_MAX = 600.0
 """How long a request is repeated. restic gives one up after 15 minutes."""
@@ -35,9 +33,9 @@ class Retrier:
         """Let all further errors stand."""
         self._is_enabled = False
 
-    async def run(
-        self, request: Callable[[], Awaitable[_T]], can_repeat: Callable[[], bool] = lambda: True
-    ) -> _T:
+    async def run[T](
+        self, request: Callable[[], Awaitable[T]], can_repeat: Callable[[], bool] = lambda: True
+    ) -> T:
         """Return the result of a request, once the target is there."""
         loop, pause, key = asyncio.get_running_loop(), _FIRST_PAUSE_SECONDS, object()
         deadline = loop.time() + WAIT_SECONDS_MAX

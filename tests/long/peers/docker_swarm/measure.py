@@ -76,7 +76,7 @@ class Api:
             )
             response = self._connection.getresponse()
             answer = response.read()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             self._connection.close()  # the next request connects again
             raise
         if response.status not in {200, 201, 204}:

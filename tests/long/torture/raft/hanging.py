@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from disk.files import OpenFile, RealFiles
 

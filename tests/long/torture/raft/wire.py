@@ -131,7 +131,7 @@ class Client:
                 if self._writer is None:
                     async with asyncio.timeout(1.0):
                         await self._connect()
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             return Reply(0, REFUSED, "no connection")
         writer = self._writer
         if writer is None:
@@ -161,7 +161,7 @@ class Client:
                     future.set_result(reply)
         except ConnectionError:
             pass
-        except (msgspec.DecodeError, ValueError):
+        except msgspec.DecodeError, ValueError:
             # A member that was killed while it wrote: half a line, then the end.
             pass
         self.close()

@@ -245,7 +245,7 @@ def progress_of(directory: Path) -> Progress:
     """Read how far a container's output has been sent."""
     try:
         return msgspec.json.decode(directory.joinpath(_FILE).read_bytes(), type=Progress)
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return Progress()
 
 
