@@ -136,7 +136,7 @@ def _list_domain_members(struct: type[msgspec.Struct]) -> Iterator[Member]:
 def split_type(kind: Any) -> tuple[Any, tuple[Any, ...]]:
     """Return `Union`, `Literal`, `list` or `dict` with its arguments, or else the plain type."""
     if isinstance(kind, TypeAliasType):
-        return split_type(kind.__value__)
+        kind = kind.__value__
     origin, arguments = get_origin(kind), get_args(kind)
     if origin is Annotated:
         return split_type(next(filter(is_struct, arguments), arguments[0]))
