@@ -112,7 +112,7 @@ newest-programs: setup
 same-as-docker: setup
 	$(PYTEST) tests/long/peers/test_same_as_docker.py tests/long/peers/test_same_json.py tests/long/peers/test_same_build.py
 
-## Install with pipx on Python 3.11 to 3.14, and with the lowest dependency versions
+## Install with pipx from a wheel and from git, and with the lowest dependency versions
 pythons: setup
 	$(PYTEST) tests/long/machines/test_pythons.py
 

@@ -14,7 +14,7 @@ _log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 def is_from_shielded_work(context: Mapping[str, Any]) -> bool:
     """Tell whether work has failed after one of those who waited for it was cancelled.
 
-    Python 3.14 reports that even if another caller handles the error. Earlier versions never do.
+    Python reports that even if another caller handles the error.
     """
     return str(context["message"]).endswith("in shielded future")
 

@@ -120,7 +120,7 @@ class Listener:
         self._server.close()
         await self._runner.cleanup()
         self._guard.close()
-        # Since Python 3.12 this also waits for each client to read what is still buffered for it.
+        # This also waits for each client to read what is still buffered for it.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_FLUSH_SECONDS_MAX):
                 await self._server.wait_closed()
@@ -175,7 +175,7 @@ async def serve_unix(
         return uploads.watched(protocol)
 
     loop = asyncio.get_running_loop()
-    # Not `create_unix_server`: since Python 3.13 it unlinks the file on close, even systemd's.
+    # Not `create_unix_server`: it unlinks the file on close, even systemd's.
     server = await loop.create_server(guarded_protocol, sock=opened.listening, backlog=BACKLOG)
     opened.listening.listen(_KERNEL_BACKLOG)  # asyncio still accepts `BACKLOG` in one iteration.
     log.info("api_served", path=str(path))

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from manager.backups.drills.plans import list_companions
 from manager.backups.drills.schedule import list_due_drills, record_drill
 from manager.backups.moments import has_same_schedule, list_together
+from manager.backups.revocations import has_unsaved_access
 from manager.backups.sets import find_schedule, read_policy
 from manager.store import Transaction, View
 from manager.store.backup_sets import get_target, is_read_only
@@ -91,7 +92,7 @@ def find_due(view: View, now: float, rng: random.Random) -> Iterator[tuple[Backu
         if schedule is not None and schedule not in latest:
             latest[schedule] = schedule.latest(now) or 0.0
         due_at = None if schedule is None else latest[schedule]
-        kind = _choose_kind(row, due_at, now)
+        kind = BACKUP if has_unsaved_access(view, row, now) else _choose_kind(row, due_at, now)
         if kind and not is_postponed(view, row, kind, now, due_at if kind == BACKUP else None):
             yield row, BackupJob(id=new_id(rng), kind=kind)
         elif row.id in drills:

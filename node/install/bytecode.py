@@ -1,6 +1,6 @@
 """Compiles the daemon's modules for the Debian package, so that they need less memory.
 
-Python 3.14 keeps a second function for each one that has annotations. This bytecode has neither
+Python keeps a second function for each one that has annotations. This bytecode has neither
 the annotations nor the docstrings of functions. Classes keep theirs, which define fields, and
 assertions stay. The sources are not changed, and work without this step.
 """

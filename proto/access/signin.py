@@ -20,7 +20,7 @@ UI_SETUP_PATH = f"{UI_PATH}setup"
 UI_CALLBACK_PATH = f"{UI_PATH}oidc"
 UI_MISSING = (
     "This installation has no web UI, because npm was missing or failed when it was built. Install "
-    "the Debian package or its wheel, or install Node.js 18 or later with npm and then reinstall "
+    "the Debian package or its wheel, or install Node.js 26 or later with npm and then reinstall "
     "Swarm (in a checkout: make setup)."
 )
 

@@ -228,7 +228,7 @@ class BackupSet(Stored, frozen=True):
     stored_bytes: int = 0
     recipient: str = ""
     containers: tuple[str, ...] = ()
-    # Of the state's set: who had which access when a backup was last made due for that.
+    # Of the state's set: who had which access in its last backup.
     access_digest: str = ""
 
     @property

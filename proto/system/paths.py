@@ -1,6 +1,6 @@
 """Tests for paths that raise an error where the answer is unknown.
 
-Since Python 3.14, `Path.exists` and `Path.is_dir` return False after any error. Code that creates
+`Path.exists` and `Path.is_dir` return False after any error. Code that creates
 what is missing would then replace the data that a failing disk cannot show.
 """
 

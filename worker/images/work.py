@@ -142,7 +142,7 @@ async def in_thread[T](
 async def await_shielded[T](future: asyncio.Future[T]) -> T:
     """Wait for work that a cancellation does not stop; the caller then has to collect its error.
 
-    In Python 3.14, `asyncio.shield` would log that error with a traceback, as if it were a bug.
+    `asyncio.shield` would log that error with a traceback, as if it were a bug.
     """
     await asyncio.wait({future})
     return future.result()

@@ -12,7 +12,6 @@ from manager.backups import jobs, waits
 from manager.backups.binds import list_service_binds
 from manager.backups.placement import group_awaited, queue_awaited
 from manager.backups.requests import cancel_job
-from manager.backups.revocations import has_unsaved_access, mark_state_due
 from manager.backups.sets import mark_gone
 from manager.backups.settings import may_resume
 from manager.backups.tasks import follow_tasks, list_awaiting
@@ -146,9 +145,6 @@ class _Dispatcher:
         view = self._store.view()
         if get_target(view) is None:
             return
-        if has_unsaved_access(view, self._context.clock.wall()):
-            await self._store.update(mark_state_due)
-            view = self._store.view()
         orphans = [
             row.id
             for row in view.table(BackupSet)

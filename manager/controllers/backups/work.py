@@ -17,6 +17,7 @@ from manager.backups.moments import describe_others, find_shared_backup
 from manager.backups.namesakes import describe_unused
 from manager.backups.placement import adopt_volume
 from manager.backups.retention import apply_retention, reapply_retention
+from manager.backups.revocations import compute_access_digest
 from manager.backups.runners import find_replay_path, list_subpaths
 from manager.backups.samedisk import check_outside_target
 from manager.backups.sets import read_policy
@@ -179,15 +180,16 @@ class Work:
                 raise ProviderError(f"{cause}; {FULL_ADVICE}") from error
 
     async def _save(self, repository: Repository) -> None:
-        started = self._context.clock.wall()
+        started, access = self._context.clock.wall(), ""
         if repository.row.id == CLUSTER_SET_ID:
             await self._open_verification(repository).prepare_backup()
             await repository.begin_backup()
+            access = compute_access_digest(self._store.view())
             method, snapshot = "state", await save_state(self._context, repository, self._report)
         else:
             method, snapshot = await self._save_volume(repository)
         snapshot = replace(snapshot, taken_at=self._limit_time(snapshot.taken_at, started))
-        await self._record_backup(self.job, repository, method, snapshot)
+        await self._record_backup(self.job, repository, method, snapshot, access_digest=access)
 
     def _limit_time(self, taken_at: float, started: float) -> float:
         """Return a time within the job, since the node's clock may be wrong."""
@@ -202,6 +204,7 @@ class Work:
         *,
         note: str = "",
         is_partial: bool = False,
+        access_digest: str = "",
     ) -> None:
         """Add a backup to its set, and end its job; that fails if a partner's backup is missing."""
         now = self._context.clock.wall()
@@ -222,7 +225,7 @@ class Work:
             note += f"; the target had lost or corrupt files before it: {found}"
 
         def add(row: BackupSet) -> BackupSet:
-            row = replace(heal(row), stored_bytes=size)
+            row = replace(heal(row), stored_bytes=size, access_digest=access_digest)
             if row.verified_at >= entry.taken_at:  # The clock was set back.
                 row = replace(row, verified_at=0.0)
             entries = (*row.entries, entry)

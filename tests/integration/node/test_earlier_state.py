@@ -12,7 +12,6 @@ STATES = Path(__file__).parents[2] / "golden" / "state"
 def start_from(node, name):
     """Start a daemon on one of the kept state directories."""
     with tarfile.open(STATES / f"{name}.tar.xz") as tar:
-        tar.extraction_filter = getattr(tarfile, "data_filter", None)  # Not in Python 3.11.2.
         tar.extractall(node.host.state)
     node.start_daemon()
 

@@ -15,6 +15,8 @@ from lab.image import make_rootfs_tar
 from tests.long.machines.whole import run
 from tests.support.packages import ROOT
 
+PYTHON_VERSION = (ROOT / ".python-version").read_text().strip()
+
 
 def conda_program(name: str, version: str = "", package: str = "") -> Path:
     """Return a program from conda-forge, which is fetched once into `dist/conda`."""

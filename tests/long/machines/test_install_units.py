@@ -4,12 +4,12 @@ import shutil
 
 import pytest
 
-from tests.long.machines.environments import pipx_install
+from tests.long.machines.environments import PYTHON_VERSION, pipx_install
 from tests.long.machines.whole import APT, PAGE, STACK, eventually, run, whole_lab
 from tests.support.packages import ROOT
 
 pytestmark = pytest.mark.integration
-NEEDED = "python3 conmon crun golang-github-containers-common nftables skopeo tini procps"
+NEEDED = "conmon crun golang-github-containers-common nftables tini procps"
 WRITTEN = "find /etc/systemd/system /etc/swarm /etc/default /usr/local -type f -printf '%p %i\\n'"
 
 
@@ -18,7 +18,9 @@ def home():
     """The directory of pipx, which the test copies to a machine that cannot reach PyPI."""
     place = ROOT / "dist/pipx-home"
     shutil.rmtree(place, ignore_errors=True)
-    pipx_install(ROOT, "/usr/bin/python3", place)
+    python = f"python={PYTHON_VERSION}"
+    run("micromamba", "create", "-qy", "-p", place / "python", "-c", "conda-forge", python)
+    pipx_install(ROOT, place / "python/bin/python", place)
     yield place
     shutil.rmtree(place)
 

@@ -10,7 +10,7 @@ import tomllib
 
 import pytest
 
-from tests.long.machines.environments import conda_program, manager_of, pipx_install
+from tests.long.machines.environments import PYTHON_VERSION, conda_program, manager_of, pipx_install
 from tests.long.machines.whole import PAGE, eventually, run
 from tests.support.packages import ROOT
 
@@ -71,13 +71,12 @@ def check_node(programs, *, has_ui=True):
         assert not re.findall(r".*(?:Traceback|Warning).*", host.log.read_text())
 
 
-@pytest.mark.parametrize("version", ["3.11", "3.12", "3.13", "3.14"])
-def test_pipx_installs_a_wheel_on_conda_forge_python(version, wheel, tmp_path):
+def test_pipx_installs_a_wheel_on_conda_forge_python(wheel, tmp_path):
     """These builds lack memfd_create, pidfd_open and copy_file_range."""
-    programs = pipx_install(wheel, conda_program("python", version), tmp_path)
+    programs = pipx_install(wheel, conda_program("python", PYTHON_VERSION), tmp_path)
     check_node(programs)
     python = tmp_path / "venvs/swarm-orchestrator/bin/python"
-    run(python, "-m", "ensurepip")  # Debian 12's pip does not run on Python 3.12.
+    run(python, "-m", "ensurepip")
     run(python, "-m", "pip", "install", "-q", *TEST_TOOLS)
     run(python, "-m", "pytest", "-q", "-p", "no:cacheprovider", *UNIT_TESTS)
 
@@ -103,8 +102,7 @@ def test_lowest_dependency_versions_work(wheel, tmp_path):
     """Each lower bound in `pyproject.toml` is installed exactly."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     lowest = [re.sub(r">=([^,]+).*", r"==\1", wanted) for wanted in project["dependencies"]]
-    # These versions have no wheels for the package's Python.
-    run("/usr/bin/python3", "-m", "venv", "--without-pip", tmp_path)
+    run(sys.executable, "-m", "venv", "--without-pip", tmp_path)
     pip = (sys.executable, "-m", "pip", "--python", tmp_path / "bin/python")
     run(*pip, "install", "--quiet", "--no-compile", wheel, *lowest)
     check_node(tmp_path / "bin")

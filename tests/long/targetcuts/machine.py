@@ -9,6 +9,7 @@ from pathlib import Path
 
 from lab.vm.disks import Release
 from lab.vm.qemu import QEMU
+from tests.long.machines.environments import PYTHON_VERSION, conda_program
 from tests.support import needs
 from tests.support.ports import free_port
 from tests.support.sshd import create_key
@@ -27,7 +28,7 @@ mkdir -p /run/sshd
 export PATH=/mnt:/usr/sbin:/usr/bin PYTHONPATH=/mnt/code:/mnt/packages
 """
 _SERVERS = {
-    "directory": "exec python3 /mnt/agent.py 10.0.2.15 7000",
+    "directory": "exec /mnt/python/bin/python /mnt/agent.py 10.0.2.15 7000",
     "sftp": "exec /usr/sbin/sshd -Def /dev/null -h /mnt/key -o AuthorizedKeysFile=/mnt/key.pub"
     " -o StrictModes=no -o 'Subsystem=sftp internal-sftp'",
 }
@@ -89,7 +90,9 @@ class Machine:
 
 
 def _copy_agent(files):
-    assert sys.version_info[:2] == (3, 11), "Debian 12's Python runs this environment's packages"
+    shutil.copytree(
+        conda_program("python", PYTHON_VERSION).parents[1], files / "python", symlinks=True
+    )
     for path in (AGENT, needs.program("restic"), needs.program("rclone")):
         shutil.copy(path, files)
     unused = shutil.ignore_patterns("mypy*", "playwright", "botocore")

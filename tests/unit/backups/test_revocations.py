@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.backups import revocations
-from proto.objects import Account, Cluster, Grant
+from proto.objects import Account, BackupSet, Cluster, Grant
 from proto.objects.cluster import RemovedNode
 from tests.unit.backups.test_decisions import fail, list_due
 
@@ -15,8 +15,13 @@ ALICE = Account(id="alice", name="alice", is_admin=True, password_hash="first")
 def find_due(story):
     """Let the pause pass, and return what the leader's next round queues."""
     story.now += revocations.PAUSE_SECONDS
-    story.run(revocations.mark_state_due)
     return list_due(story)
+
+
+def back_up(story):
+    """Record a backup of the state, as its job does."""
+    story.add_backup("cluster")
+    story.change(BackupSet, "cluster", access_digest=revocations.compute_access_digest(story.view))
 
 
 @pytest.fixture
@@ -25,7 +30,7 @@ def saved(story):
     assert find_due(story) == []
     story.put(ALICE, Grant(id="grant"))
     assert find_due(story) == STATE
-    story.add_backup("cluster")
+    back_up(story)
     assert find_due(story) == []
     return story
 
@@ -46,7 +51,7 @@ def test_a_revocation_makes_one_backup_of_the_state_due(saved, revoke):
     """A removed node would be a member again too."""
     revoke(saved)
     assert find_due(saved) == STATE
-    saved.add_backup("cluster")
+    back_up(saved)
     assert find_due(saved) == []
 
 

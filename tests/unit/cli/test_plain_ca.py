@@ -40,15 +40,7 @@ CLIENTS = {
 
 @pytest.mark.parametrize("client", CLIENTS)
 def test_handshake_succeeds_where_python_is_strict(client, tmp_path, monkeypatch):
-    """Before Python 3.13, its default is imitated."""
-    make_default = ssl.create_default_context
-
-    def make_strict(**options):
-        context = make_default(**options)
-        context.verify_flags |= ssl.VERIFY_X509_STRICT
-        return context
-
-    monkeypatch.setattr(ssl, "create_default_context", make_strict)
+    """Its default rejects a CA without key usage."""
     # These two are restored after the test.
     monkeypatch.setattr(ssl.SSLContext, "wrap_socket", ssl.SSLContext.wrap_socket)
     monkeypatch.setenv("REQUESTS_CA_BUNDLE", "")

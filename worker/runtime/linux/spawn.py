@@ -1,8 +1,8 @@
 """Runs short programs, and waits for them in the event loop without a thread.
 
 `subprocess.Popen` uses vfork, so the daemon's size does not matter, and closes all descriptors. The
-end of the program is noticed by a pidfd. The subprocesses of asyncio would need a thread each (in
-Python 3.11) and two transports.
+end of the program is noticed by a pidfd. The subprocesses of asyncio need two transports each, and
+a thread in conda-forge's Python.
 """
 
 from __future__ import annotations
