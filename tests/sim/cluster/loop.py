@@ -206,10 +206,10 @@ class ClusterLoop(VirtualLoop):
 
     _close_self_pipe = _make_self_pipe
 
-    def _add_reader(self, source, callback, *arguments):
+    def _add_reader(self, source, callback, *arguments, context=None):
         descriptor = source if isinstance(source, int) else source.fileno()
         self._remove_reader(descriptor)
-        handle = self._readers[descriptor] = _Handle(callback, arguments, None)
+        handle = self._readers[descriptor] = _Handle(callback, arguments, context)
         self.network.readable[descriptor] = self.network.sockets[descriptor]
         return handle
 
