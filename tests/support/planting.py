@@ -19,12 +19,14 @@ def compile_mistake(function, old, new):
         raise StaleMistakeError(f"{function.__qualname__} no longer contains {old!r}")
     flags = __future__.annotations.compiler_flag
     module = compile(source.replace(old, new), "<mistake>", "exec", flags)
-    (code,) = (
-        value
-        for value in module.co_consts
-        if isinstance(value, CodeType) and value.co_name == function.__name__
-    )
-    return code
+    return next(_find_code(module, function.__name__))
+
+
+def _find_code(outer, name):
+    """Yield the code of functions with a name. A generic one is inside that of its parameters."""
+    for value in outer.co_consts:
+        if isinstance(value, CodeType):
+            yield from [value] if value.co_name == name else _find_code(value, name)
 
 
 @contextlib.contextmanager

@@ -237,9 +237,9 @@ class ClusterLoop(VirtualLoop):
             sock = self._substitutes.pop(sock)
         return await super()._create_connection_transport(sock, *arguments, **options)
 
-    def _make_ssl_transport(self, sock, protocol, context, *arguments, **options):
-        context.verify_flags |= NO_CHECK_TIME
-        return super()._make_ssl_transport(sock, protocol, context, *arguments, **options)
+    def _make_ssl_transport(self, sock, protocol, tls, *arguments, **options):
+        tls.verify_flags |= NO_CHECK_TIME
+        return super()._make_ssl_transport(sock, protocol, tls, *arguments, **options)
 
     async def start_tls(self, transport, protocol, context, **options):
         """Begin TLS on a connection."""
