@@ -15,8 +15,12 @@ from urllib.parse import quote, unquote, urlsplit
 
 import msgspec
 
+from manager.git.gitlab import Pipeline
+from proto.text import whole_number
 from worker.build.gitremote import convert_to_https
 
+# Source: GitHub's "Rate limits for the REST API", which asks for at least a minute.
+PAUSE_SECONDS_MIN, PAUSE_SECONDS_MAX = 60.0, 3600.0
 _DESCRIPTION_CHARACTERS_MAX = 140
 _LINK_CHARACTERS_MAX = 255
 _OWNER_AND_NAME = 2
@@ -51,18 +55,33 @@ class Status(NamedTuple):
 
 
 class Endpoint(NamedTuple):
-    """Where a forge takes the statuses of a repository; the commit is appended to `url`."""
+    """Where a forge has the API of a repository."""
 
     forge: Forge
     url: str
 
 
+class Reply(NamedTuple):
+    """A response. Its body is never shown, since users choose the server.
+
+    Attributes:
+        is_moved: whether it redirects to the same API on another server.
+    """
+
+    code: int
+    headers: Mapping[str, str]
+    body: bytes
+    is_moved: bool
+
+
 class Verdict(Enum):
-    """What a response means."""
+    """What a response means. Of those of a server's possible APIs, the first counts."""
 
     TAKEN = auto()
-    REFUSED = auto()
+    LIMITED = auto()
     BUSY = auto()
+    MOVED = auto()
+    REFUSED = auto()
     ABSENT = auto()
     """The server has no such API, or hides the repository from the token."""
 
@@ -73,7 +92,7 @@ _STATES = {
     Forge.GITLAB: {State.PENDING: "running", State.FAILURE: "failed", State.CANCELLED: "canceled"},
 }
 _SCOPES = {
-    Forge.GITHUB: "write access to commit statuses",
+    Forge.GITHUB: "write access to commit statuses, and read access to contents",
     Forge.GITEA: "the scope write:repository",
     Forge.GITLAB: "the scope api, and the right to push to the branch",
 }
@@ -91,21 +110,21 @@ def list_endpoints(remote: str) -> list[Endpoint]:
 
     def at_gitlab(root: str, project: list[str]) -> Endpoint:
         encoded = quote(unquote("/".join(project)), safe="")
-        return Endpoint(Forge.GITLAB, f"{root}/api/v4/projects/{encoded}/statuses/")
+        return Endpoint(Forge.GITLAB, f"{root}/api/v4/projects/{encoded}")
 
     if host in {"github.com", "www.github.com", "ssh.github.com"}:
-        return [Endpoint(Forge.GITHUB, f"https://api.github.com/repos/{name}/statuses/")]
+        return [Endpoint(Forge.GITHUB, f"https://api.github.com/repos/{name}")]
     if host.endswith(".ghe.com"):
-        return [Endpoint(Forge.GITHUB, f"https://api.{host}/repos/{name}/statuses/")]
+        return [Endpoint(Forge.GITHUB, f"https://api.{host}/repos/{name}")]
     if host in {"gitlab.com", "altssh.gitlab.com"}:
         return [at_gitlab("https://gitlab.com", path)]
     return [
-        Endpoint(Forge.GITEA, f"{'/'.join([origin, *prefix])}/api/v1/repos/{name}/statuses/"),
+        Endpoint(Forge.GITEA, f"{'/'.join([origin, *prefix])}/api/v1/repos/{name}"),
         at_gitlab(origin, path),
         # More parts are subgroups, or GitLab is installed below a path.
         at_gitlab(f"{origin}/{path[0]}", path[1:])
         if prefix
-        else Endpoint(Forge.GITHUB, f"{origin}/api/v3/repos/{name}/statuses/"),
+        else Endpoint(Forge.GITHUB, f"{origin}/api/v3/repos/{name}"),
     ]
 
 
@@ -119,39 +138,70 @@ def build_headers(forge: Forge, token: str) -> dict[str, str]:
     return {"Authorization": login, "Accept": accept, "Content-Type": "application/json"}
 
 
-def encode_status(forge: Forge, status: Status) -> bytes:
-    """Return the body of a request."""
-    body = {
+def encode_status(forge: Forge, status: Status, pipeline: Pipeline | None = None) -> bytes:
+    """Return the body of a request. Only GitLab has a pipeline."""
+    body: dict[str, object] = {
         "state": _STATES[forge].get(status.state, status.state.value),
         "name" if forge is Forge.GITLAB else "context": status.context,
         "description": status.description[:_DESCRIPTION_CHARACTERS_MAX],
         "target_url": status.link if len(status.link) <= _LINK_CHARACTERS_MAX else "",
         "ref": status.ref if forge is Forge.GITLAB else "",
     }
+    if pipeline is not None:
+        body |= {"ref": pipeline.ref, "pipeline_id": pipeline.id}
     return msgspec.json.encode({key: value for key, value in body.items() if value})
 
 
-def judge_response(forge: Forge, state: State, code: int, headers: Mapping[str, str]) -> Verdict:
-    """Decide by a response's status code and headers; its body is never read."""
-    is_limited = "Retry-After" in headers or headers.get("X-RateLimit-Remaining") == "0"
-    if (
-        code >= HTTPStatus.INTERNAL_SERVER_ERROR
-        or code in {HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.CONFLICT}
-        or (code == HTTPStatus.FORBIDDEN and is_limited)
-    ):
+def _is_limited(reply: Reply) -> bool:
+    """Only the body tells GitHub's secondary rate limit from a missing permission."""
+    return reply.code == HTTPStatus.TOO_MANY_REQUESTS or (
+        reply.code == HTTPStatus.FORBIDDEN
+        and (
+            "Retry-After" in reply.headers
+            or reply.headers.get("X-RateLimit-Remaining") == "0"
+            or any(words in reply.body.lower() for words in (b"rate limit", b"abuse detection"))
+        )
+    )
+
+
+def find_pause(reply: Reply, now: float) -> float:
+    """Return how many seconds to wait after a rate limit."""
+    seconds: float | None = whole_number(reply.headers.get("Retry-After", ""))
+    if seconds is None and reply.headers.get("X-RateLimit-Remaining") == "0":
+        seconds = (whole_number(reply.headers.get("X-RateLimit-Reset", "")) or 0) - now
+    return min(max(seconds or 0, PAUSE_SECONDS_MIN), PAUSE_SECONDS_MAX)
+
+
+def judge_reply(forge: Forge, reply: Reply, sent: State | None = None) -> Verdict:
+    """Decide what the response to a status means, or without one to a GET."""
+    code, is_json = reply.code, "json" in reply.headers.get("Content-Type", "")
+    if _is_limited(reply):
+        return Verdict.LIMITED
+    if code >= HTTPStatus.INTERNAL_SERVER_ERROR or code == HTTPStatus.CONFLICT:
         return Verdict.BUSY
-    if "json" not in headers.get("Content-Type", ""):
+    if reply.is_moved or (
+        is_json and (forge, code) == (Forge.GITLAB, HTTPStatus.METHOD_NOT_ALLOWED)
+    ):
+        return Verdict.MOVED
+    if not is_json:
         return Verdict.ABSENT
     # GitLab rejects the state that a commit has already, as after a change of leader.
-    is_repeated = (forge, state, code) == (Forge.GITLAB, State.PENDING, HTTPStatus.BAD_REQUEST)
+    is_repeated = (forge, sent, code) == (Forge.GITLAB, State.PENDING, HTTPStatus.BAD_REQUEST)
     if code in {HTTPStatus.OK, HTTPStatus.CREATED} or is_repeated:
         return Verdict.TAKEN
     is_absent = code < HTTPStatus.BAD_REQUEST or code in {HTTPStatus.NOT_FOUND, HTTPStatus.GONE}
     return Verdict.ABSENT if is_absent else Verdict.REFUSED
 
 
-def explain_response(forge: Forge, verdict: Verdict, code: int) -> str:
+def explain_reply(forge: Forge, verdict: Verdict, code: int) -> str:
     """Say why a status was not taken."""
+    if verdict is Verdict.LIMITED:
+        return f"the server's rate limit is reached (status {code}): the status is sent later"
+    if verdict is Verdict.MOVED:
+        return (
+            f"the repository has moved or was renamed (status {code}): give its new address with "
+            "swarm stack follow --git"
+        )
     if verdict is Verdict.BUSY:
         return f"the server has responded with status {code}"
     if verdict is Verdict.ABSENT:

@@ -2,13 +2,15 @@
 
 import asyncio
 import contextlib
+import functools
 from types import SimpleNamespace
 
 import pytest
 from aiohttp import web
 
+from manager.controllers.git import forge as delivery
 from manager.controllers.git import statuses as controller
-from manager.controllers.git.statuses import keep_reporting, send_status
+from manager.controllers.git.statuses import keep_reporting
 from manager.git import statuses
 from manager.git.forges import State, Status, list_endpoints
 from manager.git.jobs import Remote
@@ -20,6 +22,9 @@ from proto.system.waiting import cancel_tasks
 from tests.support.forges import TOKEN, run_forge
 
 STATUS = Status("abc", "main", "swarm/app", State.PENDING, "x" * 200, "https://ui.test/")
+SUCCESS = STATUS._replace(state=State.SUCCESS)
+REQUEST, MERGE_REQUEST = "refs/merge-requests/1", "merge_request_event"
+send_status = functools.partial(delivery.send_status, now=1000.0)
 
 
 def reach(forge, token=TOKEN):
@@ -54,7 +59,7 @@ async def end_rollout(leader, outcome, stack="app"):
 def test_endpoints(remote, url):
     """All candidates are on one server."""
     urls = [endpoint.url for endpoint in list_endpoints(remote)]
-    assert f"{url}/statuses/" in urls
+    assert url in urls
     assert len({found.split("/")[2] for found in urls}) == 1
 
 
@@ -67,7 +72,7 @@ def test_endpoints(remote, url):
     ],
 )
 async def test_each_forge_is_found_and_takes_all_states(kind, words):
-    """Once it is known, a status is one request."""
+    """Once it is known, a status is one POST."""
     async with run_forge(kind) as forge:
         known = (await send_status(reach(forge), STATUS)).endpoint
         forge.paths.clear()
@@ -75,7 +80,7 @@ async def test_each_forge_is_found_and_takes_all_states(kind, words):
             attempt = await send_status(reach(forge), STATUS._replace(state=state), known)
             assert attempt.error == ""
         assert [row["state"] for row in forge.statuses] == words.split()
-        assert len(forge.paths) == len(State)
+        assert len([path for path in forge.paths if "?" not in path]) == len(State)
         assert forge.statuses[0]["target_url"] == STATUS.link
         refused = await send_status(reach(forge, "user:wrong"), STATUS)
         assert refused.is_final
@@ -100,6 +105,104 @@ async def test_other_responses(code, headers, is_final):
     assert "private" not in attempt.error
 
 
+@pytest.mark.parametrize(
+    ("code", "headers", "message", "seconds"),
+    [
+        (403, {"X-RateLimit-Remaining": "4000"}, "You have exceeded a secondary rate limit.", 60),
+        (403, {"X-RateLimit-Remaining": "0", "X-RateLimit-Reset": "1900"}, "", 900),
+        (429, {"Retry-After": "120"}, "", 120),
+        (429, {"Retry-After": "9" * 12}, "", 3600),
+        (403, {"X-RateLimit-Remaining": "4000"}, "Resource not accessible by token", 0),
+    ],
+)
+async def test_rate_limit_is_named_and_awaited(code, headers, message, seconds):
+    """Only a missing permission is blamed on the token."""
+
+    async def answer(_request):
+        return web.json_response({"message": message}, status=code, headers=headers)
+
+    async with run_forge("github") as forge:
+        forge.answer = answer
+        attempt = await send_status(reach(forge), STATUS)
+    assert (attempt.pause_seconds, attempt.is_final) == (seconds, not seconds)
+    assert ("rate limit" if seconds else "rejects the token") in attempt.error
+    assert len(forge.paths) == 1 or not seconds
+
+
+async def test_renamed_gitlab_project_gets_its_status():
+    """If it is renamed just before the POST, the error says so."""
+    async with run_forge("gitlab") as forge:
+
+        async def rename(request):
+            forge.is_renamed |= request.method == "POST" and "/v4/" in request.path
+
+        forge.answer = rename
+        assert "has moved" in (await send_status(reach(forge), SUCCESS)).error
+        assert (await send_status(reach(forge), SUCCESS)).error == ""
+        assert len(forge.statuses) == 1
+
+
+@pytest.mark.parametrize("result", ["failed", "canceled", "success"])
+@pytest.mark.parametrize(
+    ("sha", "ref", "source"),
+    [
+        ("abc", f"{REQUEST}/head", MERGE_REQUEST),
+        ("merged", f"{REQUEST}/merge", MERGE_REQUEST),
+        ("abc", "main", "push"),
+        ("abc", "other", "push"),
+    ],
+)
+async def test_status_joins_the_pipeline_and_keeps_its_result(sha, ref, source, result):
+    """A newer pipeline of the branch, or a child pipeline, does not take its place."""
+    async with run_forge("gitlab") as forge:
+        forge.parents["merged"] = ["target", "abc"]
+        tested = forge.add_pipeline(sha, ref, result, source)
+        forge.add_pipeline("abc", "main", "success", "push" if "/" in ref else "parent_pipeline")
+        assert (await send_status(reach(forge), STATUS)).error == ""
+        assert tested["status"] == ("running" if result == "success" else result)
+        assert (await send_status(reach(forge), SUCCESS)).error == ""
+        assert (tested["status"], tested["jobs"]["swarm/app"]) == (result, "success")
+        assert len(forge.pipelines) == 2
+
+
+@pytest.mark.parametrize(
+    ("sha", "kind", "result", "words"),
+    [
+        ("abc", "head", "failed", "would hide"),
+        ("abc", "head", "skipped", "would hide"),
+        ("earlier", "head", "failed", "no pipeline for this commit"),
+        ("merged", "merge", "failed", "no pipeline for this commit"),
+    ],
+)
+async def test_status_waits_for_a_pipeline_with_jobs(sha, kind, result, words):
+    """Otherwise it would be the only job, and an untested commit could be merged."""
+    async with run_forge("gitlab") as forge:
+        forge.parents["merged"] = ["target", "earlier"]
+        forge.add_pipeline(sha, f"{REQUEST}/{kind}", result, MERGE_REQUEST, jobs={})
+        attempt = await send_status(reach(forge), SUCCESS)
+        assert (words in attempt.error, attempt.is_final, forge.statuses) == (True, False, [])
+        tested = forge.add_pipeline("abc", f"{REQUEST}/head", "running", MERGE_REQUEST)
+        assert (await send_status(reach(forge), SUCCESS)).error == ""
+        assert tested["jobs"] == {"test": "running", "swarm/app": "success"}
+
+
+async def test_pending_status_does_not_precede_the_pipeline():
+    """In a project with tests, it would create a pipeline that runs for ever."""
+    async with run_forge("gitlab") as forge:
+        forge.add_pipeline("earlier", "main", "success")
+        assert (await send_status(reach(forge), STATUS)).error == ""
+        assert forge.statuses == []
+
+
+async def test_success_replaces_the_own_failure():
+    """The commit was deployed again."""
+    async with run_forge("gitlab") as forge:
+        tested = forge.add_pipeline("abc", "main", "success")
+        for state, result in ((State.FAILURE, "failed"), (State.SUCCESS, "success")):
+            await send_status(reach(forge), STATUS._replace(state=state))
+            assert tested["status"] == result
+
+
 async def test_rules_on_addresses_are_those_of_fetching():
     """Loopback takes host.access, and a redirect is followed only on the same server."""
     async with run_forge("forgejo") as forge, run_forge("forgejo") as other:
@@ -116,7 +219,7 @@ async def test_rules_on_addresses_are_those_of_fetching():
         forge.answer, renamed = redirect, reach(forge)._replace(url=forge.url.replace("app", "old"))
         assert (await send_status(renamed, STATUS)).error == ""
         origin = other.url.removesuffix("/acme/app.git")
-        assert "status 307" in (await send_status(renamed, STATUS)).error
+        assert "has moved or was renamed (status 307)" in (await send_status(renamed, STATUS)).error
         assert other.paths == []
 
 

@@ -173,6 +173,8 @@ class Git:
         return await self._run(*ssh, "-p", address.port, "--", server, shlex.join(command))
 
     def _explain(self, errors: str) -> str:
+        if "returned error: 429" in errors:
+            return "the server's rate limit is reached (status 429): try again later"
         return NEEDS_TOKEN if "could not read Username" in errors else errors
 
     def _create_error(self, errors: bytes) -> UnavailableError:
