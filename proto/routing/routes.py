@@ -76,6 +76,7 @@ class RouteOptions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
         forward_auth: the service that admits requests, as `parse_auth_address` takes it.
         maintenance_page: the name of a config with the HTML for the proxy's 503.
         avoids_reuse: whether each request gets a new connection to its task.
+        shares_connections: whether a connection to a task may serve several clients.
     """
 
     is_sticky: bool = False
@@ -96,6 +97,7 @@ class RouteOptions(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     forward_auth: str = ""
     maintenance_page: str = ""
     avoids_reuse: bool = False
+    shares_connections: bool = False
 
     @property
     def shapes_responses(self) -> bool:
@@ -380,6 +382,8 @@ def _check_combination(host: str, options: RouteOptions) -> None:
         raise InvalidError("options redirect and strip exclude each other")
     if options.auth and options.forward_auth:
         raise InvalidError("options auth and forward-auth exclude each other")
+    if options.avoids_reuse and options.shares_connections:
+        raise InvalidError("options no-reuse and share-connections exclude each other")
     if options.key and not options.certificate:
         raise InvalidError("option key needs option cert")
     if options.certificate and options.issuer:
@@ -452,6 +456,7 @@ _OPTIONS: Mapping[str, tuple[str, Callable[[str, str], object]]] = {
     "sticky": ("is_sticky", _flag),
     "timeout": ("timeout_seconds", _timeout),
     "no-reuse": ("avoids_reuse", _flag),
+    "share-connections": ("shares_connections", _flag),
     "rate": ("rate", _rate),
     "auth": ("auth", _secret),
     "cert": ("certificate", _secret),

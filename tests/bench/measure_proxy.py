@@ -11,6 +11,7 @@ Prints one JSON line; ONLY selects among its parts. Clients, proxies and tasks s
   Of the PLACES, `local` has the task on the same node, and `remote` on another; the peers reach it
   by a port in host mode, without any tunnel. In `mesh` they reach the other node through the
   routing mesh. `http2` is like `local`, with 8 streams on each of 8 HTTP/2 connections.
+  So are `single`, whose clients connect for each request, and `cdn`, whose requests were relayed.
   Results are medians of ROUNDS of LOAD_SECONDS; memory is the RSS after the load. `cpu_us` is a
   proxy's processor time for a request, including its share of the 64 handshakes.
 - `deploy`: seconds from `stack deploy --wait` of a folder with `build:` until all five nodes have
@@ -51,7 +52,7 @@ ROUNDS = int(os.environ.get("ROUNDS", "5"))
 UPDATES = int(os.environ.get("UPDATES", "100"))
 REQUESTS = int(os.environ.get("REQUESTS", "1000000"))
 PEERS = os.environ.get("PEERS", "haproxy,strict,small,traefik").split(",")
-MEASURED_PLACES = os.environ.get("PLACES", "local,remote,mesh,http2").split(",")
+MEASURED_PLACES = os.environ.get("PLACES", "local,remote,mesh,http2,single,cdn").split(",")
 LOAD_SECONDS = int(os.environ.get("LOAD_SECONDS", "2"))
 ROUTES, POWER_SECONDS = 1000, 30
 # The task's node, and the port that it publishes for the peers with its mode.
@@ -60,6 +61,7 @@ PLACES = {
     "remote": ("w2", 8002, "host"),
     "mesh": ("w2", 8003, "ingress"),
 }
+HEADERS = {"single": ["Connection: close"], "cdn": ["X-Forwarded-For: 192.0.2.7"]}
 PORTS = {"swarm": 443, "haproxy": 8443, "strict": 8444, "small": 8445, "traefik": 9443}
 HAPROXY = """
 global
@@ -199,7 +201,8 @@ def peers(lab):
 def run_load(lab, place, proxy, seconds):
     if place == "http2":
         return lab.run_http2_load("w1", "local.test", PORTS[proxy], math.ceil(seconds))
-    load = lab.load("w1", f"{place}.test", port=PORTS[proxy], has_posts=True)
+    host, headers = f"{'local' if place in HEADERS else place}.test", HEADERS.get(place, ())
+    load = lab.load("w1", host, port=PORTS[proxy], has_posts=True, headers=headers)
     time.sleep(seconds)
     return finish(load)
 

@@ -145,9 +145,10 @@ class ProxyLab(Cluster):
         for node in nodes:
             until(lambda node=node: self.ask(node, host))
 
-    def load(self, node, host, *, port=443, connections=64, has_posts=False):
+    def load(self, node, host, *, port=443, connections=64, has_posts=False, headers=()):
         """Start wrk, which runs until `finish` gets it."""
         options = f"-t1 -c{connections} -d1h --timeout 60s".split()
+        options += [word for header in headers for word in ("-H", header)]
         if has_posts:
             script = self.lab.data / "mixed.lua"
             script.write_text(_MIXED_REQUESTS)

@@ -124,7 +124,9 @@ def _route_backends(name: str, own_rules: list[str], layout: Layout) -> list[str
     sections = []
     for backend, is_pooled in ((name, False), (name + pools.SUFFIX, True)):
         tasks = layout.servers.get(backend, {})
-        servers = {key: server_words(task, is_pooled=is_pooled) for key, task in tasks.items()}
+        servers = {
+            key: server_words(task, layout, is_pooled=is_pooled) for key, task in tasks.items()
+        }
         if is_pooled and tasks:
             servers |= pools.FALLBACK_SERVERS
         lines = [*_POOL_SETTINGS * is_pooled, *_CHOOSE_TASK, *own_rules]

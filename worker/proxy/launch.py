@@ -82,6 +82,15 @@ def check_ports(ports: Iterable[int]) -> None:
                     ) from None
 
 
+async def _has_pool_names(program: str) -> bool:
+    """A wrong "no" would share connections among clients, so any other failure is an error."""
+    if await _run([program, "-cc", "version_atleast(3.0)"], []) is None:
+        return True
+    if (output := await _run([program, "-cc", "version_before(3.0)"], [])) is None:
+        return False
+    raise RuntimeFailedError(f"HAProxy did not start: {output[:_MESSAGE_CHARACTERS_MAX]}")
+
+
 def _has_ipv6() -> bool:
     try:
         socket.socket(socket.AF_INET6).close()
@@ -107,7 +116,8 @@ async def launch(
         OSError: a file cannot be written.
     """
     program, version = find_program()
-    layout = fresh_layout(target, config.base_of(target, version))
+    base = config.base_of(target, version)
+    layout = fresh_layout(target, base, has_pool_names=await _has_pool_names(program))
     _write_maps(directory, layout)
     (directory / scripts.NAME).write_text(scripts.TEXT)
     with contextlib.ExitStack() as files:

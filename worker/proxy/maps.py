@@ -34,7 +34,7 @@ NAMES = (TURNS, ALLOWED, GUARDS, PATHS, HOSTS)
 BACKEND, TIMEOUT, PATH, LIST, RATE, PERIOD, FLAGS = range(1, 8)
 """The positions of an entry's fields."""
 ABSENT = "-"
-ALLOWS_HTTP, STICKY, STRIPS_PATH, REMOVES_IDENTITY = "h", "s", "p", "i"
+ALLOWS_HTTP, STICKY, STRIPS_PATH, REMOVES_IDENTITY, SHARES = "h", "s", "p", "i", "c"
 UNAVAILABLE = "unavailable"
 """The backend of a route that has none of its own in this process."""
 
@@ -44,7 +44,7 @@ _NO_OPTIONS = RouteOptions()
 _CACHED_LISTS_MAX = 1024
 
 
-def maps_of(target: Target, backends: Mapping[str, str]) -> Maps:
+def maps_of(target: Target, backends: Mapping[str, str], *, has_pool_names: bool) -> Maps:
     """Return the entries of all maps, given the names of backends by the keys of routes."""
     maps: Maps = {name: {} for name in NAMES}
     # An authentication service may have rules for paths, so its hosts need the same checks.
@@ -62,7 +62,8 @@ def maps_of(target: Target, backends: Mapping[str, str]) -> Maps:
             maps[GUARDS][f"{route.name.lower()}/"] = str(len(route.path))
         if options.allowed:
             maps[ALLOWED].update(dict.fromkeys(_prefixes(options.allowed), "1"))
-        if (backend := backends.get(item.key)) and pools.is_pooled(item, target.config):
+        backend = backends.get(item.key)
+        if backend and pools.is_pooled(item, target.config, has_pool_names=has_pool_names):
             turns = pools.plan_turns(item.servers)
             maps[TURNS].update({f"{backend}:{i}": turn for i, turn in enumerate(turns)})
             maps[TURNS][backend] = str(len(turns))
@@ -82,6 +83,7 @@ def _entry(route: ProxyRoute, backend: str) -> str:
         return backend
     flags = (
         ALLOWS_HTTP * options.allows_http
+        + SHARES * options.shares_connections
         + STICKY * options.is_sticky
         + STRIPS_PATH * (options.strips_path and bool(route.path))
         + REMOVES_IDENTITY * (route.removes_identity or bool(options.forward_auth))

@@ -50,6 +50,7 @@ class Layout(msgspec.Struct, frozen=True, kw_only=True):
         servers: by the names of their backends or pools, and by their own.
         certificates: their names in HAProxy, by their keys.
         certificate_list: the name of the crt-list.
+        has_pool_names: whether its version has `pool-conn-name`.
     """
 
     base: str
@@ -60,6 +61,7 @@ class Layout(msgspec.Struct, frozen=True, kw_only=True):
     maps: maps.Maps
     certificates: Mapping[str, str] = {}
     certificate_list: str = ""
+    has_pool_names: bool = False
 
 
 class Plan(msgspec.Struct, frozen=True):
@@ -76,7 +78,7 @@ class Plan(msgspec.Struct, frozen=True):
     is_complete: bool
 
 
-def fresh_layout(target: Target, base: str) -> Layout:
+def fresh_layout(target: Target, base: str, *, has_pool_names: bool = False) -> Layout:
     """Return the layout of a process that starts with a target, but without its certificates."""
     backends = {item.key: f"r{i}" for i, item in enumerate(target.routes.values())}
     count = len(backends)
@@ -85,19 +87,20 @@ def fresh_layout(target: Target, base: str) -> Layout:
         ports=(target.config.http_port, target.config.https_port),
         backends=backends,
         spare=tuple(f"r{count + i}" for i in range(max(SPARE_BACKENDS_MIN, count // 2))),
-        servers=_place_servers(target, backends, has_pools=True),
-        maps=maps.maps_of(target, backends),
+        servers=_place_servers(target, backends, has_pools=True, has_pool_names=has_pool_names),
+        maps=maps.maps_of(target, backends, has_pool_names=has_pool_names),
+        has_pool_names=has_pool_names,
     )
 
 
 def _place_servers(
-    target: Target, backends: Mapping[str, str], *, has_pools: bool
+    target: Target, backends: Mapping[str, str], *, has_pools: bool, has_pool_names: bool
 ) -> dict[str, Mapping[str, Endpoint]]:
     servers = {}
     for item in target.routes.values():
         if backend := backends.get(item.key):
             servers[backend] = item.servers
-            if has_pools and pools.is_pooled(item, target.config):
+            if has_pools and pools.is_pooled(item, target.config, has_pool_names=has_pool_names):
                 servers[backend + pools.SUFFIX] = item.servers
     return servers
 
@@ -115,9 +118,11 @@ def _clutter(layout: Layout) -> float:
     return disabled / max(DISABLED_SERVERS_MAX, len(weights) - disabled)
 
 
-def server_words(server: Endpoint, *, is_pooled: bool = False) -> str:
+def server_words(server: Endpoint, layout: Layout, *, is_pooled: bool) -> str:
     """Return what follows a server's name, both in the configuration and in `add server`."""
     protocol = " proto h2" * server.is_http2 + _TLS * server.is_tls
+    if is_pooled:
+        protocol += pools.owner_words(server, has_pool_names=layout.has_pool_names)
     weight = 0 if is_pooled else server.weight
     return f"{server.address} weight {weight}{protocol} {_POOL} {_CHECKS}"
 
@@ -129,10 +134,10 @@ def plan_routes(layout: Layout, target: Target) -> Plan:
         if item.key not in backends and spare and not needs_own_rules(item.route):
             backends[item.key] = spare.pop()
     # A process that version 0.2.0 has started has neither pools nor their map.
-    wanted = _place_servers(target, backends, has_pools=maps.TURNS in layout.maps)
-    entries = {
-        name: new for name, new in maps.maps_of(target, backends).items() if name in layout.maps
-    }
+    has_pools, has_names = maps.TURNS in layout.maps, layout.has_pool_names
+    wanted = _place_servers(target, backends, has_pools=has_pools, has_pool_names=has_names)
+    all_entries = maps.maps_of(target, backends, has_pool_names=has_names)
+    entries = {name: new for name, new in all_entries.items() if name in layout.maps}
     changed = msgspec.structs.replace(
         layout, backends=backends, spare=tuple(reversed(spare)), maps=entries
     )
@@ -172,7 +177,7 @@ def _plan_servers(
                 is_complete = False
             else:
                 commands += _server_commands(
-                    f"{backend}/{name}", old.get(name), server, is_pooled=is_pooled
+                    f"{backend}/{name}", old.get(name), server, layout, is_pooled=is_pooled
                 )
                 merged[name] = server
         for name, server in old.items():
@@ -186,10 +191,10 @@ def _plan_servers(
 
 
 def _server_commands(
-    name: str, old: Endpoint | None, new: Endpoint, *, is_pooled: bool
+    name: str, old: Endpoint | None, new: Endpoint, layout: Layout, *, is_pooled: bool
 ) -> list[str]:
     if old is None:
-        added = f"add server {name} {server_words(new, is_pooled=is_pooled)}"
+        added = f"add server {name} {server_words(new, layout, is_pooled=is_pooled)}"
         return [added, f"enable health {name}", f"enable server {name}"]
     if old.weight == new.weight:
         return []

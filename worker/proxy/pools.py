@@ -1,7 +1,8 @@
 """Pools: the backends in which a route's reads reuse connections to its tasks. Pure.
 
 A pool's tasks have weight 0, so only a rule can choose one. HAProxy's own balancing, which decides
-where a failed request goes, finds just the fallback servers. README.md says why.
+where a failed request goes, finds just the fallback servers. A request takes only an idle
+connection that has the same owner. README.md says why.
 """
 
 from __future__ import annotations
@@ -23,14 +24,27 @@ FALLBACK_SERVERS = {
 }
 TURN_PARTS = 1 << 16
 """Two tasks can share a turn, in this many parts."""
+OWNER = "txn.owner"
+"""The variable that names a request's client connection, or all clients of a route that shares."""
 
 # A pool's timeout also runs while the fallback tries tasks that accept no connection.
 _SHORT_TIMEOUT_SECONDS = 30
 
 
-def is_pooled(item: TargetRoute, config: ProxyConfig) -> bool:
+def owner_words(server: Endpoint, *, has_pool_names: bool) -> str:
+    """Return the words that keep a server's idle connections apart by their owners.
+
+    Before version 3.0, HAProxy has no `pool-conn-name`, but compares the SNI even without TLS.
+    """
+    if has_pool_names:
+        return f" pool-conn-name var({OWNER})"
+    return "" if server.is_tls else f" sni var({OWNER})"
+
+
+def is_pooled(item: TargetRoute, config: ProxyConfig, *, has_pool_names: bool) -> bool:
     """Tell whether a route's reads go through its pool."""
     options = item.route.options
+    has_tls = any(backend.protocol == "https" for backend in item.route.backends)
     return not (
         options.avoids_reuse
         # HAProxy does not log an attempt that it repeats.
@@ -40,6 +54,8 @@ def is_pooled(item: TargetRoute, config: ProxyConfig) -> bool:
         or (options.timeout_seconds or TIMEOUT_SECONDS_DEFAULT) < _SHORT_TIMEOUT_SECONDS
         # On a shared HTTP/2 connection, a slow client would hold up the others.
         or any(backend.protocol in HTTP2_PROTOCOLS for backend in item.route.backends)
+        # The SNI has to name the host, and so cannot name the owner.
+        or (has_tls and not has_pool_names and not options.shares_connections)
         or not item.servers
     )
 

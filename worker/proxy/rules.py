@@ -34,6 +34,7 @@ _COMPRESSED_TYPES = (
     "text/html text/plain text/css text/javascript text/xml text/csv application/javascript "
     "application/json application/xml application/wasm image/svg+xml"
 )
+_RELAY_HEADERS = ("x-forwarded-for", "x-real-ip", "forwarded", "via")
 _IS_PLAIN = "{ var(txn.scheme) -m str http }"
 _HAS_FIELDS = "{ var(txn.route) -m sub : }"
 _HAS_SITE = "{ var(req.site) -m found }"
@@ -115,6 +116,7 @@ def pooling_rules(config: ProxyConfig, *, is_tls: bool) -> list[str]:
         _FIND_HOST,
         *_search_rules(),
         *_turn_rules(),
+        *_owner_rules(config),
         *_header_rules(config, is_tls=is_tls),
         *_challenge_rules(config.acme_thumbprint),
         _redirect_rule(config),
@@ -123,6 +125,23 @@ def pooling_rules(config: ProxyConfig, *, is_tls: bool) -> list[str]:
         *_forwarder_acl(config),
         *(f"http-request {rule}" for rule in rules),
         f"use_backend %[var(req.backend)]{pools.SUFFIX} if {_HAS_POOL}",
+    ]
+
+
+def _owner_rules(config: ProxyConfig) -> list[str]:
+    """Decide whose connections a read may use. Without an owner it gets a new one, and closes it.
+
+    That is so for a client's first request, since many send no other. It is also so for another
+    proxy's requests, whether it is trusted or not, since its connection may carry many visitors.
+    """
+    has_owner, is_known = f"{{ var({pools.OWNER}) -m found }}", "{ var(sess.client) -m found }"
+    relayed = [f"{{ req.fhdr({name}) -m found }}" for name in _RELAY_HEADERS]
+    relayed += ["forwarder"] * bool(config.forwarded_from) + ["{ fc_rcvd_proxy }"]
+    return [
+        f"set-var({pools.OWNER}) var(sess.client) unless {' || '.join(relayed)}",
+        f"set-var({pools.OWNER}) str(all) if {_has_flag(maps.SHARES)}",
+        f"set-var(sess.client) uuid unless {is_known}",
+        f"set-header Connection close unless {has_owner}",
     ]
 
 

@@ -6,6 +6,7 @@ it, so it can always be scaled or rolled.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 from manager.access.caller import rights_in
@@ -18,12 +19,14 @@ from manager.store.git_sources import find_preview_of
 from manager.store.services.route_files import find_route_file
 from proto.errors import DeniedError, InvalidError, PreconditionError
 from proto.ids import ServiceID
+from proto.levels import FEATURE_LEVEL
 from proto.objects import Config, File, Service, ServiceSpec, ownership_of
 from proto.parsing.names import NAMESPACE_LABEL
 from proto.routing.routes import PAGE_BYTES_MAX, Route, read_routes, route_labels
 from proto.text import quoted
 
 _NO_ID = ServiceID("")
+_SHARING = re.compile(r"[,\s]share-connections(?![^,\s=])")
 
 
 def admit_routes(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> None:
@@ -32,10 +35,19 @@ def admit_routes(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> N
     Raises:
         DeniedError: the caller may not route a host, or use a secret.
         InvalidError: a route is invalid.
+        PreconditionError: a manager does not know one of its options yet.
     """
     if not route_labels(spec.labels):
         return
     _check_rights(view, spec, former)
+    if view.feature_level < FEATURE_LEVEL and any(
+        _SHARING.search(text) for text in route_labels(spec.labels).values()
+    ):
+        # An older leader would take the label for invalid, and drop its routes.
+        raise PreconditionError(
+            "the route option share-connections needs all managers upgraded: finish the upgrade "
+            "first; swarm doctor lists the nodes that need it"
+        )
     # Docker's client creates the services of a stack in any order.
     refuse_new_errors(view, spec, former, awaits_services=NAMESPACE_LABEL in spec.labels)
     _check_pages(view, spec, former)

@@ -3,11 +3,14 @@
 import asyncio
 import collections
 import contextlib
+import ssl
 
 import pytest
+from aiohttp import web
 
 from proto.routing.proxy import ProxyConfig, Server
 from tests.netns.proxy.harness import Client, Task, get, until
+from tests.support.certificates import issue
 from worker.proxy import plan
 
 pytestmark = pytest.mark.netns
@@ -44,18 +47,97 @@ async def site(site, request, monkeypatch):
     return site
 
 
-async def test_only_reads_share_connections(site):
+async def test_only_reads_reuse_connections(site):
     """The task is asked to close any other connection, so that it meets no reset."""
     await site.serve(["web.1"], web=ROUTE)
     connections = site.tasks["web.1"].connections
     with contextlib.closing(Client()) as client:
         for method in ("GET", "HEAD", "OPTIONS") * 4:
             assert (await client.request("shop.test", method=method)).status == 200
-        assert len(set(connections)) < 4
+        assert len(set(connections[1:])) == 1
         for method, body in (("POST", b""), ("POST", b"x"), ("PUT", b"x"), ("GET", b"x")):
             response = await client.request("shop.test", method=method, body=body)
             assert response.seen["headers"]["connection"] == ["close"]
             assert connections.count(connections[-1]) == 1
+
+
+class TwiceAnsweringTask(Task):
+    """Sends a second response for `/account`, as soon as its connection has another request."""
+
+    accounts = ()
+
+    async def handle(self, request):
+        """That is the worst moment, since the proxy cannot tell it from the right response."""
+        is_late = request.transport in self.accounts
+        response = await super().handle(request)
+        if request.path == "/account":
+            self.accounts = (*self.accounts, request.transport)
+        return web.Response(text="private") if is_late else response
+
+
+async def count_leaks(site, protocol, options="", *, headers=(), is_one_connection=False, **client):
+    """Let Alice and Bob take turns, and count how often Bob gets one of Alice's responses."""
+    task = site.tasks["web.0"] = TwiceAnsweringTask("web.0", "127.4.0.1")
+    tls = None
+    if protocol == "https":
+        issued, tls = issue("task.test"), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        (site.directory / "task.pem").write_text(issued.pem + issued.key_pem)
+        tls.load_cert_chain(site.directory / "task.pem")
+    await task.start(tls)
+    await site.serve(["web.0"], web=f"{ROUTE},protocol={protocol}{options}")
+    with contextlib.closing(Client(**client)) as alice, contextlib.closing(Client(**client)) as bob:
+        leaks = 0
+        for _ in range(10):
+            assert (await alice.request("shop.test", "/account", headers=headers)).status == 200
+            asker = alice if is_one_connection else bob
+            for response in (
+                await asker.request("shop.test", headers=headers),
+                await get("shop.test", headers=headers, **client),
+            ):
+                assert response.status == 200
+                leaks += response.body == b"private"
+    return leaks
+
+
+@pytest.mark.parametrize("protocol", ["http", "https"])
+async def test_visitor_gets_no_response_of_another(site, protocol):
+    """Both come from one address, as behind a NAT."""
+    assert await count_leaks(site, protocol) == 0
+
+
+@pytest.mark.parametrize("protocol", ["http", "https"])
+async def test_route_can_share_connections(site, protocol):
+    """This also shows that the other tests would notice a leak."""
+    assert await count_leaks(site, protocol, ",share-connections") > 0
+
+
+@pytest.mark.parametrize(
+    ("config", "more"),
+    [
+        (ProxyConfig(forwarded_from=("127.0.0.0/8",)), {}),
+        (
+            ProxyConfig(trusted=("127.0.0.0/8",)),
+            {"preamble": b"PROXY TCP4 192.0.2.7 192.0.2.1 1234 443\r\n"},
+        ),
+        (ProxyConfig(), {"headers": ["X-Forwarded-For: 192.0.2.7"]}),
+        (ProxyConfig(), {"headers": ["Via: 1.1 cdn", "Connection: keep-alive"]}),
+    ],
+)
+async def test_requests_of_a_cdn_get_new_connections(site, config, more):
+    """One connection carries both visitors, also if nobody has told the proxy of the CDN."""
+    site.config = config
+    assert await count_leaks(site, "http", is_one_connection=True, **more) == 0
+    connections = site.tasks["web.0"].connections
+    assert len(set(connections)) == len(connections)
+
+
+async def test_single_request_leaves_no_idle_connection(site):
+    """Otherwise many such clients would use up the connections that a task accepts."""
+    await site.serve(["web.1"], web=ROUTE)
+    with contextlib.closing(Client()) as client:
+        response = await client.request("shop.test")
+        assert "connection" not in response.headers
+        await until(site.tasks["web.1"].connections[0].is_closing)
 
 
 async def test_task_that_closes_idle_connections_fails_no_request(site):

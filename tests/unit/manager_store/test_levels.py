@@ -3,6 +3,7 @@
 import msgspec
 import pytest
 
+from manager.control.specs.routes import admit_routes
 from manager.store import Transaction, View, levels
 from manager.store.codec import decode_entry
 from manager.store.snapshot import Restorer, snapshot_chunks
@@ -67,6 +68,16 @@ def test_what_a_later_level_adds_waits_for_it(row):
     assert tx.change_count == 0
     tx.create(mounting(Mount(target="/data")))
     at_level(FEATURE_LEVEL).create(row)
+
+
+def test_new_route_option_waits_for_the_level():
+    """An older leader would drop the routes of its label."""
+    spec = ServiceSpec(name="s", labels={"swarm.route": "share-connections.test:80"})
+    admit_routes(at_level(PREVIOUS_LEVEL), spec, None)
+    spec = ServiceSpec(name="s", labels={"swarm.route": "a.test:80,share-connections"})
+    with pytest.raises(PreconditionError, match="finish the upgrade"):
+        admit_routes(at_level(PREVIOUS_LEVEL), spec, None)
+    admit_routes(at_level(FEATURE_LEVEL), spec, None)
 
 
 async def test_the_entry_that_raises_the_level_is_the_first_that_is_refused():

@@ -341,6 +341,7 @@ def replace_haproxy(find_processes):
         "launch._has_ipv6": lambda: False,
         "launch._run": forward("start"),
         "launch.check_ports": forward("check_ports"),
+        "launch._has_pool_names": mock.AsyncMock(return_value=True),
         "launch.find_program": lambda: ("haproxy", (1, 1)),
         "process.Process.ended": forward("wait"),
         "process.procfs": SimpleNamespace(
