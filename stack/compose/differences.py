@@ -24,8 +24,6 @@ def note_differences(services: Services, report: Report) -> None:
 
 
 def _list_differences(service: Mapping[str, Any]) -> Iterator[str]:
-    if any(m.get("type") == "volume" and "source" not in m for m in service.get("volumes", ())):
-        yield "an anonymous volume is empty again after each update"
     if service.get("restart") == "no" and "restart_policy" not in service.get("deploy", {}):
         yield 'restart: "no" is ignored; set deploy.restart_policy.condition: none'
     if any("{{" in (value or "") for value in service.get("environment", {}).values()):

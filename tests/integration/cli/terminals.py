@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 import pty
 import select
-import signal
 import struct
+import subprocess
 import termios
 import time
 from contextlib import suppress
@@ -21,11 +21,11 @@ class Terminal:
     def __init__(self, command: list[str], environment: dict[str, str]) -> None:
         self._command = command
         self._read = ""
-        self._code: int | None = None
-        self._pid, self._terminal = pty.fork()
-        if not self._pid:
-            os.execvpe(command[0], command, environment)
+        self._terminal, theirs = pty.openpty()
         ioctl(self._terminal, termios.TIOCSWINSZ, struct.pack("HHHH", ROWS, COLUMNS, 0, 0))
+        streams = dict.fromkeys(("stdin", "stdout", "stderr"), theirs)
+        self._process = subprocess.Popen(["setsid", "--ctty", *command], env=environment, **streams)
+        os.close(theirs)
 
     def type(self, keys: str) -> None:
         """Press keys."""
@@ -45,12 +45,10 @@ class Terminal:
         """Wait for the program's own end."""
         with suppress(OSError):  # The terminal is closed when nobody has it any more.
             self.read_until("\0")
-        self._code = os.waitstatus_to_exitcode(os.waitpid(self._pid, 0)[1])
-        return self._code
+        return self._process.wait()
 
     def close(self) -> None:
         """End the program if it still runs."""
-        if self._code is None:
-            os.kill(self._pid, signal.SIGKILL)
-            os.waitpid(self._pid, 0)
+        self._process.kill()
+        self._process.wait()
         os.close(self._terminal)

@@ -3,7 +3,6 @@
 import contextlib
 import itertools
 import os
-import pty
 import select
 import signal
 import subprocess
@@ -258,21 +257,13 @@ def test_logs_are_shown_and_followed(hosts):
 @pytest.mark.parametrize("shell", ["/bin/sh", "/bin/bash"])
 def test_the_docker_client_works_in_a_shell(hosts, shell):
     """`shell` is a terminal in the host, whose daemon both clients find."""
-    pid, terminal = pty.fork()
-    if pid == 0:
-        program = str(Path(sys.executable).parent / "swarm")
-        os.environ["SHELL"] = shell
-        os.execv(program, ["swarm", "lab", "shell", "--name", hosts.name, "m2"])
-    os.write(terminal, b"docker info -f {{.Name}}-{{.NCPU}}; swarm info | grep Name:; exit 3\n")
-    shown = b""
-    with contextlib.suppress(OSError):  # the terminal's end
-        while select.select([terminal], [], [], 60)[0]:
-            shown += os.read(terminal, 1000)
-    _, status = os.waitpid(pid, 0)
-    os.close(terminal)
-    assert os.waitstatus_to_exitcode(status) == 3, shown
-    assert f"m2-{os.cpu_count()}".encode() in shown
-    assert b"Name: m2" in shown
+    program = str(Path(sys.executable).parent / "swarm")
+    command = [program, "lab", "shell", "--name", hosts.name, "m2"]
+    with contextlib.closing(Terminal(command, os.environ | {"SHELL": shell})) as terminal:
+        terminal.type("docker info -f {{.Name}}-{{.NCPU}}; swarm info | grep Name:; exit 3\n")
+        terminal.read_until(f"m2-{os.cpu_count()}")
+        terminal.read_until("Name: m2")
+        assert terminal.exit_code() == 3
 
 
 def test_two_labs_at_a_time(hosts, make_command):

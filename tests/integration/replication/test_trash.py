@@ -84,7 +84,7 @@ def test_anonymous_volume_of_a_container_is_kept_unless_it_ran_with_rm(cluster):
 
 
 def test_creation_warns_of_an_images_volume_below_a_named_mount(cluster, tmp_path):
-    """A mount at exactly that path is right. The removal says where the data goes."""
+    """A mount at exactly that path is right. The data outlives the service anyway."""
     (tmp_path / "Dockerfile").write_text("FROM web:1\nVOLUME /srv/data\n")
     cluster.swarm("m1", "build", "-t", "nested:1", tmp_path)
 
@@ -97,11 +97,9 @@ def test_creation_warns_of_an_images_volume_below_a_named_mount(cluster, tmp_pat
     said = cluster.swarm("m1", "container", "create", "--volume", "own:/srv", "nested:1").stderr
     assert "mount own at /srv/data" in said
     run_in_task(cluster, "above", "echo orders > /srv/data/rows")
-    wait_for(lambda: "/srv/data" in cluster.swarm("m1", "doctor", check=False).stdout, "a report")
-    assert (
-        "swarm volume trash restore"
-        in cluster.swarm("m1", "service", "rm", "above", "exact").stderr
-    )
+    cluster.swarm("m1", "service", "rm", "above", "exact")
+    create("above", "/srv")
+    assert run_in_task(cluster, "above", "cat /srv/data/rows").strip() == "orders"
 
 
 @pytest.mark.long

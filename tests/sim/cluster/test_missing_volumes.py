@@ -143,7 +143,7 @@ def test_replicated_volume_whose_only_copy_is_deleted_is_restored():
 
 _UNDONE = {
     "the trash": (
-        (Trash.put, "is_kept=is_own and", "is_kept=False and"),
+        (Trash.put, "is_kept=not is_purged and", "is_kept=False and"),
         (4, "stop", f"rm {_DATA}"),
         "an acknowledged write is lost",
     ),

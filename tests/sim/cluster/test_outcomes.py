@@ -260,11 +260,11 @@ def test_crash_loop_fails_without_a_task_history(shop):
 def test_failing_service_that_the_file_has_lost_fails_no_deployment(shop):
     """So it takes no good version back either."""
     assert shop.deploy(extra="crash:1").code == 1
-    outcome = shop.deploy("up --on-failure rollback", web="web:2")
-    assert (outcome.code, "--prune removes it" in outcome.errors) == (0, True)
+    outcome = shop.deploy("up --prune=false --on-failure rollback", web="web:2")
+    assert outcome.code == 0
     shop.cluster.wait(120)
     assert shop.list_deployments()[0] == "deployed 3 yes"
-    assert shop.deploy("up --remove-orphans", web="web:2").code == 0
+    assert shop.deploy("up", web="web:2").code == 0
     assert shop.list_images() == {"web": "web:2", "worker": "web:1"}
 
 

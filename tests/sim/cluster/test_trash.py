@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from proto.objects import LocalVolume, RemovalReason, TrashedVolume, VolumeContent
+from worker.diskspace import TRASH_RESERVES, low_bytes, reserve_bytes
 
 from . import faults
 from .client import run_command
@@ -158,16 +159,21 @@ def test_entry_expires_by_the_clusters_setting(cluster):
 
 
 def test_trash_gives_way_before_the_disk_is_short(cluster):
-    """An event says so."""
+    """Not in vain, and an event says so."""
     fill(cluster, "files")
     cluster.require("n2", "volume rm files")
     cluster.hosts["n2"].free_share = 0.101
     cluster.wait(8)
+    assert list_names(cluster) == ["files"]
+    total = 100 << 30
+    wanted = low_bytes(total) + TRASH_RESERVES * reserve_bytes(total)
+    cluster.hosts["n2"].free_share = (wanted - 1) / total
+    cluster.wait(60)
     assert list_names(cluster) == []
     events = cluster.require("n2", "events --since 1 --until 0s --filter event=purge")
     assert ("files" in events, "cause=disk" in events) == (True, True)
     fill(cluster, "more")
-    assert "only for a moment" in cluster.run("n2", "volume rm more").errors
+    assert "--purge" in cluster.run("n2", "volume rm more").errors
 
 
 def connect(cluster, user, actions, collection):

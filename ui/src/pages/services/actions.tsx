@@ -196,8 +196,7 @@ export function remove(service: ServiceRow): void {
     title: `Remove ${service.Name}`,
     verb: "Remove",
     danger: true,
-    description:
-      "The service is removed with its containers and history. Named volumes stay, and anonymous ones go to the trash if their node has one.",
+    description: "The service is removed with its containers and history. Its volumes stay.",
     affects: [`Service ${service.Name}`, ...ports, ...activeTasks(service)],
     command: () => cli("service rm", service.Name),
     run: async () => {
