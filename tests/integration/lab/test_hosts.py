@@ -16,6 +16,7 @@ import pytest
 from lab.footprint import read_machine_footprint
 from lab.processes import marks
 from lab.state import HostState
+from tests.integration.cli.terminals import Terminal
 
 pytestmark = pytest.mark.long
 
