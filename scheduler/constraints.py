@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
+from collections.abc import Iterable
 from enum import Enum
 from typing import override
 
@@ -18,13 +19,15 @@ import msgspec
 from proto.errors import InvalidError
 from proto.images.platform import architecture_of
 from proto.objects import Node, NodeRole
-from proto.parsing.patterns import searcher
+from proto.parsing.patterns import measure, searcher
 
 _VALUE = re.compile(r"^[a-z0-9:\-_\s.*()?+\[\]\\^$|/]+$", re.IGNORECASE)
 _KEY = re.compile(r"^[a-z_][a-z0-9\-_.]+$", re.IGNORECASE)
 
 
 PATTERN_CHARACTERS_MAX = 200
+PATTERNS_SIZE_MAX = 2_000
+"""Of all patterns of a service, which the leader matches with each node."""
 
 
 class Comparison(Enum):
@@ -168,6 +171,23 @@ def parse_constraint(text: str) -> Constraint:
     if operator in {Comparison.LESS, Comparison.GREATER} and not _is_number(values[0]):
         raise InvalidError(f"constraint {text!r}: {values[0]!r} is not a number")
     return Constraint(key, operator, values)
+
+
+def check_constraints(texts: Iterable[str]) -> None:
+    """Check the constraints of one service.
+
+    Raises:
+        InvalidError: one is invalid, or their patterns could hold up the leader.
+    """
+    size = 0
+    for text in texts:
+        if (constraint := parse_constraint(text)).operator is Comparison.MATCH:
+            size += measure(constraint.values[0], ignores_case=True)
+        if size > PATTERNS_SIZE_MAX:
+            raise InvalidError(
+                f"constraint {text!r}: the service's patterns are too complex: use fewer, or "
+                "smaller counts in {}"
+            )
 
 
 def _check_pattern(text: str, pattern: str) -> None:

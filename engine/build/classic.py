@@ -31,6 +31,7 @@ from proto.images.references import parse_tagged
 from proto.objects import RegistryAuth
 from worker.build.api import BuildEvent, BuildResult, StepFinished, StepOutput, StepStarted
 from worker.files.beneath import open_plain
+from worker.images.work import in_own_thread
 
 _SHORT_ID = slice(len("sha256:"), len("sha256:") + 12)
 
@@ -100,7 +101,8 @@ async def serve(request: Request) -> None:
         else:
             directory = await job.receive_archive(received(request.client))
             job.read_dockerfile()
-            _remove_ignored(directory, job.options.request.dockerfile_name)
+            name = job.options.request.dockerfile_name
+            await in_own_thread(lambda _: _remove_ignored(directory, name), directory)
         showing = tasks.start(show())
         building = tasks.start(request.cancelable(head.parameter("buildid"), job.build()))
         building.add_done_callback(lambda _: events.close())

@@ -46,7 +46,7 @@ from worker.build.dockerfile.sources import bool_of, git_source
 from worker.build.plan import UrlSource
 from worker.files import tree
 from worker.images.addresses import needs_host_access
-from worker.images.work import StreamReader, Watched, in_thread, sentence_of
+from worker.images.work import StreamReader, Watched, in_own_thread, in_thread, sentence_of
 
 AGENT_CONNECTIONS_MAX = 64
 """How many connections a step may have with the client's SSH agent."""
@@ -209,7 +209,7 @@ class Job:
             source = Watched(StreamReader(stream, loop, stop), stop)
             unpack_context(source, directory, self._shared.builder.check_disk)
 
-        await in_thread(unpack, directory)
+        await in_own_thread(unpack, directory)
         async for _ in stream:
             pass  # Padding follows the end of an archive, and the client waits until it is read.
         self._context = directory

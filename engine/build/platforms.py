@@ -12,7 +12,7 @@ from proto.images.imagestore import PLATFORMS_MAX
 from proto.images.platform import architecture_of, os_of
 from proto.objects import Node, NodeAvailability, NodeState
 from proto.validation.fields import ENTRIES_MAX
-from scheduler.constraints import parse_constraint
+from scheduler.constraints import check_constraints, parse_constraint
 from worker.images.formats.config import ImagePlatform, parse_platform
 
 
@@ -56,6 +56,7 @@ def plan_platforms(
         raise InvalidError(
             f"a service may have at most {PLATFORMS_MAX} platforms and {ENTRIES_MAX} constraints"
         )
+    check_constraints(constraints)
     rules = [parse_constraint(text) for text in constraints]
     own = _get_platform(default)
     if wanted:

@@ -19,6 +19,8 @@ from engine.gate.route import Route
 from engine.gate.targets import Scope
 from engine.http.monitoring.figures import ApiFigures
 from engine.http.requests import json_response
+from proto.errors import TooManyRequestsError
+from proto.system.shares import Shares
 
 BULK_SLICE_SECONDS = 0.001
 _BULK_GAP_ITERATIONS = 4
@@ -31,8 +33,11 @@ _FLAT_SECONDS = 0.001
 _RETRY_SECONDS = 1
 _REJECTIONS_PER_SECOND = 500
 _THREADS_PER_FLOW = 2
+STREAMS_MAX = 240
+"""Of all restricted callers: fewer than the connections of a port, or those to a node."""
 
 _TICKET: web.RequestKey[Ticket] = web.RequestKey("ticket", Ticket)
+_HAS_STREAM: web.RequestKey[bool] = web.RequestKey("has stream", bool)
 
 
 class Admission:
@@ -41,6 +46,8 @@ class Admission:
     def __init__(self, figures: ApiFigures) -> None:
         """Report to `figures`."""
         self.threads = Slots(_THREADS_PER_FLOW)
+        self.streams = Shares(STREAMS_MAX)
+        self.task_logs: dict[str, Shares] = {}
         self._figures = figures
         self._counts = RequestCounts()
         self._priority = WritePriority()
@@ -69,6 +76,8 @@ class Admission:
             return await handler(request)
         finally:
             ticket.close()
+            if request.pop(_HAS_STREAM, False):
+                self.streams.release(ticket.flow.caller)
 
     async def delay_error(self, call: Call) -> None:
         """Let a request that reaches no handler wait for a turn before it gets its error."""
@@ -137,6 +146,31 @@ def identify_caller(call: Call) -> str:
     from engine.gate.credentials.throttle import network_of  # noqa: PLC0415 -- only with IPv6
 
     return f"{principal.kind}:{network_of(principal.source)}"
+
+
+def is_limited(call: Call) -> bool:
+    """Tell whether a caller gets only a share of the streams; administrators and nodes do not."""
+    return call.is_restricted and call.principal.kind in {"user", "anonymous"}
+
+
+def count_stream(request: web.Request, route: Route | None = None) -> None:
+    """Count a request that keeps its connections for as long as its client likes, until it ends.
+
+    With a route, it counts only if that is a stream or an upload.
+
+    Raises:
+        TooManyRequestsError: the caller has its share of these already.
+    """
+    is_short = route is not None and not (route.is_stream or route.body.is_streamed)
+    if is_short or _HAS_STREAM in request or not is_limited(request[CALL]):
+        return
+    streams, caller = request.app[ADMISSION].streams, request[_TICKET].flow.caller
+    if not streams.take(caller):
+        raise TooManyRequestsError(
+            f"too many streams: you already have {streams.held[caller]} open on this node, such as "
+            "logs, exec commands and uploads: close some"
+        )
+    request[_HAS_STREAM] = True
 
 
 async def take_turn(request: web.Request) -> None:

@@ -8,6 +8,8 @@ from functools import partial
 import msgspec
 from aiohttp import web
 
+from engine.fairness.admission import identify_caller
+from engine.gate.call import CALL
 from engine.gate.visibility import visibility_of
 from engine.http.requests import STREAMS, body_bytes, container_backend_of, json_response
 from engine.keptlogs.nodes import describe_problem, get_whole_view
@@ -40,7 +42,7 @@ async def search_local(request: web.Request) -> web.StreamResponse:
         search = msgspec.json.decode(await body_bytes(request), type=LogSearch)
     except (msgspec.DecodeError, RecursionError) as error:
         raise InvalidError(f"invalid search: {error}") from None
-    pieces = _get_logs(request).search(search)
+    pieces = _get_logs(request).search(search, identify_caller(request[CALL]))
     return await request.app[STREAMS].send(request, web.StreamResponse(), pieces)
 
 

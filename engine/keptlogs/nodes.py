@@ -11,6 +11,8 @@ from urllib.parse import urlencode
 import msgspec
 from aiohttp import web
 
+from engine.fairness.admission import identify_caller
+from engine.gate.call import CALL
 from engine.gate.nodes import node_resource
 from engine.gate.visibility import visibility_of
 from engine.http.requests import BACKEND, container_backend_of
@@ -103,7 +105,7 @@ async def search_node(
     """
     backend, buffer = container_backend_of(request), bytearray()
     if node_id == backend.node_id and backend.kept_logs is not None:
-        pieces = backend.kept_logs.search(search)
+        pieces = backend.kept_logs.search(search, identify_caller(request[CALL]))
     elif (node := get_whole_view(request).nodes.get(NodeID(node_id))) is not None:
         body = msgspec.json.encode(search)
         pieces = stream_response(request, node, LOCAL_LINES_PATH, body, rights=ADMINISTRATOR)

@@ -10,11 +10,11 @@ from typing import NamedTuple
 from aiohttp import web
 from msgspec.structs import replace
 
+from engine.fairness.tasklogs import read_task_logs
 from engine.http.requests import CLOCK, container_backend_of
 from engine.keptlogs.choice import divide_work, is_in_time
 from engine.keptlogs.nodes import describe_problem, get_whole_view, search_node
 from engine.keptlogs.scope import Scope
-from proto.containers.logpatterns import create_matcher
 from proto.errors import NotFoundError, SwarmError, UnavailableError
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.objects import NANOSECONDS, Task
@@ -62,10 +62,9 @@ class Search:
         """Choose the tasks.
 
         Raises:
-            SwarmError: the pattern is not valid, or the task in the query is not found.
+            SwarmError: the task in the query is not found.
         """
         self._request, self._options, self._scope = request, options, scope
-        self._matches = create_matcher(options.grep)
         self._names = {service.id: service.spec.name for service in scope.services}
         self._sources: list[_Source] = []
         self._now_ns = int(request.app[CLOCK].wall() * NANOSECONDS)
@@ -123,18 +122,17 @@ class Search:
             self._problems.add(describe_problem(self._request, node_id, error.message))
 
     async def read(self, task_id: TaskID, options: LogOptions) -> Lines:
-        """Yield the matching lines of a task that the cluster has, as its node streams them."""
+        """Yield all lines of a task that the cluster has, as its node streams them."""
         if task_id not in get_whole_view(self._request).tasks:
             return
-        lines = container_backend_of(self._request).task_logs((task_id,), options)
+        lines = read_task_logs(self._request, (task_id,), options)
         async with closing(lines):
             async for task, record in lines:
-                if self._matches(record.data):
-                    names = _name_task(self._names[task.service_id], task.slot)
-                    yield task, replace(record, details=(*record.details, *names))
+                names = _name_task(self._names[task.service_id], task.slot)
+                yield task, replace(record, details=(*record.details, *names))
 
     def follow(self) -> list[Lines]:
-        """Return the lines of each present task that come after those of `run`."""
+        """Return all lines of each present task that come after those of `run`."""
         since = self._options.since_ns
         return [
             self.read(task.id, replace(self._options, tail=-1, since_ns=max(since, cut + 1)))

@@ -34,7 +34,6 @@ from proto.objects import (
     Task,
 )
 from proto.parsing.json_text import JsonError, decode_json
-from proto.parsing.patterns import searcher
 from proto.parsing.units.durations import parse_duration
 from proto.states import TaskState
 from worker.images.api import Image
@@ -75,6 +74,7 @@ EVENT_FILTERS = frozenset(
     }
 )
 
+BRACKETS_MAX = 32
 _TRUE = frozenset({"1", "true", "t", "yes", "y"})
 _FALSE = frozenset({"0", "false", "f", "no", "n"})
 
@@ -100,6 +100,9 @@ def parse_filters(text: str, known: Collection[str]) -> dict[str, tuple[str, ...
         )
         if given:
             filters[name] = tuple(sorted(set(given)))
+    # fnmatch needs quadratic time for brackets that are not closed.
+    if sum(pattern.count("[") for pattern in filters.get("reference", ())) > BRACKETS_MAX:
+        raise InvalidError(f"invalid filter 'reference': it has more than {BRACKETS_MAX} brackets")
     return filters
 
 
@@ -167,28 +170,10 @@ def select_nodes(nodes: Iterable[Node], filters: Filters) -> list[Node]:
     ]
 
 
-def matches_pattern(texts: Iterable[str], patterns: Iterable[str]) -> bool:
-    """Tell whether one of the texts contains a match of one of the regular expressions.
-
-    An expression that cannot be read only matches itself. Source: moby api/types/filters/parse.go.
-    """
-    texts = tuple(texts)
-    for pattern in patterns:
-        if pattern in texts:
-            return True
-        try:
-            search = searcher(pattern)
-        except InvalidError:
-            continue
-        if any(map(search, texts)):
-            return True
-    return False
-
-
 def select_volumes(
     volumes: Iterable[Volume], filters: Filters, in_use: Collection[str]
 ) -> list[Volume]:
-    """Return the volumes that match; see `matches_pattern` for names.
+    """Return the volumes that match; `engine.listing.names` applies `name`.
 
     Raises:
         InvalidError: `dangling` is neither true nor false.
@@ -199,7 +184,6 @@ def select_volumes(
         for volume in volumes
         if ("dangling" not in filters or is_unused != (volume.name in in_use))
         and ("driver" not in filters or volume.driver in filters["driver"])
-        and ("name" not in filters or matches_pattern((volume.name,), filters["name"]))
         and matches_labels(volume.labels, filters.get("label", ()))
         and not any(matches_labels(volume.labels, (text,)) for text in filters.get("label!", ()))
     ]
@@ -226,7 +210,7 @@ Source: moby `daemon/network/network_mode.go` (IsPredefined)."""
 def select_networks(
     networks: Iterable[Json], filters: Filters, in_use: Collection[str]
 ) -> list[Json]:
-    """Return the networks that match; see `matches_pattern` for names.
+    """Return the networks that match; `engine.listing.names` applies `name`.
 
     Args:
         networks: the networks, already converted to JSON.
@@ -248,7 +232,6 @@ def select_networks(
         )
         and ("driver" not in filters or network["Driver"] in filters["driver"])
         and ("id" not in filters or _has_prefix(network["Id"], filters["id"]))
-        and ("name" not in filters or matches_pattern((network["Name"],), filters["name"]))
         and (not scopes or network["Scope"] in scopes)
         and (not kinds or ("builtin" if network["Name"] in BUILTIN_NETWORKS else "custom") in kinds)
         and matches_labels(network["Labels"], filters.get("label", ()))
@@ -464,7 +447,6 @@ def select_containers(
         for one in containers
         if (has_tasks if one.task_id else has_others)
         and ("id" not in filters or _has_prefix(one.id, filters["id"]))
-        and ("name" not in filters or matches_pattern((one.name, f"/{one.name}"), filters["name"]))
         and (not states or one.state in states)
         and (not healths or (one.health or "none") in healths)
         and (not codes or (one.state == "exited" and (one.exit_code or 0) in codes))

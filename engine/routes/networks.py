@@ -69,6 +69,7 @@ from engine.listing.filters import (
 )
 from engine.listing.journal import JOURNAL
 from engine.listing.lists import list_response
+from engine.listing.names import select_by_name
 from engine.listing.reports import Removed, with_report
 from engine.nodes.forwarding.ownnetworks import (
     creates_own,
@@ -239,7 +240,8 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     filters = parse_filters(request.query.get("filters", ""), NETWORK_FILTERS)
     found = [*_local_networks(request), *_cluster_networks(request)]
     visible = visibility_of(request).rows(found, _resource_in)
-    selected = select_networks(list(visible), filters, _in_use(request))
+    named = await select_by_name(request, filters, visible, lambda network: (network["Name"],))
+    selected = select_networks(list(named), filters, _in_use(request))
     version, shown = api_version_of(request), _shown_containers(request)
     return await list_response(
         request,

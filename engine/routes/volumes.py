@@ -45,6 +45,7 @@ from engine.listing.filters import (
     select_volumes,
 )
 from engine.listing.journal import JOURNAL
+from engine.listing.names import select_by_name
 from engine.listing.reports import with_report
 from manager.access.backupcommands import require_backup_commands
 from manager.access.places import asked_collection
@@ -137,9 +138,10 @@ async def list_all(request: web.Request) -> web.StreamResponse:
 
         found, in_use, shared = replicated.add_replicated(view, found, in_use)
     visible = visibility_of(request).rows(found, volume_resource)
+    named = await select_by_name(request, filters, visible, lambda volume: (volume.name,))
 
     def converted() -> Json:
-        shown = [volume_to_json(volume) for volume in select_volumes(visible, filters, in_use)]
+        shown = [volume_to_json(volume) for volume in select_volumes(named, filters, in_use)]
         shown = [row | {"Scope": "global"} if row["Name"] in shared else row for row in shown]
         return {"Volumes": shown, "Warnings": list(warnings) or None}
 

@@ -10,7 +10,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler, Middleware
 
 from engine.audit.trail import AUDIT, TEXT_CHARACTERS_MAX, Trail
-from engine.fairness.admission import ADMISSION, Admission, take_turn
+from engine.fairness.admission import ADMISSION, Admission, count_stream, take_turn
 from engine.gate.authorize import check_action, check_objects
 from engine.gate.call import CALL, POLICY, Call
 from engine.gate.clusterpolicy import ClusterPolicy
@@ -147,6 +147,7 @@ async def _check_user(request: web.Request, call: Call, route: Route) -> None:
 async def _routed(
     handler: Handler, request: web.Request, call: Call, route: Route
 ) -> web.StreamResponse:
+    count_stream(request, route)
     if request.body_exists and not route.body.is_streamed:
         await _read_body(request, route)
         await take_turn(request)

@@ -1,13 +1,14 @@
 """Sends the output of this node's tasks to the managers that subscribe to it.
 
-There is one stream for each request, and one connection for each manager. If a stream cannot be
-opened or breaks, the node does not try again: the manager subscribes again if it still wants the
-output.
+There is one stream for each request, and up to 200 share a connection. If a stream cannot be opened
+or breaks, the node does not try again: the manager subscribes again if it still wants the output.
 """
 
 from __future__ import annotations
 
 import asyncio
+import itertools
+from collections import Counter, defaultdict
 from collections.abc import AsyncGenerator, Callable
 
 import structlog
@@ -30,6 +31,9 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 STREAMS_MAX = 2_000
 REFUSALS_MAX = 100
 """How many more streams may be open, which only tell managers that there are too many."""
+
+_CONNECTION_STREAMS_MAX = 200
+"""A manager accepts 256 on one connection. A further stream would wait until one of them ends."""
 
 MESSAGE_BYTES = 64 * 1024
 LINES_AHEAD_MAX = 1_024
@@ -60,7 +64,10 @@ class LogPublisher:
         """
         self._read = read
         self._running: dict[str, asyncio.Task[None]] = {}
-        self._channels = SharedChannels(cluster_id, credentials, limits, opener)
+        self._channels = defaultdict[int, SharedChannels](
+            lambda: SharedChannels(cluster_id, credentials, limits, opener)
+        )
+        self._streams: Counter[int] = Counter()
 
     def take(self, request: LogRequest) -> None:
         """Begin to answer a request, unless it is being answered already."""
@@ -91,14 +98,18 @@ class LogPublisher:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _respond(self, request: LogRequest, refusal: str) -> None:
+        lane = next(i for i in itertools.count() if self._streams[i] < _CONNECTION_STREAMS_MAX)
+        self._streams[lane] += 1
         try:
             peer = ManagerPeer(request.manager_id, request.address)
-            async with self._channels.to(peer) as channel:
+            async with self._channels[lane].to(peer) as channel:
                 await self._publish(channel, request, refusal)
         except NotFoundError:
             return  # The manager that asked for the output is gone.
         except SwarmError as error:
             log.info("logs_not_sent", task_id=request.task_id, reason=error.message)
+        finally:
+            self._streams[lane] -= 1
 
     async def _publish(self, channel: aio.Channel, request: LogRequest, refusal: str) -> None:
         stub: logs_pb2_grpc.LogsAsyncStub = logs_pb2_grpc.LogsStub(channel)

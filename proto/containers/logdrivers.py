@@ -16,7 +16,7 @@ from proto.containers.logtargets import OPTIONS, LogTarget, target_of
 from proto.errors import InvalidError
 from proto.objects import Driver
 from proto.objects.notes import INT64_MAX
-from proto.parsing.patterns import searcher
+from proto.parsing.patterns import measure, searcher
 from proto.parsing.units.sizes import read_bytes
 from proto.text import quoted
 
@@ -28,6 +28,9 @@ FORMAT_OPTION = "format"
 SIZE_BASE = 1000
 """As in Docker, the sizes of logs are decimal."""
 
+REGEX_CHARACTERS_MAX = 2_000
+REGEX_STEPS_MAX = 10_000_000
+"""The size of a regular expression, times the bytes of all names that it is matched with."""
 _DETAILS = frozenset({"env", "env-regex", "labels", "labels-regex", "tag"})
 _FILES = frozenset({"max-file", "max-size"})
 # Options that do not change the lines which a reader gets: they are accepted and have no effect.
@@ -72,6 +75,9 @@ class LogSettings(msgspec.Struct, frozen=True):
         Args:
             env: the container's environment variables, as `NAME=value`.
             labels: the container's labels.
+
+        Raises:
+            InvalidError: a regular expression could hold up the daemon.
         """
         variables = dict(entry.split("=", 1) for entry in env if "=" in entry)
         found: dict[str, str] = {}
@@ -80,6 +86,12 @@ class LogSettings(msgspec.Struct, frozen=True):
             (frozenset(self.env), self.env_regex, variables),
         ):
             is_matching = _search(pattern)
+            size = sum(len(name.encode(errors="replace")) + 1 for name in values)
+            if pattern and measure(pattern) * size > REGEX_STEPS_MAX:
+                raise InvalidError(
+                    f"the log option {quoted(pattern)} is too complex for {len(values)} names: "
+                    "use a simpler regular expression"
+                )
             found |= {
                 name: value for name, value in values.items() if name in names or is_matching(name)
             }
@@ -170,6 +182,8 @@ def _search(pattern: str, what: str = "log opt") -> Callable[[str], bool]:
     """
     if not pattern:
         return lambda _name: False
+    if len(pattern) > REGEX_CHARACTERS_MAX:
+        raise InvalidError(f"{what} has more than {REGEX_CHARACTERS_MAX} characters")
     try:
         return searcher(pattern)
     except InvalidError as error:

@@ -56,12 +56,8 @@ def compile_pattern(pattern: str) -> Any:
         ) from None
 
 
-def create_matcher(pattern: str) -> Callable[[bytes], bool]:
-    """Return a function that tells whether a line of output matches; all match "".
-
-    Raises:
-        InvalidError: the pattern is not valid.
-    """
+def check_size(pattern: str) -> None:
+    """Raise `InvalidError` for a pattern that is too long, or no text."""
     try:
         size = len(pattern.encode())
     except UnicodeEncodeError:
@@ -70,6 +66,17 @@ def create_matcher(pattern: str) -> Callable[[bytes], bool]:
         raise InvalidError(
             f"the pattern for grep has {size} bytes: the limit is {PATTERN_BYTES_MAX}"
         )
+
+
+def create_matcher(pattern: str) -> Callable[[bytes], bool]:
+    """Return a function that tells whether a line of output matches; all match "".
+
+    One line can take seconds, so only child processes call this.
+
+    Raises:
+        InvalidError: the pattern is not valid.
+    """
+    check_size(pattern)
     if (literal := find_literal(pattern)) is not None:
         return lambda line: literal in line
     search = compile_pattern(pattern).search

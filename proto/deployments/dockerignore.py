@@ -7,6 +7,8 @@ Source: Docker's manual, "Build context", and github.com/moby/patternmatcher.
 
 from __future__ import annotations
 
+import functools
+import math
 import posixpath
 import re
 from collections.abc import Callable, Iterable
@@ -21,6 +23,8 @@ FILE_BYTES_MAX = 1 << 20
 PATTERNS_MAX = 10_000
 # With more stars, the backtracking of Python's matcher could take hours, and RE2 is used.
 _STARS_MAX = 2
+# With two, it needs up to the square of a path's length for each pattern.
+_STEPS_MAX = 10_000_000
 
 _TOKEN = re.compile(r"\*\*/?|\*|\?|\\.|\[\^?(?:\\.|[^\]\\])+\]|[^*?\\\[]+", re.DOTALL)
 _WILDCARD = re.compile(r"[*?\[\\]")
@@ -107,10 +111,18 @@ def _matchers(patterns: list[str]) -> list[Callable[[str], object]]:
         else:
             matchers.append(_linear(expression))
     if simple:
-        matchers.append(re.compile(rf"(?s)(?:{'|'.join(simple)})(?:/|\Z)").match)
+        matchers.append(_combine(simple))
     if literals:
         matchers.append(lambda path: _has_prefix(path, literals))
     return matchers
+
+
+def _combine(expressions: list[str]) -> Callable[[str], object]:
+    """Python's matcher is fastest for short paths, but stops all other threads while it runs."""
+    quick = re.compile(rf"(?s)(?:{'|'.join(expressions)})(?:/|\Z)").match
+    length_max = math.isqrt(_STEPS_MAX // len(expressions))
+    linear = functools.cache(lambda: list(map(_linear, expressions)))
+    return lambda path: quick(path) if len(path) <= length_max else any(m(path) for m in linear())
 
 
 def _linear(expression: str) -> Callable[[str], bool]:

@@ -23,7 +23,7 @@ END_SLACK_NS = 5 * 10**9
 """How long after the recorded end of a task its last line may be stamped."""
 _LINE_OVERHEAD_BYTES = 200
 _BATCH_BYTES_MAX = 4 << 20
-_LENGTH = struct.Struct(">I")
+BATCH_LENGTH = struct.Struct(">I")
 
 Moment = Annotated[int, msgspec.Meta(ge=0, le=(1 << 63) - 1)]
 """Nanoseconds since the epoch."""
@@ -93,7 +93,7 @@ class Batch(msgspec.Struct, frozen=True, array_like=True):
 def encode_batch(batch: Batch) -> bytes:
     """Encode a batch, with its length in front."""
     data = msgspec.msgpack.encode(batch)
-    return _LENGTH.pack(len(data)) + data
+    return BATCH_LENGTH.pack(len(data)) + data
 
 
 def take_batches(buffer: bytearray) -> Iterator[Batch]:
@@ -102,14 +102,14 @@ def take_batches(buffer: bytearray) -> Iterator[Batch]:
     Raises:
         UnavailableError: one is malformed.
     """
-    while len(buffer) >= _LENGTH.size:
-        end = _LENGTH.size + _LENGTH.unpack_from(buffer)[0]
+    while len(buffer) >= BATCH_LENGTH.size:
+        end = BATCH_LENGTH.size + BATCH_LENGTH.unpack_from(buffer)[0]
         if end > _BATCH_BYTES_MAX:
             raise UnavailableError("it has sent too long a message")
         if len(buffer) < end:
             return
         try:
-            batch = msgspec.msgpack.decode(buffer[_LENGTH.size : end], type=Batch)
+            batch = msgspec.msgpack.decode(buffer[BATCH_LENGTH.size : end], type=Batch)
         except msgspec.DecodeError:
             raise UnavailableError("it has sent an invalid message") from None
         del buffer[:end]

@@ -26,7 +26,8 @@ class LogOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Which lines are wanted.
 
     `tail` is the number of last lines, -1 for all. `since_ns` and `until_ns` are in nanoseconds
-    since the epoch; 0 means no bound. `grep` is a pattern of `proto.containers.logpatterns`.
+    since the epoch; 0 means no bound. `grep` is a pattern of `proto.containers.logpatterns`,
+    which only a search applies.
     """
 
     follow: bool = False

@@ -17,6 +17,7 @@ from proto.containers.ulimits import check_ulimit
 from proto.errors import InvalidError
 from proto.ids import ImageID
 from proto.images import references
+from proto.system.fairslots import FairSlots
 from proto.system.linux import trim_heap
 from proto.text import quoted
 from proto.validation.texts import check_extra_host
@@ -50,8 +51,8 @@ from worker.images.addresses import needs_host_access
 from worker.images.formats.config import host_platform, parse_platform
 from worker.images.work import to_the_end
 
-RUNNING_STEPS_MAX = 16
-"""The commands that run at once on a node, in all builds together."""
+RUNNING_STEPS_MAX = 32
+"""The commands that run at once on a node, in all builds together; one team has at most half."""
 _NOT_TEXT = re.compile("[\0\ud800-\udfff]")
 _NETWORKS = ("default", "none", "host")
 
@@ -71,7 +72,7 @@ class LocalBuilder:
             disk=DiskWatch(settings.cache_dir, settings.limits.step_bytes, self._upkeep.trim),
             platform=host_platform(os.uname().machine),
             hashes={},
-            run_slots=asyncio.Semaphore(RUNNING_STEPS_MAX),
+            run_slots=FairSlots(RUNNING_STEPS_MAX),
         )
         self._numbers = itertools.count(1)
         self._builds: set[asyncio.Task[Any]] = set()

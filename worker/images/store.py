@@ -48,7 +48,7 @@ from worker.images.removal import Uses, no_such_image, short_id
 from worker.images.state import ImageRecord, StoreState
 from worker.images.transfer import registry
 from worker.images.transfer.pull_through import PullCache
-from worker.images.work import Reader, StreamReader, Watched, in_thread
+from worker.images.work import Reader, StreamReader, Watched, in_own_thread, in_thread
 
 Source = AsyncIterator[bytes] | Path
 
@@ -666,7 +666,7 @@ class ImageStore:
                     return function(Watched(file, stop), stop)
             return function(Watched(StreamReader(source, loop, stop), stop), stop)
 
-        return await self._content.in_thread(run)
+        return await in_own_thread(run, self._content.disk.root)
 
     def _check_loadable(self, image: archive.Loadable) -> None:
         """Refuse names that only a registry can vouch for, and those that are taken."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine
-from concurrent.futures import Executor
+from concurrent.futures import Executor, ThreadPoolExecutor
 from pathlib import Path
 from typing import Protocol
 
@@ -137,6 +137,15 @@ async def in_thread[T](
         stop.set()
         await _settled(future)
         raise
+
+
+async def in_own_thread[T](function: Callable[[threading.Event], T], where: Path) -> T:
+    """Like `in_thread`, for a function that waits for a client, and so must not occupy the pool."""
+    threads = ThreadPoolExecutor(1, "upload")
+    try:
+        return await in_thread(function, where, threads)
+    finally:
+        threads.shutdown(wait=False)
 
 
 async def await_shielded[T](future: asyncio.Future[T]) -> T:

@@ -160,9 +160,9 @@ class KeptLogs:
         except OSError as error:
             raise RuntimeFailedError(f"cannot list its logs: {reason_of(error)}") from error
 
-    def search(self, search: LogSearch) -> AsyncGenerator[bytes]:
-        """Yield the encoded batches of a search, in pieces of any size."""
+    def search(self, search: LogSearch, caller: str) -> AsyncGenerator[bytes]:
+        """Yield the encoded batches of a search, which counts towards a caller's share."""
         from worker.keptlogs.launching import Searches
 
         self._searches = self._searches or Searches(self._root, self._containers)
-        return self._searches.run(search)
+        return self._searches.run(search, caller)

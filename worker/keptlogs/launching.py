@@ -1,8 +1,14 @@
-"""Runs each search in a child process, so that none holds up the daemon."""
+"""Runs each search in a child process, so that none holds up the daemon.
+
+No caller gets all places, and a search whose reader has paused is ended when its place is needed.
+"""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import math
+import signal
 from collections.abc import AsyncGenerator
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -11,18 +17,36 @@ import msgspec
 
 from proto.errors import reason_of
 from proto.late import LateName
-from proto.sessions.keptlogs import Batch, LogSearch, encode_batch
-from worker.children import Program, end_child, find_module, start_child
+from proto.sessions.keptlogs import BATCH_LENGTH, Batch, LogSearch, encode_batch
+from proto.system.fairslots import FairSlots
+from worker.children import Program, end_child, find_module, kill_child, start_child
 
 if TYPE_CHECKING:
     import worker.keptlogs.searching
 else:
     worker = LateName("worker")
 
-SEARCHES_MAX = 8
+SEARCHES_MAX = 16
+CPU_SECONDS_MAX = 120.0
+PAUSE_SECONDS = 10.0
+"""A reader that has taken nothing for this long has paused."""
 _WAIT_SECONDS_MAX = 20.0
-_PIECE_BYTES = 1 << 16
+_LOOK_SECONDS = 0.5
 _PROGRAM = Program(find_module(worker.keptlogs.searching.main), niceness=5, memory_bytes=1 << 30)
+
+
+class _Place:
+    """The place of one search.
+
+    Attributes:
+        paused: its child process, while that waits for the reader.
+        paused_at: since when it does.
+    """
+
+    def __init__(self, caller: str) -> None:
+        self.caller = caller
+        self.paused: asyncio.subprocess.Process | None = None
+        self.paused_at = math.inf
 
 
 class Searches:
@@ -31,31 +55,76 @@ class Searches:
     def __init__(self, root: Path, containers: Path) -> None:
         """Search the kept logs in `root`, and those of the containers in `containers`."""
         self._arguments = (str(root), str(containers))
-        self._slots = asyncio.Semaphore(SEARCHES_MAX)
+        self._slots = FairSlots(SEARCHES_MAX)
+        self._places: set[_Place] = set()
 
-    async def run(self, search: LogSearch) -> AsyncGenerator[bytes]:
-        """Yield the output of a search; closing this ends it."""
+    async def run(self, search: LogSearch, caller: str) -> AsyncGenerator[bytes]:
+        """Yield the batches of a search; closing this ends it."""
         try:
             async with asyncio.timeout(_WAIT_SECONDS_MAX):
-                await self._slots.acquire()
+                await self._acquire(caller)
         except TimeoutError:
-            yield _fail(f"it is busy with {SEARCHES_MAX} other searches: try again")
+            yield _fail("it is busy with other searches: try again")
             return
+        self._places.add(place := _Place(caller))
         try:
-            child = await start_child(_PROGRAM, self._arguments)
+            child = await start_child(_PROGRAM, (*self._arguments, str(CPU_SECONDS_MAX)))
             try:
                 assert child.stdin is not None
-                assert child.stdout is not None
                 child.stdin.write(msgspec.json.encode(search))
                 child.stdin.close()
-                while piece := await child.stdout.read(_PIECE_BYTES):
-                    yield piece
+                while place in self._places and (batch := await _read_batch(child)):
+                    place.paused, place.paused_at = child, asyncio.get_running_loop().time()
+                    yield batch
+                    place.paused, place.paused_at = None, math.inf
+                if place not in self._places:
+                    yield _fail(
+                        "it has ended the search for another, since its output was not read"
+                    )
+                elif await child.wait() == -signal.SIGPROF:
+                    yield _fail(
+                        f"the search took more than {CPU_SECONDS_MAX:g} s of CPU time: use a "
+                        "simpler pattern, or --since"
+                    )
             finally:
                 await end_child(child)
         except OSError as error:
             yield _fail(f"it cannot run the search: {reason_of(error)}")
         finally:
-            self._slots.release()
+            self._release(place)
+
+    async def _acquire(self, caller: str) -> None:
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_LOOK_SECONDS):
+                    await self._slots.acquire(caller)
+                return
+            self._end_paused(caller)
+
+    def _end_paused(self, caller: str) -> None:
+        """End a paused search of whoever has most, unless that is fewer than this caller has."""
+        count, now = self._slots.count, asyncio.get_running_loop().time()
+        paused = (place for place in self._places if now - place.paused_at >= PAUSE_SECONDS)
+        place = min(paused, key=lambda p: (-count(p.caller), p.paused_at), default=None)
+        if place is not None and count(place.caller) >= count(caller):
+            assert place.paused is not None
+            kill_child(place.paused)
+            self._release(place)
+
+    def _release(self, place: _Place) -> None:
+        if place in self._places:
+            self._places.remove(place)
+            self._slots.release(place.caller)
+
+
+async def _read_batch(child: asyncio.subprocess.Process) -> bytes:
+    """Return b"" at the end. A part of a batch is dropped, so that an error can follow."""
+    assert child.stdout is not None
+    try:
+        head = await child.stdout.readexactly(BATCH_LENGTH.size)
+        return head + await child.stdout.readexactly(BATCH_LENGTH.unpack(head)[0])
+    except asyncio.IncompleteReadError:
+        return b""
 
 
 def _fail(problem: str) -> bytes:

@@ -9,6 +9,7 @@ import contextlib
 import heapq
 import os
 import resource
+import signal
 import sys
 from collections.abc import Iterator
 from operator import attrgetter
@@ -151,7 +152,8 @@ def _write_results(order: LogSearch) -> None:
 
 
 def main() -> None:
-    """Run one search."""
+    """Run one search. The kernel ends the process when its CPU time is used up."""
+    signal.setitimer(signal.ITIMER_PROF, float(sys.argv[4]))
     _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
     with contextlib.suppress(BrokenPipeError):  # The daemon has ended.

@@ -85,9 +85,10 @@ class SessionClient:
         session = await self._session_of(offered)
         if name or self._own_ignore_file is None:
             files = await session.read_files(offered, [_IGNORE_FILE])
-            ignored = DockerIgnore.parse(files.get(_IGNORE_FILE, b""))
+            file, data = _IGNORE_FILE, files.get(_IGNORE_FILE, b"")
         else:
-            ignored = DockerIgnore.parse(self._own_ignore_file[1], self._own_ignore_file[0])
+            file, data = self._own_ignore_file
+        ignored = await asyncio.to_thread(DockerIgnore.parse, data, file)
         async with session.directory(offered, paths, ignored.patterns) as receiver:
             yield receiver
 

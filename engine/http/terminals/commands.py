@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 
 import msgspec
 import structlog
@@ -25,7 +25,7 @@ from worker.runtime.api import ExecCommand, Execution
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-COMMANDS_MAX = 1000
+COMMANDS_MAX, ACCOUNT_COMMANDS_MAX = 1000, 250
 _HALF = 32
 _READ_BYTES = 1 << 15
 # Programs that a command has left in the background may keep its outputs open for ever.
@@ -192,18 +192,23 @@ class Commands:
         self._records: dict[str, CommandRecord] = {}
 
     def add(self, record: CommandRecord) -> None:
-        """Keep a command, and forget the oldest one that does not run.
+        """Keep a command, and forget the oldest one that does not run; first the account's own.
 
         Raises:
             ResourceExhaustedError: too many commands are running.
         """
-        if len(self._records) >= COMMANDS_MAX:
-            idle = (one.id for one in self._records.values() if not one.is_running)
-            oldest = next(idle, None)
-            if oldest is None:
-                raise ResourceExhaustedError(f"{COMMANDS_MAX} exec commands are already running")
-            del self._records[oldest]
+        own = [one for one in self._records.values() if one.account_id == record.account_id]
+        if record.account_id and len(own) >= ACCOUNT_COMMANDS_MAX:
+            self._forget_oldest(own)
+        elif len(self._records) >= COMMANDS_MAX:
+            self._forget_oldest(self._records.values())
         self._records[record.id] = record
+
+    def _forget_oldest(self, records: Collection[CommandRecord]) -> None:
+        oldest = next((one.id for one in records if not one.is_running), None)
+        if oldest is None:
+            raise ResourceExhaustedError(f"{len(records)} exec commands are already running")
+        del self._records[oldest]
 
     def running_in(self, container_id: ContainerID) -> list[str]:
         """Return the IDs of the commands that run in a container."""

@@ -19,6 +19,7 @@ from aiohttp import web
 from aiohttp.typedefs import Handler
 
 from engine.audit.trail import AUDIT
+from engine.fairness.admission import count_stream
 from engine.gate.authorize import check_objects
 from engine.gate.call import CALL, declared, is_relayed
 from engine.gate.policy import Resource
@@ -60,6 +61,7 @@ async def sent_to_node(request: web.Request, handler: Handler) -> web.StreamResp
     call, route = request[CALL], declared(request)
     if call.is_restricted:
         await check_objects(request, route, call.resource)
+    count_stream(request)
     return await relayed_to(request, await relay_backend_of(request).connect_node(task))
 
 

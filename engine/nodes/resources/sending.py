@@ -13,6 +13,7 @@ import structlog
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from engine.fairness.admission import count_stream
 from engine.gate.authorize import decoded_body, find_visible
 from engine.gate.call import CALL, MANDATE_HEADER, declared
 from engine.gate.local.lookup import refuse_replicated_mounts
@@ -82,6 +83,7 @@ async def sent_to_named_node(request: web.Request, handler: Handler) -> web.Stre
         visibility_of(request)  # The node applies it.
     if route.action == "image.create" and not request.query.get("fromImage"):
         raise InvalidError("another node can only pull an image: import it on that node's socket")
+    count_stream(request)
     body = await decoded_body(request, route)
     mandate = _prepared(request, _mandate(request, node), body)
     if route.action == "container.create" and body is not None:

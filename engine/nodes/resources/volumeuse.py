@@ -18,6 +18,7 @@ from engine.listing.filters import (
     parse_filters,
     select_volumes,
 )
+from engine.listing.names import select_by_name
 from manager.store import View
 from manager.store.volumes.replicated.rows import find_volume
 from manager.store.volumes.rows import get_volume, list_volume_users
@@ -37,12 +38,18 @@ async def add_use(request: web.Request, listed: list[Json], silent: Sequence[str
     """Return the volumes that nodes have listed and those of `silent` nodes, each with `Use`."""
     view, rights = backend_of(request).control().view(), rights_of(request)
     filters = parse_filters(request.query.get("filters", ""), VOLUME_FILTERS)
+    named = {
+        node_id: await select_by_name(
+            request, filters, _list_stored(view, node_id), lambda volume: (volume.name,)
+        )
+        for node_id in silent
+    }
 
     def list_silent() -> Iterator[Json]:
         for node_id in silent:
             stored = view.table(LocalVolume).find("node_id", node_id)
             used = {row.name for row in stored if list_volume_users(view, row)}
-            for volume in select_volumes(_list_stored(view, node_id), filters, used):
+            for volume in select_volumes(named[node_id], filters, used):
                 if rights.allows("volume.list", volume.collection):
                     yield volume_to_json(volume) | {"NodeID": node_id}
 

@@ -45,6 +45,7 @@ from engine.images.imageaccess import visible_images
 from engine.interfaces.backend import Backend, ContainerBackend, VolumeBackend
 from engine.listing.filters import CONTAINER_FILTERS, Filters, parse_filters, select_containers
 from engine.listing.lists import buffer_list
+from engine.listing.names import select_by_name
 from proto.errors import InvalidError, NotFoundError, RuntimeFailedError, UnavailableError
 from proto.ids import ContainerID, ImageID
 from worker.network.addressing import main_mac
@@ -63,7 +64,8 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     if "network" in filters:
         wanted, networks = set(filters["network"]), _networks_by_container(backend, found)
         found = [one for one in found if wanted & _names_of(networks.get(one.id, {}))]
-    found = select_containers(found, filters, _descendants(request, filters))[: limit or None]
+    named = await select_by_name(request, filters, found, lambda one: (one.name, f"/{one.name}"))
+    found = select_containers(named, filters, _descendants(request, filters))[: limit or None]
     now, version = request.app[CLOCK].wall(), api_version_of(request)
     convert = await _prepare_converter(backend, found, now=now, has_sizes=flag(request, "size"))
     # One body, since `engine.nodes.resources` joins it with the lists of other nodes.

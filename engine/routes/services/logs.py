@@ -15,6 +15,7 @@ import msgspec
 import structlog
 from aiohttp import web
 
+from engine.fairness.tasklogs import read_task_logs
 from engine.gate.policy import Resource
 from engine.gate.route import Consistency, Doc, Place, Route
 from engine.http.requests import STREAMS, backend_of, container_backend_of, flag
@@ -31,7 +32,7 @@ from proto.ids import ServiceID, TaskID
 from proto.objects import Service, Task
 from proto.objects.notes import INT64_MAX
 from proto.sessions.logs import LogOptions, LogRecord
-from proto.system.waiting import closing, merge
+from proto.system.waiting import closing, merge, merge_batches
 from proto.text import printable, whole_number
 from worker.runtime.api import NO_LOG
 
@@ -91,6 +92,7 @@ async def _lookup_service(request: web.Request, reference: str) -> Resource:
 
 
 async def _search(request: web.Request, service: str = "", stack: str = "") -> web.StreamResponse:
+    from engine.fairness.matching import match_lines
     from engine.keptlogs.scope import find_removed, find_scope, find_service
     from engine.keptlogs.search import Search
 
@@ -100,6 +102,7 @@ async def _search(request: web.Request, service: str = "", stack: str = "") -> w
     else:
         service = service and backend_of(request).control().services.get(service).id
         scope = await find_scope(request, service=service, stack=stack)
+    await match_lines(request, options.grep, [])  # This checks the pattern.
     search = Search(request, scope, options, has_removed=_has_removed(request))
 
     async def read() -> Lines:
@@ -119,9 +122,10 @@ async def _search(request: web.Request, service: str = "", stack: str = "") -> w
                 [task.id for task in search.tasks],
                 functools.partial(search.read, options=msgspec.structs.replace(options, tail=-1)),
             )
-        async with closing(merge(search.follow(), later)) as followed:
-            async for new in followed:
-                yield new
+        async with closing(merge_batches(search.follow(), later)) as batches:
+            async for batch in batches:
+                for i in await match_lines(request, options.grep, [new.data for _, new in batch]):
+                    yield batch[i]
 
     return await _send(request, read(), has_terminal=False)
 
@@ -150,13 +154,13 @@ def _of_services(request: web.Request, service_ids: set[ServiceID]) -> Lines:
     backend, options = container_backend_of(request), options_of(request)
     tasks = backend.control().tasks
     ids = [task.id for service_id in service_ids for task in tasks.of(service_id)]
-    lines: Lines = backend.task_logs(sorted(ids), options)
+    lines: Lines = read_task_logs(request, sorted(ids), options)
     if not options.follow:
         return lines
     later = msgspec.structs.replace(options, tail=-1)
     return merge(
         [lines],
-        _later_tasks(backend, service_ids, ids, lambda key: backend.task_logs((key,), later)),
+        _later_tasks(backend, service_ids, ids, lambda key: read_task_logs(request, (key,), later)),
     )
 
 
@@ -165,7 +169,7 @@ async def of_task(request: web.Request) -> web.StreamResponse:
     backend = container_backend_of(request)
     control = backend.control()
     task = control.tasks.get(request.match_info["id"])
-    lines = backend.task_logs((task.id,), options_of(request))
+    lines = read_task_logs(request, (task.id,), options_of(request))
     spec = control.tasks.spec_of(task)
     return await _send(request, lines, has_terminal=spec.task.container.tty)
 

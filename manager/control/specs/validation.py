@@ -55,7 +55,7 @@ from proto.services.choices import (
 )
 from proto.services.portaddresses import check_addresses
 from proto.services.schedules import schedule_of
-from scheduler import parse_constraint
+from scheduler.constraints import check_constraints
 
 NANO_CPUS_MIN = 1_000_000
 MEMORY_BYTES_MIN = 4 * 1024 * 1024
@@ -99,7 +99,7 @@ def check_service_spec(spec: ServiceSpec, former: ServiceSpec | None = None) -> 
         check_bind_labels(spec)
     _check_resources(spec.task.resources)
     _check_restart(spec.task.restart)
-    _check_placement(spec.task.placement)
+    _check_placement(spec.task.placement, former)
     if spec.task.log_driver is None or spec.task.log_driver.name in {"", *LOG_DRIVERS}:
         log_settings_of(spec.task.log_driver)  # `unsupported` refuses other drivers.
     _check_not_negative("force update counter", spec.task.force_update)
@@ -260,10 +260,10 @@ def _check_restart(policy: RestartPolicy) -> None:
     _check_not_negative("maximum restart attempts", policy.max_attempts)
 
 
-def _check_placement(placement: Placement) -> None:
+def _check_placement(placement: Placement, former: ServiceSpec | None) -> None:
     _check_not_negative("maximum replicas per node", placement.max_replicas_per_node)
-    for constraint in placement.constraints:
-        parse_constraint(constraint)
+    if former is None or placement.constraints != former.task.placement.constraints:
+        check_constraints(placement.constraints)
     for preference in placement.spread_preferences:
         if not preference:
             raise InvalidError(

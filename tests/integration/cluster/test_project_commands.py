@@ -389,7 +389,7 @@ def test_logs_outlive_their_tasks(cluster, tmp_path):
     assert wiki(*bare, f"--since={begun[2]}", "web").split()[1::2] == ["two", "two"]
     assert "one" not in wiki("logs", "web") + wiki("service", "logs", "--grep=begin", "wiki_web")
     assert "invalid pattern" in wiki("logs", "--grep=(", "web", code=1)
-    with wiki.begin(*bare, "-f", "web") as follower:
+    with wiki.begin("logs", "--no-log-prefix", "--grep=^b.gin", "-f", "web") as follower:
         try:
             assert [follower.stdout.readline().split()[1] for _ in begun][1:3] == ["one", "two"]
             wiki("service", "update", "-d", "--env-add=WORD=three", "wiki_web")

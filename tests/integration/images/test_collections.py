@@ -1,5 +1,6 @@
 """One node's image store, used by several collections. All servers are on loopback."""
 
+import asyncio
 import gzip
 import io
 import json
@@ -11,6 +12,7 @@ from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.clock import SystemClock
 from proto.errors import ConflictError, DeniedError, InvalidError, NotFoundError, UnavailableError
 from proto.objects import RegistryAuth
+from proto.system.waiting import cancel_tasks
 from tests.integration.images.conftest import Entry, tar
 from tests.support.mockregistry import MockRegistry, Reply, digest, error, layer
 from tests.support.registries import PASSWORD, USER, running_registry
@@ -312,3 +314,22 @@ async def test_users_push(store, blog, registry, tmp_path):
         with pytest.raises(DeniedError, match=r"host\.access"):
             await blog.push(f"{registry.address}/app:1")
     assert inner.requests == []
+
+
+async def test_stalled_uploads_leave_the_threads_to_others(store):
+    """There are more of them than the event loop's pool can have threads."""
+    begun = asyncio.Semaphore(0)
+
+    async def stall():
+        begun.release()
+        yield await asyncio.Future()
+
+    loads = [asyncio.create_task(store.load(stall())) for _ in range(33)]
+    try:
+        async with asyncio.timeout(60):
+            for _ in loads:
+                await begun.acquire()
+            image = await add(store.within(member("/Shared/shop")), "app:1", "shop")
+        assert image.repo_tags == ("app:1",)
+    finally:
+        await cancel_tasks(loads)

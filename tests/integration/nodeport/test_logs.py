@@ -299,6 +299,20 @@ async def test_a_node_that_sends_too_much_says_so(manager, worker, monkeypatch):
         await asyncio.wait_for(text_of(manager, "t1"), 30)
 
 
+async def test_followed_logs_do_not_use_up_a_connection(manager, worker):
+    """HTTP/2 allows 256 streams on one, and would let the next wait for ever."""
+    await assign(manager, t1="w1", t2="w1")
+    one = await worker("w1", manager)
+    one.prints("t1", "a")
+    one.prints("t2", "b")
+    readings = [Following(manager, "t1") for _ in range(260)]
+    for reading in readings:
+        await reading.has(1)
+    assert await asyncio.wait_for(text_of(manager, "t2"), 30) == ["b"]
+    one.prints("t1", "end")
+    await asyncio.wait_for(asyncio.gather(*(reading.running for reading in readings)), 60)
+
+
 async def test_a_broken_stream_goes_on_where_it_was(manager, worker):
     """However often it breaks, and amid the lines of one moment: no gap, no repetition."""
     await assign(manager, t1="w1")

@@ -57,3 +57,11 @@ def test_utf_16_is_rejected_instead_of_excluding_nothing(encoding):
     with pytest.raises(InvalidError, match=r"\.dockerignore: .* save the file as UTF-8"):
         DockerIgnore.parse(".env\n".encode(encoding))
     assert DockerIgnore.parse(b"caf\xe9\n").patterns == ["caf\udce9"]
+
+
+def test_long_path_gets_the_same_verdict_in_linear_time():
+    """With Python's matcher, these patterns would stop all builds of the node for minutes."""
+    ignore = DockerIgnore([f"*a*b{i}" for i in range(1000)])
+    for length in (10, 4000):
+        assert not ignore.excludes("a" * length)
+        assert ignore.excludes("a" * length + "b7/file")

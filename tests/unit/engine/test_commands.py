@@ -2,7 +2,12 @@
 
 import pytest
 
-from engine.http.terminals.commands import COMMANDS_MAX, CommandRecord, Commands
+from engine.http.terminals.commands import (
+    ACCOUNT_COMMANDS_MAX,
+    COMMANDS_MAX,
+    CommandRecord,
+    Commands,
+)
 from proto.errors import ConflictError, NotFoundError, ResourceExhaustedError, RuntimeFailedError
 from worker.runtime.api import ExecCommand
 
@@ -25,6 +30,27 @@ def test_the_oldest_command_that_does_not_run_is_forgotten():
         commands.get(f"e{number}").claim()
     with pytest.raises(ResourceExhaustedError, match="are already running"):
         commands.add(CommandRecord("more", "c1", TRUE))
+
+
+def test_one_account_neither_displaces_nor_blocks_the_commands_of_another():
+    """Detached commands need no connection, so they have a limit of their own."""
+    commands = Commands()
+
+    def add(name, account_id):
+        record = CommandRecord(name, "c1", TRUE)
+        record.account_id = account_id
+        commands.add(record)
+        return record
+
+    first = add("first", "ann")
+    for number in range(COMMANDS_MAX):
+        add(f"idle{number}", "bob")
+    assert commands.get("first") is first
+    for number in range(ACCOUNT_COMMANDS_MAX):
+        add(f"running{number}", "bob").claim()
+    with pytest.raises(ResourceExhaustedError, match="are already running"):
+        add("more", "bob")
+    assert add("second", "ann") is commands.get("second")
 
 
 @pytest.mark.parametrize(

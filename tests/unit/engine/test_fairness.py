@@ -4,14 +4,16 @@ import asyncio
 import contextlib
 import threading
 import time
+from types import SimpleNamespace
 
 import aiohttp
 import msgspec
 import pytest
 from aiohttp import web
+from aiohttp.test_utils import make_mocked_request
 
 from engine.convert.service import service_to_json
-from engine.fairness import limits
+from engine.fairness import admission, limits, tasklogs
 from engine.fairness.admission import Admission, identify_caller, run_in_thread
 from engine.fairness.lanes import Lane, Ticket
 from engine.gate.call import CALL, Call
@@ -22,6 +24,7 @@ from engine.http.requests import json_response
 from engine.interfaces.principal import Principal
 from engine.listing.lists import WrittenServices, list_response
 from engine.server.pipeline import install_gate
+from proto.errors import TooManyRequestsError
 from tests.unit.engine.test_lists import service
 
 LIMIT = 20
@@ -139,6 +142,51 @@ async def test_streams_do_not_count(api):
     api.start(3 * LIMIT, "/stream?hang")
     await until(lambda: len(api.entered) == 3 * LIMIT)
     assert api.figures.in_progress == 0
+
+
+async def test_restricted_caller_gets_a_share_of_the_streams(api, monkeypatch):
+    """Its other requests are served, and so are others' streams."""
+    monkeypatch.setattr(admission, "is_limited", lambda call: call.principal.id != "root")
+    share = admission.STREAMS_MAX // 2
+    api.start(share, "/stream?hang")
+    api.start(share + 1, "/stream?hang", "root")
+    await until(lambda: len(api.entered) == 2 * share + 1)
+    rejected = await api.ask("/stream")
+    assert (rejected.status, "too many streams" in await rejected.text()) == (429, True)
+    assert (await api.ask("/thing")).status == (await api.ask("/stream", "bob")).status == 200
+    api.released.set()
+    await asyncio.gather(*api.tasks)
+    assert (await api.ask("/stream")).status == 200
+
+
+async def test_restricted_caller_gets_a_share_of_the_task_logs_of_a_node(monkeypatch):
+    """Each task's ID here begins with the letter of its node."""
+
+    async def task_logs(task_ids, _options):
+        yield task_ids[0]
+
+    tasks = SimpleNamespace(get=lambda task_id: SimpleNamespace(node_id=task_id[0]))
+    control = SimpleNamespace(tasks=tasks)
+    backend = SimpleNamespace(node_id="m", task_logs=task_logs, control=lambda: control)
+    monkeypatch.setattr(tasklogs, "container_backend_of", lambda _request: backend)
+    app = web.Application()
+    app[admission.ADMISSION] = Admission(ApiFigures())
+
+    async def begin(caller, node, count, *, is_restricted=True):
+        request = make_mocked_request("GET", "/", app=app)
+        call = request[CALL] = Call(None)
+        call.principal, call.is_restricted = Principal("user", caller), is_restricted
+        lines = tasklogs.read_task_logs(request, [f"{node}{i}" for i in range(count)], None)
+        stack.push_async_callback(lines.aclose)
+        return await anext(lines)
+
+    async with contextlib.AsyncExitStack() as stack:
+        await begin("bob", "a", tasklogs.NODE_LOGS_MAX // 2)
+        with pytest.raises(TooManyRequestsError, match="too many tasks"):
+            await begin("bob", "a", 1)
+        assert [await begin("bob", "b", 1), await begin("ann", "a", 100)] == ["b0", "a0"]
+        assert await begin("root", "a", 1000, is_restricted=False) == "a0"
+    assert app[admission.ADMISSION].task_logs == {}
 
 
 async def test_a_write_and_another_callers_list_overtake_endless_lists(api):

@@ -13,7 +13,6 @@ from engine.listing.filters import (
     TaskFacts,
     flag_of,
     matches_labels,
-    matches_pattern,
     matching_tags,
     parse_filters,
     select_images,
@@ -40,21 +39,11 @@ from proto.states import TaskState
 from worker.images.api import Image, ImageConfig
 
 
-def test_patterns_are_regular_expressions():
-    """As with Docker; one that cannot be read is a text."""
-    assert matches_pattern(("web", "/web"), ("^/web$",))
-    assert matches_pattern(("web",), ("x", "^w.b"))
-    assert not matches_pattern(("web-1",), ("^web$",))
-    assert matches_pattern(("a(b",), ("a(b",))
-    assert not matches_pattern(("ab",), ("a(b",))
-
-
-@pytest.mark.parametrize(
-    "pattern", ["(a+)+$", "^(a|a)*$", "^(?:a?){30}$", "a?" * 30 + "b", "\ud800"]
-)
-def test_no_pattern_takes_for_ever(pattern):
-    """Nobody else would have an answer of the daemon meanwhile."""
-    assert not matches_pattern(("a" * 60 + "!",), (pattern,))
+def test_reference_has_few_brackets():
+    """Thousands would hold up the daemon for seconds."""
+    assert parse_filters('{"reference": ["app:[0-9]*"]}', {"reference"})
+    with pytest.raises(InvalidError, match="more than 32 brackets"):
+        parse_filters(f'{{"reference": ["{"[" * 8000}"]}}', {"reference"})
 
 
 @pytest.mark.parametrize(

@@ -118,3 +118,13 @@ def test_where_output_is_sent(name, options, expected):
     target = settings.target
     assert (target.transport, target.address, target.port) == expected
     assert (settings.driver, settings.max_bytes, settings.files_max) == (name, 20_000_000, 5)
+
+
+def test_regular_expression_cannot_hold_up_the_daemon():
+    """The same one is fine with names of a usual length."""
+    settings = log_settings_of(Driver(options={"env-regex": "^APP|[a-d][a-h]{999}!"}))
+    assert settings.details(["APP_MODE=1", "PATH=/"], {}) == (("APP_MODE", "1"),)
+    with pytest.raises(InvalidError, match="too complex"):
+        settings.details(["a" * 100_000 + "=1"], {})
+    with pytest.raises(InvalidError, match="more than 2000 characters"):
+        log_settings_of(Driver(options={"labels-regex": r"\pL" * 1000}))

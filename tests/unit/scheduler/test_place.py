@@ -42,6 +42,7 @@ from scheduler import (
     parse_constraint,
     place,
 )
+from scheduler.constraints import check_constraints
 
 
 def node(name, *, cpus=4, availability=NodeAvailability.ACTIVE, state=NodeState.READY, labels=None):
@@ -423,3 +424,11 @@ def test_a_service_for_arm_finds_a_node_that_says_armv7l(asked):
     spec = TaskSpec(placement=Placement(platforms=(Platform(os="linux", architecture=asked),)))
 
     assert eligible(spec, [arm, node("b")]) == ["a"]
+
+
+def test_patterns_of_a_service_cannot_hold_up_the_leader():
+    """Neither a large one, nor many small ones."""
+    check_constraints([r"node.hostname=~^node-[0-9]{1,3}\.(eu|us)\..{1,63}$", "node.role==worker"])
+    for patterns in (["a.{1000}b"], [f"^host-{i}$" for i in range(500)]):
+        with pytest.raises(InvalidError, match="too complex"):
+            check_constraints(f"node.hostname=~{pattern}" for pattern in patterns)

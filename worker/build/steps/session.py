@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 
 from proto.errors import DockerfileError, InvalidError, SwarmError
+from proto.system.fairslots import FairSlots
 from proto.text import printable
 from worker.build.api import (
     BuildInputs,
@@ -45,7 +46,7 @@ class Services(msgspec.Struct, frozen=True, kw_only=True):
     disk: DiskWatch
     platform: ImagePlatform
     hashes: Hashes
-    run_slots: asyncio.Semaphore
+    run_slots: FairSlots
 
 
 class Report(msgspec.Struct):

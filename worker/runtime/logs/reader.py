@@ -53,11 +53,6 @@ class LogReader:
         # The length of each file when it was opened; not used with `follow`.
         self._ends: dict[int, int] = {}
         self._merger = logfile.Merger(details)
-        self._matches: Callable[[bytes], bool] | None = None
-        if options.grep:
-            from proto.containers.logpatterns import create_matcher  # noqa: PLC0415 -- only then
-
-            self._matches = create_matcher(options.grep)
         self._skip = 0
         self._carry = b""
         # What came before was freed, as the disk was almost full; see `disk_guard`.
@@ -219,7 +214,7 @@ class LogReader:
         if options.until_ns and record.time_ns > options.until_ns:
             self._is_past_until = True
             return False
-        if record.time_ns < options.since_ns or (self._matches and not self._matches(record.data)):
+        if record.time_ns < options.since_ns:
             return False
         return options.stdout if record.stream == "stdout" else options.stderr
 
