@@ -9,7 +9,7 @@ from typing import Any
 from stack.report import Report
 from stack.schema.dependencies import Services, apply_one_off_policies
 
-_IGNORED = ("container_name", "cpu_quota", "links", "shm_size")
+_IGNORED = ("container_name", "links", "shm_size")
 
 
 def note_differences(services: Services, report: Report) -> None:
@@ -28,6 +28,6 @@ def _list_differences(service: Mapping[str, Any]) -> Iterator[str]:
         yield 'restart: "no" is ignored; set deploy.restart_policy.condition: none'
     if any("{{" in (value or "") for value in service.get("environment", {}).values()):
         yield "{{ in a variable starts a template"
-    if "network_mode" in service:
-        yield "network_mode is ignored; for host or none, declare it as external under networks"
+    if service.get("network_mode", "none") != "none":
+        yield "network_mode is ignored; for host, declare it as external under networks"
     yield from (f"{key} is ignored" for key in _IGNORED if key in service)

@@ -22,6 +22,7 @@ from proto.services.choices import PUBLISH_ADDRESS
 from proto.services.dependencies import DEPENDS_ON
 from proto.text import whole_number
 from stack.compose.lowering import lower_manifest
+from stack.compose.networking import MODE_NETWORKS
 from stack.compose_mode import PROJECT_MOUNT, is_compose
 from stack.conversion.capabilities import effective_capabilities
 from stack.conversion.hostaccess import host_labels
@@ -30,12 +31,14 @@ from stack.loading.manifest import Manifest
 from stack.schema.dependencies import apply_one_off_policies, dependencies_label, in_order
 from stack.schema.duplicates import duplicated, file_target
 from stack.schema.keys import CHOICE_KEYS
-from stack.schema.ports import label_ports
+from stack.schema.ports import check_host_addresses, label_ports
 from stack.schema.securityoptions import has_no_new_privileges
+from stack.schema.tmpfs import parse_tmpfs
 from stack.schema.used_names import DEFAULT_NETWORK, undefined, undefined_names
 from stack.variables.secret_references import is_variable_secret, name_variable_secret
 
 NODE_NETWORKS = frozenset({"host", "none", "bridge"})
+_NO_NETWORK = "mode-none"
 
 Body = dict[str, Any]
 
@@ -51,6 +54,11 @@ class Wanted(NamedTuple):
 
 
 _TMPFS_KEYS = {"size": "SizeBytes", "mode": "Mode", "options": "Options"}
+_RECURSIONS = {
+    "disabled": "NonRecursive",
+    "writable": "ReadOnlyNonRecursive",
+    "readonly": "ReadOnlyForceRecursive",
+}
 _SUBNET_KEYS = {
     "subnet": "Subnet",
     "gateway": "Gateway",
@@ -85,11 +93,11 @@ class Conversion:
     def networks(self) -> list[Wanted]:
         """Return the networks that the services use."""
         services = self._manifest["services"].values()
-        names = {name for one in services for name in one.get("networks") or [DEFAULT_NETWORK]}
+        names = {name for service in services for name in _list_networks(service)}
         return [self._network(name) for name in sorted(names)]
 
     def _network(self, name: str) -> Wanted:
-        known = self._manifest.get("networks", {})
+        known = self._manifest.get("networks", {}) | {_NO_NETWORK: MODE_NETWORKS[_NO_NETWORK]}
         if name not in known and name != DEFAULT_NETWORK:
             raise InvalidError(undefined("networks", name))
         network = known.get(name, {})
@@ -195,8 +203,9 @@ class Conversion:
             if key in service:
                 labels.setdefault(label, service[key])
         if PUBLISH_ADDRESS.label not in labels:
-            for label, text in label_ports(service.get("ports", ()))[0].items():
+            for label, text in label_ports(service.get("ports", ())).items():
                 labels.setdefault(label, text)
+        check_host_addresses(service.get("ports", ()), labels)
         task: Body = {
             "ContainerSpec": self._container(service, identifiers),
             "Resources": _with_swap(_resources(deploy.get("resources", {})), service),
@@ -258,7 +267,7 @@ class Conversion:
                 "Privileges": _compact({"NoNewPrivileges": has_no_new_privileges(service)})
                 | service.get("privileges", {}),
                 "Mounts": [self._mount(volume) for volume in service.get("volumes", ())]
-                + [{"Type": "tmpfs", "Target": target} for target in _tmpfs(service)],
+                + [self._mount(parse_tmpfs(item)) for item in service.get("tmpfs", ())],
                 "StopGracePeriod": parse_duration(grace) if grace else None,
                 "StopSignal": service.get("stop_signal"),
                 "TTY": service.get("tty"),
@@ -278,7 +287,7 @@ class Conversion:
 
     def _attachments(self, name: str, service: dict[str, Any]) -> list[Body]:
         found = []
-        for key, attachment in (service.get("networks") or {DEFAULT_NETWORK: None}).items():
+        for key, attachment in _list_networks(service).items():
             target = self._network(key).name
             aliases = [*(attachment or {}).get("aliases", ()), name]
             body: Body = {"Target": target}
@@ -346,9 +355,7 @@ class Conversion:
                 mount |= self._named_volume(source, volume.get("volume", {}))
             case "bind":
                 mount["Source"] = source
-                propagation = volume.get("bind", {}).get("propagation")
-                if propagation:
-                    mount["BindOptions"] = {"Propagation": propagation}
+                mount["BindOptions"] = _convert_bind(volume.get("bind", {}))
             case "tmpfs":
                 if source:
                     raise InvalidError("invalid tmpfs source, source must be empty")
@@ -396,8 +403,17 @@ def _host(line: str) -> str:
     return f"{address.removeprefix('[').removesuffix(']')} {name}"
 
 
-def _tmpfs(service: dict[str, Any]) -> Iterable[str]:
-    return (target.partition(":")[0] for target in service.get("tmpfs", ()))
+def _list_networks(service: dict[str, Any]) -> dict[str, Any]:
+    if service.get("network_mode") == "none":
+        return {_NO_NETWORK: None}
+    return service.get("networks") or {DEFAULT_NETWORK: None}
+
+
+def _convert_bind(options: dict[str, Any]) -> Body:
+    found = _compact({"Propagation": options.get("propagation")})
+    if member := _RECURSIONS.get(options.get("recursive", "")):
+        found[member] = True
+    return found
 
 
 def _healthcheck(check: dict[str, Any] | None) -> Body | None:

@@ -17,7 +17,6 @@ from stack.loading.manifest import Manifest
 from stack.schema.containerkeys import IGNORED
 from stack.schema.dependencies import apply_one_off_policies
 from stack.schema.duplicates import duplicated
-from stack.schema.ports import label_ports
 from stack.schema.securityoptions import has_no_new_privileges, ignored_security_options
 
 UNSUPPORTED = frozenset(
@@ -63,14 +62,8 @@ def warnings_of(manifest: Manifest, allowed: Collection[str] = ()) -> Iterator[s
     yield from _warn_of_file_labels(manifest)
     for name, service in sorted(services.items()):
         yield from (f"service {name}: {remark}\n" for remark in _remarks(service))
-        distinct = duplicated(service)
-        for key in distinct:
+        for key in duplicated(service):
             yield f"service {name}: {key} has several items for one place, and only one is used\n"
-        ports = (service | distinct).get("ports", ())
-        labels, is_whole = label_ports(ports)
-        if not is_whole:
-            which = "some of its ports" if labels else "its ports"
-            yield f"service {name}: {which} are published on all addresses of all nodes\n"
 
 
 def _warn_of_file_labels(manifest: Manifest) -> Iterator[str]:
@@ -83,6 +76,8 @@ def _warn_of_file_labels(manifest: Manifest) -> Iterator[str]:
 def _is_applied(key: str, service: Mapping[str, Any]) -> bool:
     if key == "security_opt":
         return not ignored_security_options(service)
+    if key == "network_mode":
+        return bool(service[key] == "none")
     return _is_restart_applied(key, service)
 
 

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from proto.errors import InvalidError
 from proto.text import quoted
 from stack.schema.mounts import absolute
+from stack.schema.restrictions import find_network_restriction
 from stack.schema.values import Spot
 from stack.variables.interpolation import SecretVariableError, Variables
 
@@ -42,11 +43,15 @@ class Definitions(NamedTuple):
                 item.setdefault("name", name)
         elif section in {"secrets", "configs"}:
             self._settle_file(section, item, spot)
+        elif problem := find_network_restriction(item, is_compose=spot.is_compose):
+            raise spot.wrong(problem)
 
     def _check_external(self, section: str, item: dict[str, Any], spot: Spot) -> None:
         for key in ("driver", "driver_opts", "labels"):
             if key in item and section == "volumes":
                 raise spot.wrong(f'has "external" and "{key}", which are mutually exclusive')
+        if item.get("internal"):
+            raise spot.wrong('is external, so "internal" cannot restrict it: remove one of them')
         unused = [key for key in item if key not in {"name", "external"} and key[:2] != "x-"]
         if unused:
             spot.warn(f"is external, so these keys are ignored: {', '.join(unused)}")

@@ -31,6 +31,7 @@ from stack.schema.containerkeys import refusals, with_equivalents
 from stack.schema.dependencies import Mentions, checked_dependencies, mentions_of
 from stack.schema.mounts import absolute, is_relative
 from stack.schema.overrides import Effect, Override, Overrides, losses, service_losses, take_back
+from stack.schema.restrictions import list_opened_networks, list_restrictions
 from stack.schema.used_names import used_names
 from stack.schema.values import Reader, Spot, anything, fields, mapping, text, unknown_key
 from stack.variables.dotenv import OptionalDotenv, read_dotenv
@@ -217,7 +218,11 @@ def _finished(name: str, service: dict[str, Any], progress: _Progress) -> dict[s
     for key, reason in refusals(service):
         if key != "volumes_from" or not spot.is_compose:
             spot.fail(spot.at(key).wrong(reason))
-    return with_equivalents(service, lambda line: progress.report.warn(f"service {name}: {line}"))
+    for key, reason in list_restrictions(service, is_compose=spot.is_compose):
+        spot.fail(spot.at(key).wrong(reason))
+    return with_equivalents(
+        service, spot, lambda line: progress.report.warn(f"service {name}: {line}")
+    )
 
 
 def _count_definitions(manifest: Manifest, progress: _Progress) -> None:
@@ -268,6 +273,9 @@ class _Loader:
         listed = [override for group in overrides.values() for override in group]
         for path in take_back(earlier, listed, lambda key: progress.from_env_files.get(key, ())):
             progress.report.warn(f"{name}: {'.'.join(map(str, path))} {_NO_EFFECT}")
+        for network in () if self._settings.is_compose else list_opened_networks(earlier, later):
+            problem = f"networks.{network} is replaced as a whole, without internal: repeat it"
+            progress.report.add(InvalidError(f"{name}: {problem}"))
         for loss in losses(earlier, later):
             progress.report.note_difference(f"{name}: {loss}")
         return self._merge(earlier, later) | self._merge_mount_choices(earlier, later)

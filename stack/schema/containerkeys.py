@@ -6,6 +6,7 @@ service could not work without it. Source: the Compose specification.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
@@ -137,7 +138,9 @@ def refusals(service: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
             )
 
 
-def with_equivalents(service: dict[str, Any], warn: Callable[[str], None]) -> dict[str, Any]:
+def with_equivalents(
+    service: dict[str, Any], spot: Spot, warn: Callable[[str], None]
+) -> dict[str, Any]:
     """Return a service with keys such as `mem_limit` moved to `deploy`, whose own values win."""
     found = dict(service)
     for key, (_, path) in _EQUIVALENTS.items():
@@ -147,6 +150,17 @@ def with_equivalents(service: dict[str, Any], warn: Callable[[str], None]) -> di
         for name in ("deploy", *path[:-1]):
             parent[name] = dict(parent.get(name, {}))  # It may be shared with another service.
             parent = parent[name]
-        if parent.setdefault(path[-1], value) != value:
+        used = parent.setdefault(path[-1], value)
+        if "limits" in path and _read_limit(value) < _read_limit(used):
+            spot.fail(spot.at(key).wrong(f"is below deploy.{'.'.join(path)}: remove one of them"))
+        elif used != value:
             warn(f"{key} is ignored, because deploy.{'.'.join(path)} is set too")
     return found
+
+
+def _read_limit(value: str | int) -> float:
+    """Return a limit as a number; infinity if it is none, or invalid, which conversion reports."""
+    try:
+        return float(value) if float(value) > 0 else math.inf
+    except ValueError:
+        return math.inf

@@ -89,7 +89,10 @@ def _open_fields(table: dict[str, Reader]) -> Reader:
     return read
 
 
-_TMPFS_SIZE: dict[str, Reader] = {"size": lambda value, spot: int(size(value, spot) or 0)}
+def _read_tmpfs_size(value: Any, spot: Spot) -> int:
+    return int(size(value, spot) or 0)
+
+
 _LONG_VOLUME = fields(
     {
         "type": text,
@@ -100,13 +103,12 @@ _LONG_VOLUME = fields(
         "bind": _open_fields(
             {
                 "propagation": text,
+                "recursive": choice("enabled", "disabled", "writable", "readonly"),
                 "create_host_path": ignored(flag, "the path must exist on each node"),
             }
         ),
         "volume": _open_fields({"nocopy": flag, "subpath": text}),
-        "tmpfs": by_meaning(
-            stack=_open_fields(_TMPFS_SIZE), compose=_open_fields(_TMPFS_SIZE | {"mode": file_mode})
-        ),
+        "tmpfs": _open_fields({"size": _read_tmpfs_size, "mode": file_mode}),
         "image": ignored(anything, _NOT_FOR_SERVICES),
     },
     required=("type",),
@@ -175,10 +177,8 @@ def _environment(value: Any, spot: Spot) -> dict[str, str | None]:
 
 def _tmpfs(value: Any, spot: Spot) -> list[str]:
     found = one_or_more(value, spot)
-    if any(":" in target for target in found):
-        spot.note_difference("the text after ':' in tmpfs is ignored")
     try:
-        for item in found if spot.is_compose else ():
+        for item in found:
             parse_tmpfs(item)
     except InvalidError as error:
         raise spot.wrong(f"is not valid: {error.message}") from None

@@ -8,8 +8,8 @@ from typing import Any, NamedTuple
 from proto.errors import InvalidError
 from proto.parsing.address import PORT_MAX
 from proto.services.choices import PUBLISH_ADDRESS
-from proto.services.portaddresses import ADDRESSES_LABEL, format_addresses
-from proto.text import whole_number
+from proto.services.portaddresses import ADDRESSES_LABEL, format_addresses, read_addresses
+from proto.text import printable, whole_number
 
 PROTOCOLS = ("tcp", "udp", "sctp")
 MODES = ("ingress", "host")
@@ -45,23 +45,40 @@ def common_address(addresses: Iterable[str]) -> str | None:
     return None if len(found) > 1 else "".join(found)
 
 
-def label_ports(ports: Sequence[Mapping[str, Any]]) -> tuple[dict[str, str], bool]:
-    """Return the labels for the addresses of a stack file's ports, and whether they cover all.
-
-    Only the restricted ports are listed.
-    """
+def label_ports(ports: Sequence[Mapping[str, Any]]) -> dict[str, str]:
+    """Return the labels for the addresses of a stack file's ports, as far as they can."""
     addresses = [port.get("host_ip", "") for port in ports]
     if address := common_address(addresses):
-        return {PUBLISH_ADDRESS.label: address}, True
-    keys = [(str(p.get("protocol", "tcp")).lower(), int(p.get("published") or 0)) for p in ports]
-    listed, is_whole = {}, True
+        return {PUBLISH_ADDRESS.label: address}
+    keys = list(map(_identify, ports))
+    listed = {}
     for port, key, text in zip(ports, keys, addresses, strict=True):
         is_listable = key[1] and keys.count(key) == 1 and port.get("mode") != "host"
         if is_listable and (own := common_address([text])):
             listed[key] = own
-        elif text not in {"", "0.0.0.0", "::"}:  # noqa: S104 -- only compared
-            is_whole = False
-    return ({ADDRESSES_LABEL: format_addresses(listed)} if listed else {}), is_whole
+    return {ADDRESSES_LABEL: format_addresses(listed)} if listed else {}
+
+
+def _identify(port: Mapping[str, Any]) -> tuple[str, int]:
+    return str(port.get("protocol", "tcp")).lower(), int(port.get("published") or 0)
+
+
+def check_host_addresses(ports: Iterable[Mapping[str, Any]], labels: Mapping[str, str]) -> None:
+    """Refuse a port that a service's labels open on another address than its file names.
+
+    Raises:
+        InvalidError: naming the port and the remedy.
+    """
+    common, address_of = PUBLISH_ADDRESS.of(labels), read_addresses(labels)
+    for port in ports:
+        wanted = port.get("host_ip", "")
+        used = common if port.get("mode") == "host" else address_of(*_identify(port))
+        if wanted not in {"", "0.0.0.0", "::", used} and not used.startswith("127."):  # noqa: S104 -- only compared
+            raise InvalidError(
+                f"port {port.get('published') or port.get('target')} would answer on "
+                f"{used or 'all addresses'}, not only on {printable(wanted, 60)}: give all ports "
+                "the same IPv4 address, or each its own number in the routing mesh"
+            )
 
 
 def split_host(text: str) -> tuple[str, str]:

@@ -163,8 +163,8 @@ def test_problems_are_reported_together(keys):
 
 def test_other_meaning_gets_one_warning():
     """A file that means the same gets none."""
-    keys = "volumes: ['./a:/a', /b], env_file: env, tmpfs: '/t:exec'"
+    keys = "volumes: ['./a:/a', /b], env_file: env"
     (warning,) = _load(keys, "volumes: ['./c:/c']", is_compose=False)[1]
-    assert warning.count("\n  - ") == 4
+    assert warning.count("\n  - ") == 2
     assert "must exist on each node (db, web)" in warning
     assert _load("volumes: ['/a:/a']", is_compose=False)[1] == []

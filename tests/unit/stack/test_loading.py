@@ -327,24 +327,19 @@ def test_networks_have_what_network_create_has() -> None:
 
 
 @pytest.mark.parametrize(
-    ("ports", "address", "is_warned"),
+    ("ports", "address"),
     [
-        ('"127.0.0.1:8080:80", "127.0.0.1:8081:81"', "127.0.0.1", False),
-        ("{published: 8080, target: 80, host_ip: 127.0.0.1}", "127.0.0.1", False),
-        ('"8080:80"', None, False),
-        ('"127.0.0.1:8080:80", "8081:81"', None, False),
-        ('"127.0.0.1::80", "8081:81"', None, True),
-        ('"[::1]:8080:80"', None, True),
+        ('"127.0.0.1:8080:80", "127.0.0.1:8081:81"', "127.0.0.1"),
+        ("{published: 8080, target: 80, host_ip: 127.0.0.1}", "127.0.0.1"),
+        ('"8080:80"', None),
+        ('"127.0.0.1:8080:80", "8081:81"', None),
     ],
 )
-def test_ports_may_answer_at_one_address(
-    ports: str, address: str | None, *, is_warned: bool
-) -> None:
-    """It is the service's, and not each port's; users are told if the file says something else."""
+def test_ports_may_answer_at_one_address(ports: str, address: str | None) -> None:
+    """It is the service's, and not each port's."""
     found = read(f"services: {{a: {{image: i, ports: [{ports}]}}}}")
     (service,) = Conversion("app", found).services({"secrets": {}, "configs": {}}).values()
     assert service["Labels"].get("swarm.publish.address") == address
-    assert any("on all addresses" in one for one in warnings_of(found)) == is_warned
     assert read(to_yaml(found)) == found
 
 

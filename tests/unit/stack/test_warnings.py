@@ -44,9 +44,7 @@ def service(body):
         ([service("secrets: [{source: s, mode: 440}]")], "means the permissions 0670: write 0440"),
         ([service("x-file-updat: swap")], "is ignored; did you mean x-file-update?"),
         ([service("deploy: {x-priority: 5}")], "x-priority is ignored: put it beside deploy"),
-        ([service("tmpfs: '/run:size=1m'")], "the text after ':' in tmpfs is ignored"),
         ([service("volumes: ['/a:/b:ro,Z']")], "the volume option Z is ignored"),
-        ([service("volumes: [{type: tmpfs, target: /t, tmpfs: {mode: 1}}]")], "volumes.tmpfs.mode"),
         ([service("secrets: [{source: s, taget: x}]")], "secrets.taget is ignored"),
         ([service("secrets: [{source: s, mode: '${M:-0400}'}]")], "is decimal: write 0o400"),
         ([service("networks: {n: {priority: 1}}")], "networks.priority is ignored"),
@@ -54,7 +52,7 @@ def service(body):
         ([service("restart: 'no'")], "set deploy.restart_policy.condition: none"),
         ([service("network_mode: host")], "declare it as external"),
         (
-            [service("cpus: 1, deploy: {resources: {limits: {cpus: 2}}}")],
+            [service("cpus: 3, deploy: {resources: {limits: {cpus: 2}}}")],
             "cpus is ignored, because",
         ),
         ([service("depends_on: [gone]")], "0.yml:1:39: services.a.depends_on[0] is ignored"),
@@ -62,13 +60,13 @@ def service(body):
         ([service("depends_on: [a]")], "it is part of a dependency cycle"),
         ([service("dns: !overide [x]")], 'the tag "!overide" is ignored'),
         ([service("") + "\n---\nservices: {}"], "only the first YAML document is read"),
-        (["networks: {n: {external: true, internal: true}}"], "these keys are ignored: internal"),
+        (["networks: {n: {external: true, driver: x}}"], "these keys are ignored: driver"),
         (["networks: {n: {driver: bridge}}"], "so overlay is used"),
         ([service("user: u"), service("user: ''")], "services.a.user is empty, so the earlier"),
         ([service("ports: [80]"), service("ports: []")], "use !reset to remove it"),
         ([service("ports: ['53:53']"), service("ports: ['53:53/udp']")], "ports loses 53/tcp"),
         ([service("ports: [80]"), service("ports: [81]")], "ports loses 80/tcp"),
-        (["networks: {n: {internal: true}}", "networks: {n: {name: x}}"], "without internal"),
+        (["networks: {n: {driver: x}}", "networks: {n: {name: x}}"], "without driver"),
         (
             ["services: {a: {depends_on: [c]}, b: {extends: a}, c: {}}"],
             "does not inherit depends_on",
@@ -78,6 +76,58 @@ def service(body):
 def test_what_has_no_effect_gets_a_warning(texts, warning):
     """It names the setting."""
     assert warning in read(*texts)[1]
+
+
+def convert(*texts):
+    """Return the spec of the service."""
+    return Conversion("app", read(*texts)[0]).services({"secrets": {}, "configs": {}})["app_a"]
+
+
+BRIDGE = "networks: {n: {driver_opts: {com.docker.network.bridge.%s}}}"
+
+
+@pytest.mark.parametrize(
+    ("texts", "error"),
+    [
+        ([service("cpuset: '0'")], "a.cpuset is not supported"),
+        ([service("cpu_quota: 5000")], "a.cpu_quota is not supported"),
+        ([service("runtime: runsc")], "a.runtime is not supported"),
+        ([service("ipc: none")], "a.ipc is not supported"),
+        ([service("storage_opt: {size: 1G}")], "a.storage_opt is not supported"),
+        ([service("security_opt: ['seccomp=strict.json']")], "a.security_opt is not supported"),
+        ([service("security_opt: [no-new-privileges=yes]")], "a.security_opt is not supported"),
+        ([service("network_mode: none, ports: [80]")], "cannot be combined with ports"),
+        ([service("mem_limit: 8m, deploy: {resources: {limits: {memory: 1g}}}")], "is below"),
+        ([service("ports: ['[::1]:8080:80']")], "on all addresses, not only on ::1"),
+        ([service("ports: ['127.0.0.1::80', '81:81']")], "not only on 127.0.0.1"),
+        (
+            [service("ports: ['127.0.0.1:80:80'], deploy: {labels: [swarm.publish.address=]}")],
+            "not only on 127.0.0.1",
+        ),
+        ([BRIDGE % "enable_icc: 'false'"], "enable_icc"),
+        ([BRIDGE % "host_binding_ipv4: 127.0.0.1"], "host_binding_ipv4"),
+        (["networks: {n: {external: true, internal: true}}"], "cannot restrict it"),
+        (["networks: {n: {internal: true}}", "networks: {n: {name: x}}"], "without internal"),
+    ],
+)
+def test_restriction_that_cannot_be_applied_is_refused(texts, error):
+    """A warning would let the service run without it."""
+    with pytest.raises(InvalidError, match=error):
+        convert(*texts)
+
+
+def test_restrictions_are_applied():
+    """Keys that only loosen something keep their warning."""
+    bind = "{type: bind, source: /a, target: /a, bind: {recursive: disabled}}"
+    text = service(f"network_mode: none, tmpfs: '/run:size=1k,noexec', volumes: [{bind}]")
+    task = convert(text)["TaskTemplate"]
+    assert task["Networks"] == [{"Target": "none"}]
+    mounts = task["ContainerSpec"]["Mounts"]
+    assert mounts[0]["BindOptions"] == {"NonRecursive": True}
+    assert mounts[1]["TmpfsOptions"] == {"SizeBytes": 1024, "Options": [["noexec"]]}
+    assert read(text)[1] == ""
+    loose = service("security_opt: ['seccomp=unconfined'], userns_mode: host")
+    assert "options: security_opt, userns_mode" in read(loose)[1]
 
 
 def test_an_ordinary_file_gets_no_warning():
@@ -218,7 +268,6 @@ def test_an_error_says_what_to_write(body, error):
         (["'no-new-privileges:true'"], True, ""),
         (["no-new-privileges=true"], True, ""),
         (["no-new-privileges", "'no-new-privileges:false'"], False, ""),
-        (["no-new-privileges=maybe"], False, "Ignoring unsupported options: security_opt"),
         (["seccomp=unconfined"], False, "Ignoring unsupported options: security_opt"),
         (["no-new-privileges, seccomp=unconfined"], True, "only no-new-privileges is applied"),
     ],
