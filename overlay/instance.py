@@ -157,6 +157,16 @@ class Instance(msgspec.Struct, frozen=True):
         return self._named("swarm")
 
     @property
+    def denied_table(self) -> str:
+        """That of the published ports which a firewall of the host denies."""
+        return f"{self.table}_denied"
+
+    @property
+    def reach_table(self) -> str:
+        """Those that keep users' containers from the nodes."""
+        return f"{self.table}_reach"
+
+    @property
     def mesh_table(self) -> str:
         """Those of the routing mesh."""
         return self._named("swarm_mesh")
@@ -210,7 +220,7 @@ def is_own_table(name: str) -> bool:
 
 def suffix_of_table(name: str) -> str | None:
     """Return the suffix of the instance that a table belongs to; None if it is not Swarm's."""
-    base = name.removesuffix("_ranges").removesuffix("_kept").removesuffix("_zones")
+    base = re.sub(r"_(ranges|kept|zones|denied|reach)$", "", name)
     match = _TABLE.fullmatch(base)
     return None if match is None else match["suffix"] or ""
 

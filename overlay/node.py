@@ -385,10 +385,6 @@ class BridgeNetwork(NodeNetwork):
 
     async def _keep_firewalls_open(self, opened: asyncio.Event) -> None:
         """Keep our rules in the host's firewalls; apart from `publish`, since these can be slow."""
-        if not self._instance.opens_firewalls:
-            await uncancelled(in_new_thread(self._openings.remove))
-            opened.set()
-            return
         while True:
             await uncancelled(in_new_thread(self._openings.ensure))
             opened.set()

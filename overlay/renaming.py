@@ -24,6 +24,8 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _PREFIX = "sw_"
 _NODE_FAMILIES = ("inet", "ip", "ip6", "bridge", "netdev")
+# 0.4 would never update these tables.
+_UNKNOWN_TO_FORMER = ("_denied", "_reach")
 # The tables in a container's namespace: family, former name and present name.
 _IN_CONTAINERS = (
     ("ip", "dns", "swarm_dns"),
@@ -93,8 +95,11 @@ def _on_node(instance: Instance, rename: Rename) -> None:
         for table in (f"{family} {name}" for name in names if suffix_of_table(name) in suffixes):
             try:
                 with closing_soon(open_nft()) as nft:
-                    listing = nft.list_text(f"list table {table}")
-                    nft.run(format_replacement(listing, table, table, rename))
+                    if table.endswith(_UNKNOWN_TO_FORMER):
+                        nft.run(f"delete table {table}")
+                    else:
+                        listing = nft.list_text(f"list table {table}")
+                        nft.run(format_replacement(listing, table, table, rename))
             except NftError as error:
                 raise RuntimeFailedError(
                     f"cannot convert the table {table} of another version: {error.message}; run "

@@ -71,6 +71,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
         nftables_error: why its rules cannot be read.
         dropping_chains: chains of other programs that drop containers' packets, with the remedy.
         blocked_ports: this manager's TCP ports that a firewall of the host closes, by firewall.
+        denied_ports: the published ports that a rule of such a firewall denies by name.
         web_port: this manager's open HTTPS port; 0 if there is none.
         web_firewalls: the firewalls of the host that close it.
         low_limits: sysctls that are too low, each with its value and the one needed.
@@ -114,6 +115,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
     is_forwarding: bool = True
     dropping_chains: Mapping[str, str] = {}
     blocked_ports: Mapping[str, tuple[int, ...]] = {}
+    denied_ports: tuple[str, ...] = ()
     web_port: int = 0
     web_firewalls: tuple[str, ...] = ()
     low_limits: Mapping[str, tuple[int, int]] = {}
@@ -386,6 +388,12 @@ def _firewall(node: NodeReadings) -> Iterator[Check]:
             "them or host-firewall is off."
         )
         yield Check("firewall", "warning", what, _opening_remedy(firewall, ports))
+    if node.denied_ports:
+        what = (
+            f"The firewall denies the published port {some_of(node.denied_ports)}, at least to "
+            "some clients."
+        )
+        yield Check("firewall", "advice", what, "If the port is wanted, delete that rule.")
     yield from web_port_checks(node.web_port, node.web_firewalls)
 
 

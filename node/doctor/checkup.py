@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import ctypes
 import os
 import resource
@@ -28,8 +29,10 @@ from node.stored.identity import Identity, read_identity
 from overlay.bridges.devices import bridge_names
 from overlay.gwbridge import rules
 from overlay.gwbridge.links import has_link_kind
-from overlay.hostfirewall.host import Obstacles, obstacles
+from overlay.hostfirewall.host import Obstacles, list_denied, obstacles
 from overlay.instance import is_node_link
+from overlay.kernel.nft import open_nft
+from overlay.ports.other_daemons import list_published
 from pki.clocks import BACKDATE_SECONDS, explain_slow_clock
 from pki.credentials import NodeCredentials
 from proto.errors import SwarmError
@@ -130,9 +133,9 @@ def _read(
     running = {one.id for one in containers if one.pid}
     try:
         blocked, nftables_error = _obstacles(config), ""
-        web_firewalls = _blocking_firewalls(config, web_port)
+        web_firewalls, denied = _blocking_firewalls(config, web_port), _list_denied_ports(config)
     except SwarmError as error:
-        blocked, web_firewalls, nftables_error = Obstacles(), (), error.message
+        blocked, web_firewalls, denied, nftables_error = Obstacles(), (), (), error.message
     mesh = None if nftables_error else mesh_problem()
     tracked_max = _setting("net/netfilter/nf_conntrack_max")
     clock_state = ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(_TIMEX_BYTES))
@@ -155,6 +158,7 @@ def _read(
         is_forwarding=bool(_setting("net/ipv4/ip_forward")) or not _has_bridge(),
         dropping_chains={chain: _forward_remedy(config, chain) for chain in blocked.forwarding},
         blocked_ports=blocked.ports,
+        denied_ports=denied,
         web_port=web_port,
         web_firewalls=web_firewalls,
         low_limits=low_limits(),
@@ -242,6 +246,13 @@ def _obstacles(config: DaemonConfig) -> Obstacles:
     port = split_port(identity.listen_addr, "address")[1]
     # The node port is the next one.
     return obstacles(bridges, (port, port + 1), _family_of(identity), user_bridges)
+
+
+def _list_denied_ports(config: DaemonConfig) -> tuple[str, ...]:
+    own = config.instance
+    with contextlib.closing(open_nft()) as nft:
+        published = list_published((own, own.of_bridge(), own.of_networks()), nft)
+    return tuple(f"{port}/{protocol}" for protocol, port in list_denied(published))
 
 
 def _blocking_firewalls(config: DaemonConfig, port: int) -> tuple[str, ...]:

@@ -217,9 +217,9 @@ class UserBridges:
         while True:
             self._must_open.clear()
             names = self._names()
-            if names and self._instance.opens_firewalls:
+            if names:
                 await uncancelled(in_new_thread(partial(self._openings.ensure, names)))
-            elif names != self._opened_for and (self._opened_for is not None or names):
+            elif self._opened_for:
                 await uncancelled(in_new_thread(self._openings.remove))
             async with self._opened:
                 self._opened_for = names

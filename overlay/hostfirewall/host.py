@@ -10,9 +10,10 @@ import contextlib
 import shutil
 import socket
 import subprocess
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 import structlog
@@ -27,6 +28,9 @@ from overlay.kernel.nft import Nft, closing_soon, open_nft
 from overlay.kernel.tables import Table
 from overlay.vxlan import underlay_rules
 from proto.errors import RuntimeFailedError, SwarmError, reason_of
+
+if TYPE_CHECKING:
+    from overlay.hostfirewall.denials.rules import InputChain
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -81,11 +85,15 @@ class FirewallOpenings:
         self._failures: dict[str, str] = {}
         self._rounds = 0
         self._is_reload_due = False
+        self._denials = Table("inet", instance.denied_table)
+        self._denied: set[tuple[str, tuple[int, int]]] = set()
+        self._is_opening = False
 
     def ensure(self, user_bridges: tuple[str, ...] = ()) -> None:
         """Add the rules that are missing; cheap while no firewall has changed.
 
-        With `user_bridges` the rules are for these, and not for the instance's own bridge.
+        With `user_bridges` the rules are for these, and not for the instance's own bridge. If the
+        instance opens no firewalls, only their denials are applied.
         """
         self._user_bridges = user_bridges
         self._rounds += 1
@@ -99,24 +107,49 @@ class FirewallOpenings:
             if (generation, links, legacy, user_bridges) == self._seen and not is_retry:
                 return
             with closing_soon(open_nft()) as nft:
-                self._open(nft, _find(nft, legacy), links, is_retry=is_retry)
-            self._seen = generation, links, legacy, user_bridges
+                found = _find(nft, legacy)
+                with self._reporting("denied ports"):
+                    self._deny(nft, found)
+                if self._instance.opens_firewalls:
+                    self._open(nft, found, links, is_retry=is_retry)
+                elif self._rounds == 1:
+                    self._close(nft, found)
+            self._seen = None if self._is_opening else (generation, links, legacy, user_bridges)
 
     def remove(self) -> None:
         """Remove the rules from all firewalls."""
         self._seen = None
         with self._reporting("nftables"), closing_soon(open_nft()) as nft:
-            found = _find(nft, _legacy_tables())
-            for program, table in found.tables.items():
-                removal = partial(iptables.removal, table, self._instance)
-                self._change(program, removal, partial(_restore, program))
-            for head in found.heads:
-                with self._reporting(head.path):
-                    chain = nftables.read_chain(head, nft.list_json)
-                    nft.run(nftables.removal(head, chain, self._instance))
-            if found.of_firewalld:
-                with self._reporting("firewalld"):
-                    self._remove_from_firewalld()
+            self._denials.ensure(nft, ())
+            self._close(nft, _find(nft, _legacy_tables()))
+
+    def _close(self, nft: Nft, found: _HostFirewalls) -> None:
+        for program, table in found.tables.items():
+            removal = partial(iptables.removal, table, self._instance)
+            self._change(program, removal, partial(_restore, program))
+        for head in found.heads:
+            with self._reporting(head.path):
+                chain = nftables.read_chain(head, nft.list_json)
+                nft.run(nftables.removal(head, chain, self._instance))
+        if found.of_firewalld:
+            with self._reporting("firewalld"):
+                self._remove_from_firewalld()
+
+    def _deny(self, nft: Nft, found: _HostFirewalls) -> None:
+        """Close the published ports that a firewall denies by name."""
+        inputs = _read_inputs(nft, found)
+        former, self._denied = self._denied, {key for one in inputs for key in one.list_denied()}
+        self._is_opening = not former <= self._denied
+        if self._is_opening:
+            return  # The firewall may be reloading, so a port opens only in the next round.
+        chains = []
+        if self._denied:
+            from overlay.hostfirewall.denials.rules import format_chains  # noqa: PLC0415 -- only then
+
+            openings = Openings(self._instance, user_bridges=self._user_bridges)
+            chains = format_chains(inputs, openings)
+        if self._denials.ensure(nft, chains):
+            log.info("denied_ports_changed", bridge=self._instance.bridge)
 
     def _open(
         self, nft: Nft, found: _HostFirewalls, links: tuple[str, ...], *, is_retry: bool
@@ -281,6 +314,35 @@ def obstacles(
             or not all(names_user_bridge(text, name) for name in user_bridges)
         ),
         {name: ports for name, ports in blocked.items() if ports},
+    )
+
+
+def _read_inputs(nft: Nft, found: _HostFirewalls) -> list[InputChain]:
+    heads = [head for head in (*found.heads, *found.of_firewalld) if head.hook == "input"]
+    tables = {name: table for name, table in found.tables.items() if "INPUT" in table.lines}
+    if not heads and not tables:
+        return []
+    from overlay.hostfirewall.denials import from_iptables, from_nftables  # noqa: PLC0415 -- only then
+
+    return [
+        *(from_iptables.read_input(table, _family_of(name)) for name, table in tables.items()),
+        *(from_nftables.read_input(head, nft.list_json) for head in heads),
+    ]
+
+
+def list_denied(ports: Iterable[tuple[str, int]]) -> list[tuple[str, int]]:
+    """Return those of some protocols and ports that a firewall denies by name, to any client.
+
+    Raises:
+        RuntimeFailedError: a firewall cannot be read.
+    """
+    with contextlib.closing(open_nft()) as nft:
+        inputs = _read_inputs(nft, _find(nft, _legacy_tables()))
+    denied = {key for chain in inputs for key in chain.list_denied()}
+    return sorted(
+        (protocol, port)
+        for protocol, port in set(ports)
+        if any(kind == protocol and low <= port <= high for kind, (low, high) in denied)
     )
 
 

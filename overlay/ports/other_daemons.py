@@ -54,9 +54,14 @@ def ports_of_others(own: Instance, nft: Nft) -> dict[rules.Key, Instance]:
     Raises:
         NftError: the kernel refused.
     """
+    return list_published(others_of(own, table_names("ip")), nft)
+
+
+def list_published(instances: Sequence[Instance], nft: Nft) -> dict[rules.Key, Instance]:
+    """Return the same for any daemons or bridges."""
     tables = table_names("ip")
     found: dict[rules.Key, Instance] = {}
-    for other in others_of(own, tables):
+    for other in instances:
         found |= dict.fromkeys(keys_of(range_rules.held_by(other)), other)
         for table, command in (
             (other.table, rules.published_by(other)),

@@ -16,6 +16,8 @@ from overlay.bridges.zones import zone_chains
 from overlay.gwbridge import isolation_rules
 from overlay.gwbridge.links import has_ipv6
 from overlay.hostfirewall import manager_port_rules
+from overlay.hostfirewall.chains import Openings
+from overlay.hostfirewall.denials.rules import InputChain, InputRule, Match, format_chains
 from overlay.instance import Instance
 from overlay.kernel.tables import Chain, Table
 from overlay.names import Owner
@@ -39,6 +41,13 @@ def list_optional(instance: Instance) -> Iterator[RuleTrial]:
     )
     yield from_text(
         "limits on the manager's ports", manager_port_rules.table_text(instance, protected)
+    )
+
+    source = Match("ip saddr", BACKENDS)
+    denial = InputRule("reject", ports=((80, 80), (100, 199)), matches=(source,))
+    denials = format_chains([InputChain("input", "inet", {"input": [denial]})], Openings(instance))
+    yield _from_chains(
+        "ports that a firewall denies", Table("inet", instance.denied_table), denials
     )
 
     access = ProxyAccess(listening=(80, 443))

@@ -50,6 +50,10 @@ def test_every_name_has_the_prefix_and_survives_a_conversion(on_node):
         lab.sh("ip link add swmesh type bridge")
         lab.sh(rf"{nft} list ruleset | sed 's/ \[invalid type]//g' | nft -f -")
         directories = [lab.folder / "all"]
+        # 0.4 would never update these, so the conversion deletes them.
+        unknown = re.findall(r"table \w+ \w+_(?:denied|reach)", lab.sh("nft list tables"))
+        unknown = [(table, lab.sh(f"nft list {table}")) for table in unknown]
+        assert unknown
         other = "nft list table ip swarm-other"
         lab.sh("nft add table ip swarm-other; nft add chain ip swarm-other input")
         commands = ("nft list ruleset", f"{nft} list ruleset", other)
@@ -63,6 +67,9 @@ def test_every_name_has_the_prefix_and_survives_a_conversion(on_node):
         left = re.findall(r"^table \w+ (\S+) \{\n\t\w+ sw_", lab.sh(commands[0]), re.MULTILINE)
         assert sorted(left) == ["swarm_dns", "swarm_lease", "swarm_services", "swarm_trial"]
         assert "chain output" in lab.sh(f"{nft} list table ip dns")
+        for table, listing in unknown:
+            assert table not in lab.sh("nft list tables")
+            lab.sh(f"nft -f - <<'END'\n{listing}END")
         # As if 0.4 had been started without the conversion.
         lab.sh("nft add chain ip swarm sw_tcp-80; nft add rule ip swarm sw_tcp-80 drop")
 

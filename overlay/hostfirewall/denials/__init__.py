@@ -1,0 +1,1 @@
+"""Applies the denials of the host's firewalls to published ports."""
