@@ -26,7 +26,7 @@ from proto.ids import NodeID, ServiceID, TaskID
 from proto.networking.ports import with_allocated_numbers
 from proto.objects import PortConfig, PortMode, Service, ServiceSpec, Task, spec_version_id
 from proto.routing.routes import route_labels
-from proto.services.choices import DRAIN_TIMEOUT
+from proto.services.choices import DRAIN_TIMEOUT, PUBLISH_ADDRESS
 from proto.sessions.assignments import Assignment, AssignmentChanges, CompleteAssignments
 from proto.states import TaskState
 from scheduler import Difference, difference_of
@@ -260,6 +260,8 @@ def _with_present_labels(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec
     added = {} if route_labels(spec.labels) else route_labels(present.labels)
     if _read_timeout(present) != _read_timeout(spec):
         added[DRAIN_TIMEOUT.label] = f"{_read_timeout(present):f}s"
+    if (address := PUBLISH_ADDRESS.of(present.labels)) != PUBLISH_ADDRESS.of(spec.labels):
+        added[PUBLISH_ADDRESS.label] = address
     return msgspec.structs.replace(spec, labels={**spec.labels, **added}) if added else spec
 
 

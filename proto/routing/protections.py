@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import NamedTuple
 
-from proto.objects import Service, ServiceSpec
+from proto.objects import PortConfig, PortMode, Service, ServiceSpec
 from proto.routing.routes import Route, option_words, parse_routes, read_routes, split_routes
+from proto.services.choices import PUBLISH_ADDRESS
 from proto.services.portaddresses import read_addresses
 from proto.volumes.databases import DATABASE_PORTS
 
@@ -36,23 +38,46 @@ def keep_protections(labels: Mapping[str, str], added: Iterable[str]) -> dict[st
     return kept
 
 
-def list_exposed(service: Service) -> dict[int, str]:
-    """Return what a service publishes on all addresses and should not, by the container's port."""
+class Exposure(NamedTuple):
+    """A port of a container that everybody can reach, and should not."""
+
+    target: int
+    bypasses_route: bool
+
+
+def list_exposed(service: Service) -> dict[Exposure, str]:
+    """Return the ports of databases and protected routes on all addresses, each with a message."""
     spec = service.spec
-    if not service.endpoint.ports:
+    is_on_host = any(place.target == "host" for place in spec.task.networks)
+    if not service.endpoint.ports and not is_on_host:
         return {}
     guarded = {r.port: r.name for r in read_routes(spec.labels)[0] if list_protections(r)}
+    opened = [(port, port) for port in guarded] if is_on_host else []
+    opened += (
+        (port.published_port or port.target_port, port.target_port)
+        for port, address in list_addressed_ports(service)
+        if port.protocol == "tcp" and not address
+    )
     found = {}
-    address_of = read_addresses(spec.labels)
-    for port in service.endpoint.ports:
-        if port.protocol != "tcp" or address_of(port.protocol, port.published_port):
-            continue
-        number, target = port.published_port or port.target_port, port.target_port
+    for number, target in opened:
+        exposure = Exposure(target, target in guarded)
         if target in guarded:
-            found[target] = f"port {number} answers without the checks of route {guarded[target]}"
+            found[exposure] = f"port {number} answers without the checks of route {guarded[target]}"
         elif target in DATABASE_PORTS:
-            found[target] = f"port {number} opens {DATABASE_PORTS[target]} to everybody"
+            found[exposure] = f"port {number} opens {DATABASE_PORTS[target]} to everybody"
     return found
+
+
+def list_addressed_ports(service: Service) -> list[tuple[PortConfig, str]]:
+    """Return a service's published ports, each with the nodes' address; "" means all."""
+    labels = service.spec.labels
+    common, address_of = PUBLISH_ADDRESS.of(labels), read_addresses(labels)
+    return [
+        (port, common)
+        if port.publish_mode is PortMode.HOST
+        else (port, address_of(port.protocol, port.published_port))
+        for port in service.endpoint.ports
+    ]
 
 
 def list_opened(

@@ -25,6 +25,7 @@ class Harm(StrEnum):
     CHANGE_PASSWORD = "change-password"  # noqa: S105 -- a kind
     REVERT_SECRET = "revert-secret"  # noqa: S105 -- a kind
     OPEN_PORT = "open-port"
+    DROP_RESTRICTION = "drop-restriction"
     OPEN_SIGN_IN = "open-sign-in"
     SAME_DISK = "same-disk"
 

@@ -259,12 +259,14 @@ class TaskTable:
         if machine is None:
             return []
         was_published, ports = machine.is_published, machine.ports
+        labels = machine.assignment.spec.labels
         try:
             instructions = machine.handle(event, now)
         except AssertionError as bug:
             # A bug in the handling of one task must not stop the others, so only this task fails.
             return [ReportBug(event.task_id, str(bug)), *self._abandon(machine)]
         self._is_ports_changed |= machine.is_published != was_published or machine.ports != ports
+        self._is_ports_changed |= bool(ports) and machine.assignment.spec.labels != labels
         self._plan_timer(machine)
         return self._take(machine, instructions, now)
 

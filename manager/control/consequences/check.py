@@ -57,6 +57,8 @@ def find_consequences(change: Change) -> Findings:
         *change.found,
         *exposure.find_opened_routes(change),
         *exposure.find_opened_ports(change),
+        *exposure.find_widened_ports(change),
+        *exposure.find_dropped_restrictions(change),
         *values.find_replaced_variables(change),
         *values.find_empty_passwords(change),
     ]
@@ -102,8 +104,6 @@ def _read_labels(change: Change) -> dict[str, frozenset[Harm]]:
 def is_obstacle(view: View, consent: Consent, consequence: Consequence) -> bool:
     """Tell whether a consequence keeps a request from being carried out, unless a label says so."""
     if consequence.harm in consent.accepted or consent.client is Client.AUTOMATIC_ROLLBACK:
-        return False
-    if consequence.harm is Harm.OPEN_PORT and not consent.asks:
         return False
     return consequence.grade >= (Grade.QUESTION if view.refuses_harm else Grade.PROHIBITION)
 

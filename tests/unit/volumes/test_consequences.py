@@ -26,9 +26,10 @@ from proto.objects import (
     FileTarget,
     IdentityProvider,
     Mount,
+    NetworkAttachmentConfig,
     NodeState,
     PortConfig,
-    PortMode,
+    Privileges,
     ProjectMount,
     ReplicatedJobMode,
     SecretReference,
@@ -342,20 +343,80 @@ async def test_upgraded_cluster_only_warns(world):
     ]
 
 
+def publishing(*ports, name="web", address="", **labels):
+    """Return a service with pairs of a published port and its target."""
+    configs = tuple(PortConfig(published_port=number, target_port=to) for number, to in ports)
+    spec = replace(service(name), endpoint=EndpointSpec(ports=configs))
+    return labelled(spec, **labels, **({"publish.address": address} if address else {}))
+
+
+PROJECT, GUARDED = StackProject(), "a.test:80,allow=192.0.2.0/24"
+
+
+@pytest.mark.parametrize("consent", [Consent(), ASKING, Consent(client=Client.COMMIT)])
 @pytest.mark.parametrize(
-    ("port", "route", "text"),
-    [(5432, "", "opens PostgreSQL"), (80, "a.test:80,allow=192.0.2.0/24", "without the checks")],
+    ("port", "route", "project", "text"),
+    [(5432, "", PROJECT, "opens PostgreSQL"), (80, GUARDED, None, "without the checks")],
 )
-async def test_open_port_is_asked_once_and_named_by_doctor(world, port, route, text):
-    """A script goes on."""
-    ports = (PortConfig(target_port=port, published_port=8080, publish_mode=PortMode.HOST),)
-    spec = labelled(replace(service("web"), endpoint=EndpointSpec(ports=ports)), route=route)
-    assert (await refused(deploy(world, spec, consent=ASKING)))[0] == {Harm.OPEN_PORT}
-    await deploy(world, labelled(spec, **{"publish.address": "127.0.0.1"}), consent=ASKING)
+async def test_open_port_is_refused_once_and_named_by_doctor(
+    world, *, consent, port, route, project, text
+):
+    """A port that is open stays so."""
+    spec = publishing((8080, port), route=route)
+    attempt = partial(deploy, world, project=project, consent=consent)
+    harms, message = await refused(attempt(spec))
+    assert (harms, text in message) == ({Harm.OPEN_PORT}, True)
+    await attempt(publishing((8080, port), route=route, address="127.0.0.1"))
     assert not list(check_exposure(world.view))
-    assert any(text in warning for warning in (await deploy(world, spec)).warnings)
-    await deploy(world, with_container(image="web:2")(spec), consent=ASKING)
+    await attempt(labelled(spec, accept="open-port"))
+    await attempt(with_container(image="web:2")(spec))
     assert [text in check.what for check in check_exposure(world.view)] == [True]
+
+
+async def test_database_port_outside_a_project_gets_only_a_warning(world):
+    """It was written for a server. A route's port is refused there too."""
+    (warning,) = (await deploy(world, publishing((5432, 5432)), consent=ASKING)).warnings
+    assert "opens PostgreSQL" in warning
+    assert "opens Redis" in await update(world, publishing((6379, 6379)), DOCKER)
+    bypass = publishing((8080, 80), route=GUARDED)
+    assert (await refused(update(world, bypass, DOCKER)))[0] == {Harm.OPEN_PORT}
+    on_host = replace(bypass.task, networks=(NetworkAttachmentConfig(target="host"),))
+    bypass = replace(bypass, task=on_host, endpoint=None)
+    assert (await refused(update(world, bypass)))[0] == {Harm.OPEN_PORT}
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_refused"),
+    [
+        ("127.0.0.1", publishing((8080, 80)), True),
+        ("127.0.0.1", publishing((8081, 80)), True),
+        ("127.0.0.1", publishing((8080, 81)), True),
+        ("127.0.0.1", publishing((8080, 80), name="renamed"), True),
+        ("127.0.0.1", publishing((8080, 80), address="10.0.0.1"), True),
+        ("10.0.0.1", publishing((8080, 80), address="1.2.3.4"), True),
+        ("10.0.0.1", publishing((8080, 80), address="10.0.0.2"), False),
+        ("", publishing((8080, 80), address="127.0.0.1"), False),
+        ("127.0.0.1", publishing((9090, 90)), False),
+    ],
+)
+async def test_wider_address_is_refused(world, before, after, is_refused):
+    """A port is recognized by its number or by its target."""
+    await deploy(world, publishing((8080, 80), address=before))
+    if is_refused:
+        assert (await refused(deploy(world, after)))[0] == {Harm.OPEN_PORT}
+    await deploy(world, after, consent=accepting(Harm.OPEN_PORT) if is_refused else Consent())
+    assert world.service(after.name).spec.endpoint == after.endpoint
+
+
+async def test_dockers_client_cannot_drop_what_it_does_not_know(world):
+    """It sends neither a port's address nor no-new-privileges."""
+    plain = publishing((8080, 80))
+    await deploy(world, publishing((8080, 80), address="127.0.0.1"))
+    assert "swarm.publish.address=127.0.0.1" in (await refused(update(world, plain, DOCKER)))[1]
+    strict = with_container(privileges=Privileges(no_new_privileges=True))(plain)
+    await update(world, strict, accepting(Harm.OPEN_PORT))
+    assert (await refused(update(world, plain, DOCKER)))[0] == {Harm.DROP_RESTRICTION}
+    await update(world, plain)
 
 
 async def test_database_never_has_two_tasks_in_an_update(world):
