@@ -133,6 +133,7 @@ class Backend:
     """A daemon without containers."""
 
     node_networks = NoNetworks()
+    volume_links = None  # Its nodes do not report volumes, so none is asked.
 
     def __init__(self, images: ImageStore) -> None:
         self.images = images

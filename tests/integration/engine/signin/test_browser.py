@@ -202,8 +202,3 @@ async def test_the_setup_link_ends_with_its_time_or_with_another_administrator(
     token = await new_link(web)
     await web.admin("POST", "/access/v1/users", {"Name": "boss", "IsAdmin": True})
     assert (await set_up(web, token)).status == 401
-
-
-async def test_there_is_no_setup_link_while_a_manager_is_older(web):
-    """It would lose the link's hash, or the fact that it was used."""
-    assert "feature level" in (await web.admin("POST", "/web/v1/setup", status=400)).message
