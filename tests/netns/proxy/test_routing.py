@@ -93,6 +93,7 @@ async def test_forwarded_headers_replace_those_of_the_client(site):
     forged = ["X-Forwarded-For", "X_Forwarded_For", "X-Forwarded-Prefix", "Forwarded", "X-Real-IP"]
     response = await get("shop.test", headers=[f"{name}: x" for name in forged], source="127.0.0.9")
     assert response.seen["headers"] == {
+        "connection": ["close"],
         "host": ["shop.test"],
         "x-forwarded-for": ["127.0.0.9"],
         "x-real-ip": ["127.0.0.9"],
