@@ -7,6 +7,7 @@ it (`commits.py`). So a new leader repeats exactly those that have changed nothi
 from __future__ import annotations
 
 import zlib
+from collections import Counter
 from typing import NamedTuple
 
 import msgspec
@@ -86,11 +87,19 @@ def start_if_due(tx: Transaction, stack: str, commit: str) -> None:
 
 
 def choose_turns(view: View, count: int) -> list[tuple[StackSource, GitDeployment]]:
-    """Return the deployments that may run now. A preview loses its turn to production."""
+    """Return the deployments that may run now. A preview loses its turn to production.
+
+    One collection never has all turns, so its slow builds do not hold up other teams.
+    """
     rows = view.table(GitDeployment).find("is_open", True)
     due = [(source, row) for row in rows if (source := get_source(view, row.stack))]
     due.sort(key=lambda pair: (bool(pair[0].parent), pair[1].created_at, pair[1].id))
-    return due[:count]
+    turns, taken = [], Counter[str]()
+    for source, row in due:
+        taken[source.collection] += 1
+        if taken[source.collection] <= max(1, count - 1):
+            turns.append((source, row))
+    return turns[:count]
 
 
 def record_progress(tx: Transaction, row_id: str, progress: Progress) -> None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+from collections.abc import AsyncIterator
 
 from proto.system.shares import Shares
 
@@ -23,6 +25,15 @@ class FairSlots:
         """Wait for a place."""
         while not self._shares.take(holder):
             await self._freed.wait()
+
+    @contextlib.asynccontextmanager
+    async def hold(self, holder: str) -> AsyncIterator[None]:
+        """Wait for a place, and keep it during a block."""
+        await self.acquire(holder)
+        try:
+            yield
+        finally:
+            self.release(holder)
 
     def release(self, holder: str) -> None:
         """Give a place back."""

@@ -19,6 +19,7 @@ from manager.store import View
 from proto.errors import InvalidError, UnavailableError, reason_of
 from proto.late import LateName
 from proto.objects import AlertChannel
+from proto.system.fairslots import FairSlots
 from worker.children import Program, end_child, find_module, start_child
 
 if TYPE_CHECKING:
@@ -26,12 +27,12 @@ if TYPE_CHECKING:
 else:
     manager = LateName("manager")
 
-CHILDREN_MAX = 3
-"""How many processes send at once for administrators, and how many for teams."""
+CHILDREN_MAX = 6
+"""How many processes send at once for administrators, and for teams; half for one collection."""
 
 _PROGRAM = Program(find_module(manager.controllers.alerts.program.main), inherits_environment=True)
 # By `is_restricted`, so that the slow servers of teams do not delay the administrators' messages.
-_PLACES = {False: asyncio.Semaphore(CHILDREN_MAX), True: asyncio.Semaphore(CHILDREN_MAX)}
+_PLACES = {False: FairSlots(CHILDREN_MAX), True: FairSlots(CHILDREN_MAX)}
 
 
 def group_notices(channel: AlertChannel, notices: Sequence[Notice]) -> list[Sequence[Notice]]:
@@ -68,7 +69,7 @@ async def check_url(channel: AlertChannel) -> None:
 
 
 async def _run_job(channel: AlertChannel, job: Job) -> str:
-    async with _PLACES[channel.is_restricted]:
+    async with _PLACES[channel.is_restricted].hold(channel.collection):
         try:
             # A traceback could quote the URL.
             process = await start_child(_PROGRAM, stderr=subprocess.DEVNULL)

@@ -8,6 +8,7 @@ from manager.control.images.references import References, is_needed
 from manager.control.stacks.revisions import Origin
 from manager.control.stacks.variables import change_variables
 from manager.git import deployments, jobs, previews
+from manager.store import Transaction, View
 from manager.store.git_sources import list_previews
 from node.space.images import find_unused, remove_unused
 from proto.deployments.gitwire import VariablesChange, WireVariable
@@ -15,6 +16,7 @@ from proto.errors import ConflictError, DeniedError, InvalidError
 from proto.objects import (
     DomainAssignment,
     EndpointSpec,
+    GitDeployment,
     Mount,
     NetworkSpec,
     PortConfig,
@@ -186,6 +188,16 @@ async def test_preview_gives_its_subnet_to_production(leader, world, preview):
     await world.as_("alice").networks.displace_previews(spec)
     assert not is_running(world, preview)
     assert is_waiting_for_removal(world.view, world.view.cluster, spec)
+
+
+def test_one_team_does_not_get_all_turns():
+    """Its further deployment waits, although it is older than the other team's."""
+    tx = Transaction(View.empty(), 0.0)
+    for name in ("a1", "a2", "a3", "a4", "b1", "b2"):
+        tx.create(StackSource(id=name, collection=f"/Shared/{name[0]}"))
+        tx.create(GitDeployment(id=f"{name}.1", stack=name))
+    turns = deployments.choose_turns(tx.to_view(), 4)
+    assert [source.id for source, _ in turns] == ["a1", "a2", "a3", "b1"]
 
 
 async def test_preview_gives_its_turn_to_production(leader, world, preview):

@@ -112,8 +112,7 @@ class Command:
         async with contextlib.AsyncExitStack() as stack:
             given = StepMounts(session, sources, stack)
             await given.prepare(self._operation.mounts, ignores_cache=self._settings.ignores_cache)
-            await session.services.run_slots.acquire(session.request.scope)
-            stack.callback(session.services.run_slots.release, session.request.scope)
+            await stack.enter_async_context(session.services.run_slots.hold(session.request.scope))
             call = messages.CreateStep(
                 build=session.number,
                 config=self._config(layers, given, place),

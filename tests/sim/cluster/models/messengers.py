@@ -1,6 +1,5 @@
 """A mail server and a chat service, to which the real sending child talks through Apprise."""
 
-import asyncio
 import contextlib
 import email
 import email.policy
@@ -15,6 +14,7 @@ import msgspec
 
 from manager.controllers.alerts import program, sending
 from manager.controllers.alerts.jobs import Job
+from proto.system.fairslots import FairSlots
 from tests.sim.cluster.models import requesting
 from tests.sim.cluster.models.threads import run_blocking, wait_for
 from tests.sim.cluster.outside import Outage
@@ -40,7 +40,7 @@ class _Places(dict):
     """Gives each daemon its own limit of children."""
 
     def __getitem__(self, kind):
-        return self.setdefault((PROGRAM.get(), kind), asyncio.Semaphore(sending.CHILDREN_MAX))
+        return self.setdefault((PROGRAM.get(), kind), FairSlots(sending.CHILDREN_MAX))
 
 
 class Messengers:
