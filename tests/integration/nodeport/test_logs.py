@@ -195,7 +195,7 @@ async def test_many_lines_of_many_tasks(pair, worker, eventually):
         one.prints(task_id, *range(2_000))
     results = await asyncio.gather(*(text_of(other, task_id) for task_id in tasks))
     assert all(result == [str(n) for n in range(2_000)] for result in results)
-    await eventually(lambda: not one.publisher._channels)
+    await eventually(lambda: not any(one.publisher._channels.values()))
 
 
 async def test_a_long_line(manager, worker):
@@ -230,7 +230,7 @@ async def test_who_leaves_ends_the_work_on_the_node(manager, worker, eventually)
     await reading.stop()
     await eventually(lambda: one.ended == 1)
     await eventually(lambda: not one.publisher._running)
-    assert not one.publisher._channels
+    assert not any(one.publisher._channels.values())
     assert not manager.collector._subscriptions
     await eventually(lambda: manager.dispatcher.machine.subscription_count == 0)
 
