@@ -77,7 +77,6 @@ from worker.diskspace import NOTE_VARIABLE
 from worker.images.registriesconf import REGISTRIES_VARIABLE, registries_text
 from worker.images.store import ImageStore
 from worker.keptlogs.keeper import KeptLogs
-from worker.looperrors import report_loop_error
 from worker.network.networking import Networking
 from worker.network.nodemade import NodeMadeNetworks
 from worker.runtime import dockersocket
@@ -163,7 +162,6 @@ async def run(
     completion_file(config).unlink(missing_ok=True)
     ended, shutdown = asyncio.Event(), asyncio.Event()
     loop = asyncio.get_running_loop()
-    loop.set_exception_handler(report_loop_error)
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, ended.set)
     loop.add_signal_handler(SHUTDOWN_SIGNAL, shutdown.set)

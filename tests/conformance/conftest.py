@@ -129,11 +129,19 @@ class NoNetworks:
         return ()
 
 
+class NoVolumes:
+    """Nodes that cannot be asked for their volumes."""
+
+    def store(self) -> Store:
+        """Fail, as a node does that has stopped being a manager."""
+        raise UnavailableError("this daemon has no volumes")
+
+
 class Backend:
     """A daemon without containers."""
 
     node_networks = NoNetworks()
-    volume_links = None  # Its nodes do not report volumes, so none is asked.
+    volume_links = NoVolumes()
 
     def __init__(self, images: ImageStore) -> None:
         self.images = images

@@ -26,7 +26,6 @@ from worker.build.builder import LocalBuilder
 from worker.build.channel import HostChannel
 from worker.build.settings import BuilderSettings
 from worker.build.workdir import empty_temporary
-from worker.looperrors import report_loop_error
 from worker.runtime.linux import cgroups
 
 Serve = Callable[[Builder, socket.socket, Places], Coroutine[Any, Any, None]]
@@ -63,7 +62,6 @@ async def _main(
     serve: Serve, settings: BuilderSettings, connection: socket.socket, listener: socket.socket
 ) -> None:
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(THREADS_MAX))
-    asyncio.get_running_loop().set_exception_handler(report_loop_error)
     places = Places(Path(settings.run_dir), settings.scratch_dir, settings.contexts_dir)
     host = HostChannel(*await asyncio.open_unix_connection(sock=connection))
     builder = LocalBuilder(settings, host, SystemClock())

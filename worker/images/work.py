@@ -149,10 +149,7 @@ async def in_own_thread[T](function: Callable[[threading.Event], T], where: Path
 
 
 async def await_shielded[T](future: asyncio.Future[T]) -> T:
-    """Wait for work that a cancellation does not stop; the caller then has to collect its error.
-
-    `asyncio.shield` would log that error with a traceback, as if it were a bug.
-    """
+    """Wait for work that a cancellation does not stop; the caller then has to collect its error."""
     await asyncio.wait({future})
     return future.result()
 

@@ -16,7 +16,6 @@ import structlog
 
 from proto.world import get_world
 from tests.sim.node.trace import SimulationError, Trace
-from worker.looperrors import is_from_shielded_work
 
 from .client import run_command
 from .containers import Container
@@ -94,7 +93,7 @@ class Cluster(Trace):
 
     def _report_exception(self, _loop, context):
         error = context.get("exception")
-        if is_from_shielded_work(context) or str(error) == INJECTED:
+        if str(error) == INJECTED:
             return
         text = "".join(traceback.format_exception(error)) if error else ""
         self.violate(f"an error reached the event loop: {context['message']}\n{text}")
