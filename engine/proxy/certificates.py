@@ -12,11 +12,12 @@ from engine.gate.visibility import visibility_of
 from engine.http.requests import CLOCK, backend_of, json_response
 from gotext.timestamps import rfc3339
 from manager.certificates.hosts import CertificateStatus, certificate_statuses, sources_of
+from manager.certificates.privateca import constrain_root
 from manager.certificates.settings import private_ca
 from manager.certificates.upkeep import request_renewal
 from manager.proxy.table import route_table
 from proto.errors import PreconditionError
-from proto.routing.issuer import HOOK_OUTPUT, WireCertificate, WirePrivateCA
+from proto.routing.issuer import HOOK_OUTPUT, PRIVATE_SUFFIXES, WireCertificate, WirePrivateCA
 from proto.routing.routes import parse_host
 
 
@@ -75,8 +76,11 @@ async def renew(request: web.Request) -> web.StreamResponse:
 
 
 async def read_ca(request: web.Request) -> web.StreamResponse:
-    """Return the root certificate of the private CA."""
+    """Return a root of the private CA for the reserved suffixes and the named domains."""
     ca = private_ca(backend_of(request).control().view())
     if ca is None:
         raise PreconditionError("there is no private CA yet: swarm proxy enable creates it")
-    return json_response(WirePrivateCA(ca.certificate_pem))
+    asked = filter(None, request.query.get("domains", "").split(","))
+    named = (parse_host(text).removeprefix("*.") for text in asked)
+    domains = sorted({*named, *(suffix.removeprefix(".") for suffix in PRIVATE_SUFFIXES)})
+    return json_response(WirePrivateCA(constrain_root(ca, domains), tuple(domains)))

@@ -113,7 +113,11 @@ ROUTES = (
             SWARM,
         ),
         consistency=Consistency.FRESH,
-        doc=Doc("Return the root certificate of the proxy's private CA.", response=WirePrivateCA),
+        doc=Doc(
+            "Return a root certificate of the proxy's private CA.",
+            query={"domains": "Its domains besides the reserved ones, separated by commas."},
+            response=WirePrivateCA,
+        ),
     ),
     Route(
         *(

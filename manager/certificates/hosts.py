@@ -25,18 +25,12 @@ from proto.objects.certificates import (
     ManagedCertificate,
     certificate_id,
 )
-from proto.routing.issuer import ACME, CLUSTER, LETS_ENCRYPT, SUPPLIED
+from proto.routing.issuer import ACME, CLUSTER, LETS_ENCRYPT, PRIVATE_SUFFIXES, SUPPLIED
 from proto.routing.proxy import HostCertificate
 from proto.routing.routes import RouteOptions
 
 KINDS = (ManagedCertificate, AcmeAccount, IssuerSettings, Secret)
 """The rows on which the results depend, besides those of the route table."""
-
-# Source: RFC 6761, RFC 6762 and its appendix G, RFC 8375.
-_PRIVATE_SUFFIXES = (
-    *(".test", ".localhost", ".invalid", ".example", ".local", ".home.arpa"),
-    *(".internal", ".intranet", ".private", ".corp", ".home", ".lan"),
-)
 
 CLOCK = "clock"
 """The reason of a status that cannot be judged, because the clock is behind."""
@@ -120,7 +114,7 @@ def sources_of(view: View, table: RouteTable) -> dict[str, Source]:
 
 def _default_source(settings: IssuerSettings, host: str) -> Source:
     """Return the source for a host whose routes name none."""
-    is_private = "." not in host.removeprefix("*.") or host.endswith(_PRIVATE_SUFFIXES)
+    is_private = "." not in host.removeprefix("*.") or host.endswith(PRIVATE_SUFFIXES)
     if settings.default == CLUSTER or (is_private and settings.directory == LETS_ENCRYPT):
         return Source(CLUSTER)
     return _acme_source(settings, host)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+import ipaddress
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 
@@ -67,6 +69,34 @@ def backdate_ca(ca: PrivateCA, now: float) -> PrivateCA:
 def _sign_root(key: ec.EllipticCurvePrivateKey, name: x509.Name, now: float) -> str:
     builder = _builder(key.public_key(), now, compute_root_expiry(now), is_ca=True)
     return to_pem(builder.subject_name(name).issuer_name(name).sign(key, hashes.SHA256()))
+
+
+def constrain_root(ca: PrivateCA, domains: Iterable[str]) -> str:
+    """Return a root that verifies the CA's certificates, but only for servers in some domains.
+
+    It has the stored root's name and key, and is the same for the same domains. Whoever steals the
+    key cannot lift the limit, since it is in the copy that the client has.
+    """
+    root = load_certificates(ca.certificate_pem.encode(), "the private CA")[0]
+    key = load_signing_key(ca.key_pem.encode(), "the key of the private CA")
+    names = sorted(set(domains))
+    # Firefox rejects a second certificate with the same issuer and serial number.
+    digest = hashlib.sha256(" ".join([ca.certificate_pem, *names]).encode()).digest()
+    builder = x509.CertificateBuilder(
+        issuer_name=root.subject,
+        subject_name=root.subject,
+        public_key=root.public_key(),
+        serial_number=int.from_bytes(digest[:16]) + 1,
+        not_valid_before=root.not_valid_before_utc,
+        not_valid_after=root.not_valid_after_utc,
+        extensions=list(root.extensions),
+    )
+    # A kind of name that no constraint mentions is allowed. Source: RFC 5280, section 4.2.1.10.
+    addresses = [x509.IPAddress(ipaddress.ip_network(text)) for text in ("0.0.0.0/0", "::/0")]
+    limits = x509.NameConstraints(list(map(x509.DNSName, names)), addresses)
+    purpose = x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH])
+    builder = builder.add_extension(limits, critical=True).add_extension(purpose, critical=False)
+    return to_pem(builder.sign(key, hashes.SHA256(), ecdsa_deterministic=True))
 
 
 def is_provisional(row: ManagedCertificate) -> bool:

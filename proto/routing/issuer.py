@@ -17,6 +17,13 @@ HOOK_OUTPUT = "; its output: "
 CERTIFICATES_PATH = "/proxy/v1/certificates"
 CA_PATH = "/proxy/v1/ca"
 
+# Source: RFC 6761, RFC 6762 and its appendix G, RFC 8375.
+PRIVATE_SUFFIXES = (
+    *(".test", ".localhost", ".invalid", ".example", ".local", ".home.arpa"),
+    *(".internal", ".intranet", ".private", ".corp", ".home", ".lan"),
+)
+"""No public name ends in one of these."""
+
 
 class DnsChange(
     msgspec.Struct, frozen=True, kw_only=True, rename="pascal", forbid_unknown_fields=True
@@ -107,6 +114,7 @@ class WireCertificate(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"
 
 
 class WirePrivateCA(msgspec.Struct, frozen=True, rename="pascal"):
-    """The root certificate of the private CA, as PEM."""
+    """A root certificate of the private CA as PEM, valid only at and below its `Domains`."""
 
     certificate: str
+    domains: tuple[str, ...] = ()

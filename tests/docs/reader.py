@@ -91,7 +91,7 @@ class Reader:
         root = self._directory / "proxy-ca.pem"
         options = f"-sS -m 30 --cacert {root} --connect-to ::{host}:"
         if _PUBLIC_URL.match(command):
-            command = f"swarm proxy ca > {root}; curl {options}{command[4:]}"
+            command = f"swarm proxy ca --domain example.com > {root}; curl {options}{command[4:]}"
         home = self.home(OUTSIDE if host == "runner" else host)
         variables = {"HOME": home, "DOCKER_CONFIG": home / ".docker", **self._variables}
         exports = shlex.join(f"{name}={os.fspath(value)}" for name, value in variables.items())

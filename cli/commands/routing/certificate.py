@@ -11,7 +11,8 @@ from cli.errors import CommandError
 from cli.output.views import Listing, inspect
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
-from proto.routing.issuer import CA_PATH, CERTIFICATES_PATH
+from proto.monitoring.checks import some_of
+from proto.routing.issuer import CA_PATH, CERTIFICATES_PATH, CLUSTER
 from proto.routing.routes import parse_host
 from proto.system.backoff import Backoff
 
@@ -92,8 +93,21 @@ def _renew(console: Console, flags: Flags, arguments: list[str]) -> None:
     common.each(arguments, renew)
 
 
-def _ca(console: Console, _flags: Flags, _arguments: list[str]) -> None:
-    console.write(console.engine.get(CA_PATH)["Certificate"])
+def _ca(console: Console, flags: Flags, _arguments: list[str]) -> None:
+    found = console.engine.get(CA_PATH, {"domains": ",".join(flags.many("domain")) or None})
+    console.write(found["Certificate"])
+    suffixes = tuple(f".{domain}" for domain in found.get("Domains", ()))
+    if not suffixes:
+        console.warn("WARNING: this root is valid for every name; upgrade swarmd to limit it")
+        return
+    hosts = (
+        row["Host"] for row in console.engine.get(CERTIFICATES_PATH) if row["Issuer"] == CLUSTER
+    )
+    if left := [host for host in hosts if not f".{host}".endswith(suffixes)]:
+        console.warn(
+            f"WARNING: this root is not valid for {some_of(left)}; if you trust the cluster with "
+            "a domain, add --domain DOMAIN"
+        )
 
 
 _HOSTS = "[OPTIONS] HOST [HOST...]"
@@ -106,4 +120,15 @@ RENEW = Spec(
     least=1,
     most=None,
 )
-CA = Spec(_ca)
+CA = Spec(
+    _ca,
+    (
+        Flag(
+            "domain",
+            "list",
+            "Make the root valid for this domain and its subdomains too",
+            many=True,
+        ),
+    ),
+    "[OPTIONS]",
+)

@@ -27,7 +27,9 @@ class ProxyCluster(Cluster):
     def enable(self, *flags):
         """Turn the proxy on with the private CA, and keep that CA for `get`."""
         self.swarm("m1", "proxy", "enable", "--issuer", "cluster", *flags)
-        pem = _eventually(lambda: self.swarm("m1", "proxy", "ca", check=False).stdout)
+        _eventually(lambda: self.swarm("m1", "proxy", "ca", check=False).stdout)
+        # Not with the command, since the last release's has no `--domain`.
+        pem = self.api("m1", "GET", "/proxy/v1/ca?domains=example.com")["Certificate"]
         (self.lab.data / "proxy-ca.pem").write_text(pem)
 
     def curl(self, node, url, *options):

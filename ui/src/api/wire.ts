@@ -1027,6 +1027,7 @@ export interface Preview {
 
 export interface PrivateCA {
   Certificate: string;
+  Domains: string[];
 }
 
 export interface Privileges {

@@ -36,6 +36,45 @@ async def test_certificates_are_issued_renewed_and_deleted(cluster):
     await until(lambda: not len(cluster.store.view().table(ManagedCertificate)))
 
 
+async def test_root_is_valid_only_for_reserved_suffixes_and_named_domains(cluster):
+    """OpenSSL enforces that, whatever the CA's key has signed."""
+    web, hosts = cluster.web, ("wiki.internal", "a.shop.org", "shop.org", "myshop.org", "bank.com")
+    await cluster.enable()
+    await cluster.route("shop", " ".join(f"{host}:80" for host in hosts))
+    await until(lambda: len(cluster.store.view().table(ManagedCertificate)) == len(hosts))
+
+    async def list_trusted(*options):
+        process = await web.start("swarm", "proxy", "ca", *options)
+        root, warning = (data.decode() for data in await process.communicate())
+        assert "not valid for" in warning
+        assert "bank.com" in warning
+        return [host for host in hosts if is_trusted(root, cluster.served(host), web.folder)]
+
+    assert await list_trusted() == ["wiki.internal"]
+    assert await list_trusted("--domain", "Shop.org") == list(hosts[:3])
+    assert "not a DNS name" in await web.run("swarm", "proxy", "ca", "--domain", ".", fails=True)
+
+
+def is_trusted(root, served, folder):
+    """Tell whether a client with a root completes a handshake with a host."""
+    (folder / "served.pem").write_text(served.chain_pem + served.key_pem)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(folder / "served.pem")
+    up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
+    server = context.wrap_bio(up, down, server_side=True)
+    client = ssl.create_default_context(cadata=root).wrap_bio(down, up, server_hostname=served.host)
+    for side in (client, server):
+        with contextlib.suppress(ssl.SSLWantReadError):
+            side.do_handshake()
+    try:
+        client.do_handshake()
+    except ssl.SSLCertVerificationError as error:
+        if error.verify_message != "permitted subtree violation":
+            raise
+        return False
+    return True
+
+
 async def test_users_see_only_their_certificates(cluster):
     """They can read the CA, but neither set a hook nor renew."""
     web = cluster.web

@@ -3,7 +3,8 @@
 import { Download, Power, ScrollText, Settings } from "lucide-preact";
 import { get } from "@/api/client";
 import { useResource } from "@/api/resource";
-import type { PrivateCA, Proxy as ProxyInfo } from "@/api/wire";
+import type { Certificate, PrivateCA, Proxy as ProxyInfo } from "@/api/wire";
+import { openAction } from "@/components/action";
 import type { Tone } from "@/components/Badge";
 import { StatusBadge } from "@/components/Badge";
 import { Button } from "@/components/Button";
@@ -12,6 +13,7 @@ import { download } from "@/components/download";
 import { Notice } from "@/components/Notice";
 import { Table } from "@/components/Table";
 import { reportFailure } from "@/components/Toasts";
+import { cli, flag } from "@/lib/command";
 import { capitalize } from "@/lib/format";
 import { services } from "@/live/store";
 import { href } from "@/router/match";
@@ -44,9 +46,38 @@ export function ProxyOffNotice({ proxy }: { proxy: ProxyInfo | undefined }) {
   );
 }
 
-const downloadCa = reportFailure(async () => {
-  const { Certificate } = await get<PrivateCA>(`${PROXY}/ca`);
+const saveCa = ({ Certificate }: PrivateCA) =>
   download("swarm-proxy-ca.crt", new Blob([Certificate], { type: "application/x-pem-file" }));
+
+const splitDomains = (text: string) => text.split(/[\s,]+/).filter(Boolean);
+
+/** The root is limited to the reserved suffixes, so other hosts need their domains named. */
+const downloadCa = reportFailure(async () => {
+  const ca = await get<PrivateCA>(`${PROXY}/ca`);
+  const left = (await get<Certificate[]>(`${PROXY}/certificates`)).filter(
+    ({ Host, Issuer }) =>
+      Issuer === "cluster" && !ca.Domains?.some((domain) => `.${Host}`.endsWith(`.${domain}`)),
+  );
+  if (!left.length) return saveCa(ca);
+  openAction({
+    title: "Download the private CA",
+    verb: "Download",
+    description: `The root is valid for reserved names such as .internal, but not for ${left[0]?.Host} unless you name its domain.`,
+    fields: {
+      domains: {
+        label: "Domains",
+        placeholder: "example.com",
+        hint: "Whoever imports the root trusts this cluster for them, and all names below them.",
+      },
+    },
+    command: ({ domains }) =>
+      cli("proxy ca", ...splitDomains(domains).map((domain) => flag("domain", domain))),
+    run: async ({ domains }) => {
+      const query = { domains: splitDomains(domains).join(",") };
+      saveCa(await get<PrivateCA>(`${PROXY}/ca`, { query }));
+      return undefined;
+    },
+  });
 });
 
 export function ProxyStatus({ proxy }: { proxy: ProxyInfo }) {
