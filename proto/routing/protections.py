@@ -85,8 +85,10 @@ def list_opened(
 ) -> Iterator[tuple[str, str]]:
     """Yield each service that gets the requests of a protected route unchecked, with a message.
 
-    A route may go to another service, or be removed so that a wider one takes over.
+    A route may go to another service, get another name, or be removed so that a wider one takes
+    over.
     """
+    before = list(before)
     protected = {
         route.name: (spec.name, route)
         for spec in before
@@ -97,14 +99,27 @@ def list_opened(
     for spec in after if protected else ():
         for route in read_routes(spec.labels)[0]:
             served.setdefault(route.name, []).append((spec.name, route))
+    known = {r.name for spec in before if protected for r in read_routes(spec.labels)[0]}
     for owner, old in protected.values():
-        name = _find_successor(old.name, served)
-        for service, new in served.get(name, ()):
-            is_same = name == old.name
+        heirs = list(served.get(_find_successor(old.name, served), ()))
+        if old.name not in served:
+            own = [route for pairs in served.values() for name, route in pairs if name == owner]
+            heirs += (p for r in _list_renamed(old, own, known) if (p := (owner, r)) not in heirs)
+        for service, new in heirs:
+            is_same = new.name == old.name
             lost = list_protections(old) - list_protections(new)
+            why = "repeat the option to keep it" if is_same else f"route {new.name} takes its place"
             for text in sorted(lost) if is_same or service == owner else ():
-                why = "repeat the option to keep it" if is_same else f"route {name} takes its place"
                 yield service, f"route {old.name} no longer {text}: {why}"
+
+
+def _list_renamed(old: Route, routes: Collection[Route], known: Collection[str]) -> list[Route]:
+    """Return the new ones of a service's routes that may be a removed one under another name."""
+    added = [route for route in routes if route.name not in known]
+    if any(route.port == old.port for route in routes):
+        added = [route for route in added if route.port == old.port]
+    kept = (r.path == old.path and list_protections(r) >= list_protections(old) for r in added)
+    return [] if any(kept) else added
 
 
 def _find_successor(name: str, served: Collection[str]) -> str:

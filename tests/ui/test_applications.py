@@ -49,6 +49,16 @@ def read_in_task(site, service, path):
     return site.swarm("exec", f"{service}.1", "cat", path)
 
 
+def paste_over_secret(tab, name):
+    """Replace a secret variable with a line of a .env file, which takes a confirmation."""
+    tab.button("Set variables").click()
+    tab.fill({"Variables": f"{name}=pasted"})
+    tab.dialog.get_by_role("button", name="Save").click()
+    expect(tab.dialog).to_contain_text(f"{name} is a secret variable")
+    tab.dialog.get_by_role("button", name="Save anyway").click()
+    tab.dialog.wait_for(state="detached")
+
+
 def test_an_image_gets_variables_a_volume_and_an_address(site, admin):
     """Creating it again after its removal keeps the random secret, which its data may need."""
     values = {"Image": "web:1", "Data folder": "/data", "Variables": "VERSION='a $1' # first"}
@@ -127,6 +137,7 @@ def test_a_member_edits_a_compose_file_and_keeps_its_variables(site, new_tab):
     alice.act("Edit TITLE", {"Value": "Night"})
     alice.act("Set variables", {"Variables": "COPY=$TITLE"})
     alice.act("Add secret", {"Name": "TOKEN"})
+    paste_over_secret(alice, "TOKEN")
     listed = site.get("/stacks/v1/shop/variables")["Variables"]
     assert {row["Name"]: row["Secret"] or row["Value"] for row in listed} == {
         "COPY": "Night",

@@ -47,6 +47,18 @@ def test_a_service_gets_an_address_in_forms(site, admin):
     ).to_have_count(2)
     values = {"Service": "blog", "Host name": "https://old.test/", "Container port": "80"}
     assert admin.act("Add route", values) == "swarm service update --route-add old.test:80 blog"
+    admin.act("Edit old.test", {"Host name": "old.example.com", "Options": "allow=192.0.2.0/24"})
+    _eventually(lambda: site.get("/proxy/v1/certificates?host=old.example.com"))
+    admin.button("Private CA").click()
+    admin.fill({"Domains": "example.com"})
+    with admin.page.expect_download():
+        assert admin.submit() == "swarm proxy ca --domain example.com"
+    admin.button("Edit old.example.com").click()
+    admin.fill({"Host name": "old.test", "Options": ""})
+    admin.dialog.get_by_role("button", name="Save").click()
+    expect(admin.dialog).to_contain_text("old.example.com no longer checks the client's address")
+    admin.dialog.get_by_role("button", name="Save anyway").click()
+    admin.dialog.wait_for(state="detached")
     command = admin.act("Edit old.test", {"Host name": "blog.test", "Options": "hsts"})
     assert command == "swarm service update --route-rm old.test --route-add blog.test:80,hsts blog"
     assert site.get("/services/blog")["Spec"]["Labels"] == {"swarm.route": "blog.test:80,hsts"}

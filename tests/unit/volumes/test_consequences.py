@@ -302,7 +302,11 @@ async def test_route_keeps_its_protection_in_every_way(world):
         assert (await refused(change))[0] == {Harm.OPEN_ROUTE}
     listed = await deploy(world, plain, is_dry_run=True, consent=ASKING)
     assert [found.harm for found in listed.obstacles] == [Harm.OPEN_ROUTE]
-    assert not (await deploy(world, labelled(plain, route="b.test:80"))).warnings
+    for route in ("b.test:80", "b.test:81", "b.test:80 b.test/other:80,allow=192.0.2.0/24"):
+        assert (await refused(deploy(world, labelled(plain, route=route))))[0] == {Harm.OPEN_ROUTE}
+    moved = "b.test:80 b.test/admin:80,allow=192.0.2.0/24"
+    assert not (await deploy(world, labelled(plain, route=moved))).warnings
+    assert not (await deploy(world, service("web"))).warnings
 
 
 async def test_no_wildcard_path_or_sharer_opens_a_route_unnoticed(world):

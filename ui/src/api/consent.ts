@@ -11,6 +11,8 @@ export function consent(shown: readonly Consequence[] = []): Query {
   return { ask: true, accept: [...harms].join(",") };
 }
 
+export const isAccepted = (harm: string) => accepted.some(({ Harm }) => Harm === harm);
+
 /** Runs the requests of a dialog whose user has read some consequences. */
 export async function withAccepted<T>(
   consequences: readonly Consequence[],

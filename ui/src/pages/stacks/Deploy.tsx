@@ -16,7 +16,7 @@ import { href, path } from "@/router/match";
 import type { PageProps } from "@/router/Routes";
 import { denied } from "@/session/rights";
 import { formatSetCommands } from "../variables/commands";
-import { saveVariables } from "../variables/variables";
+import { savePasted } from "../variables/variables";
 import { Changes } from "./Changes";
 import { convert, useFindings } from "./check";
 import { DeployOptions } from "./DeployOptions";
@@ -193,7 +193,7 @@ async function showPlan(draft: Draft, base: number, found: Converted, onDeployed
     run: async () => {
       if (JSON.stringify((await send(true)).Changes) !== JSON.stringify(plan.Changes))
         throw new Error("The stack has changed since this plan. Close it, and review the new one.");
-      await saveVariables(scope, found.Variables);
+      await savePasted(scope, found.Variables);
       const { Revision } = await send(false, plan.Consequences);
       onDeployed();
       navigate(href`/stacks/${name}`);

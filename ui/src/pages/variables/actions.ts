@@ -5,7 +5,7 @@ import { cli } from "@/lib/command";
 import { plural } from "@/lib/format";
 import { parsePairs } from "@/lib/pairs";
 import { formatSetCommands } from "./commands";
-import { generateSecret, parseVariables, type Scope, saveVariables } from "./variables";
+import { generateSecret, parseVariables, type Scope, savePasted, saveVariables } from "./variables";
 
 const LATER = "The change applies from the next deployment on.";
 
@@ -13,7 +13,7 @@ export const VARIABLES_FIELD: FieldSpec = {
   label: "Variables",
   kind: "lines",
   placeholder: "TITLE=Shop",
-  hint: "Values for $NAME, written as in a .env file. They are kept with the stack, and whoever can see it can read them.",
+  hint: "Values for $NAME, written as in a .env file. They are kept with the stack, and whoever can deploy it can read them.",
 };
 
 export const SECRET_HINT =
@@ -34,7 +34,7 @@ export function setVariables(scope: Scope): void {
     },
     run: async ({ text }) => {
       const variables = await parseVariables(scope, text);
-      await saveVariables(scope, variables);
+      await savePasted(scope, variables);
       return `Saved ${plural(variables.length, "variable")}.`;
     },
   });

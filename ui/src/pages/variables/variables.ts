@@ -1,7 +1,7 @@
 // The variables that the cluster keeps with a stack.
 
-import { get, post } from "@/api/client";
-import { consent } from "@/api/consent";
+import { ApiError, get, post } from "@/api/client";
+import { consent, isAccepted } from "@/api/consent";
 import { useResource } from "@/api/resource";
 import type { Variable, Variables } from "@/api/wire";
 import { path } from "@/router/match";
@@ -24,8 +24,23 @@ export function useVariables({ stack, collection, previews }: Scope) {
   });
 }
 
-export async function fetchVariables({ stack, collection }: Scope): Promise<Variable[]> {
-  return (await get<Variables>(pathOf(stack), { query: { collection } })).Variables;
+export async function fetchVariables({ stack, collection, previews }: Scope): Promise<Variable[]> {
+  return (await get<Variables>(pathOf(stack), { query: { collection, previews } })).Variables;
+}
+
+/** Saves the lines of a .env file. It asks first if they replace a secret, which nobody can read. */
+export async function savePasted(scope: Scope, set: readonly Variable[]): Promise<void> {
+  const Harm = "override-variable";
+  const stored = set.length && !isAccepted(Harm) ? await fetchVariables(scope) : [];
+  const found = stored
+    .filter(({ Name, Secret }) => Secret && set.some((variable) => variable.Name === Name))
+    .map(({ Name }) => ({
+      Harm,
+      IsQuestion: true,
+      Message: `${Name} is a secret variable. Its present value would be lost.`,
+    }));
+  if (found.length) throw new ApiError(409, "Secret variables would be replaced.", found);
+  await saveVariables(scope, set);
 }
 
 export async function saveVariables(
