@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from manager.access.caller import rights_in
+from manager.access.channels import explain_suspension
 from manager.access.resolve import rights_of_account
 from manager.alerts.targets import check_team_url, classify_url, parse_target
 from manager.control.access.lookup import refuse_full
@@ -38,11 +39,11 @@ def check_target(view: View, channel: AlertChannel) -> None:
 
 def may_get_logs(view: View, channel: AlertChannel) -> bool:
     """Tell whether a channel is set to get lines of logs, and its author may still read them."""
-    if not channel.has_logs or not channel.is_restricted:
-        return channel.has_logs
-    account = view.accounts.get(channel.reader_id)
-    if account is None or account.is_disabled:
+    if not channel.has_logs or explain_suspension(view, channel):
         return False
+    account = view.accounts.get(channel.reader_id)
+    if account is None:
+        return not channel.is_restricted
     rights = rights_of_account(view, account)
     return all(rights.allows(action, channel.collection) for action in _LOG_ACTIONS)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from manager.access.channels import explain_suspension, list_active
 from manager.store import View
 from proto.access.collections import ROOT
 from proto.monitoring.checks import Check
@@ -17,7 +18,12 @@ def describe_channel_remedy(channel: AlertChannel) -> str:
 
 def check_alerting(view: View) -> Iterator[Check]:
     """Yield the checks of `swarm doctor`."""
-    channels = sorted(view.table(AlertChannel), key=lambda channel: channel.name)
+    for channel in sorted(view.table(AlertChannel), key=lambda channel: channel.name):
+        if reason := explain_suspension(view, channel):
+            remedy = f"Run swarm alert channel rm {channel.name}; add it again if it is needed."
+            what = f"The channel {channel.name} gets no alerts: {reason}."
+            yield Check("alerts", "warning", what, remedy)
+    channels = sorted(list_active(view), key=lambda channel: channel.name)
     for channel in (channel for channel in channels if channel.error):
         what = f"The channel {channel.name} gets no alerts: {channel.error}."
         yield Check("alerts", "warning", what, describe_channel_remedy(channel))

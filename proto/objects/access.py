@@ -49,6 +49,11 @@ class Account(Stored, frozen=True):
     totp_pending: str = ""
     totp_step: int = 0
 
+    @property
+    def is_withdrawn(self) -> bool:
+        """Whether its identity provider has disowned it, or was removed."""
+        return bool(self.provider_id) and not self.verified_until
+
     @override
     def __repr__(self) -> str:
         """Hide the password's hash and the key."""

@@ -69,7 +69,7 @@ class AlertChannel(Stored, frozen=True):
         failing_since: when the first of the failed attempts in a row was made.
         author: the name of the account that added it.
         has_logs: whether its messages have lines of logs.
-        reader_id: the account that must be allowed to read these; "" for an administrator's.
+        reader_id: the author's account, whose rights it has; "" for an administrator without one.
     """
 
     id: str

@@ -289,3 +289,17 @@ def test_pages_are_accessible_and_fit_the_screen(admin, new_tab):
     admin.button("Create role").click()
     admin.fill({"Actions": "view-only"})
     assert faults + faults_of(admin, "dialog-role") == []
+
+
+def test_the_last_administrator_keeps_that_right(site, admin):
+    """The dialog stays open with the reason."""
+    users = (row for row in site.get("/access/v1/users") if row["IsAdmin"])
+    *others, own = (row["Name"] for row in sorted(users, key=lambda row: row["CreatedAt"]))
+    for name in others:
+        site.swarm("user", "rm", name)
+    admin.go("Users")
+    admin.link(own).click()
+    admin.button("Edit").click()
+    admin.fill({"Administrator": False})
+    admin.dialog.locator("button[type=submit]").click()
+    expect(admin.dialog).to_contain_text(f"{own} is the last administrator")

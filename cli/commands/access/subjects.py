@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Iterator
 from http import HTTPStatus
 from typing import Any
 
@@ -92,7 +94,11 @@ def _writers(objects: Objects, flags: tuple[Flag, ...], *more: Flag) -> tuple[Sp
         objects.create(console, {"Name": arguments[0], **body_of(found)})
 
     def update(console: Console, found: Flags, arguments: list[str]) -> None:
-        objects.update(console, arguments[0], body_of(found))
+        body = body_of(found)
+        with contextlib.ExitStack() as stack:
+            if body.get("IsDisabled"):
+                stack.enter_context(_warning_of_channels(console, objects, arguments[0]))
+            objects.update(console, arguments[0], body)
 
     usage = f"[OPTIONS] {objects.operand}"
     return Spec(create, flags, usage, 1, 1), Spec(update, (*flags, *more), usage, 1, 1)
@@ -109,25 +115,30 @@ def _membership(objects: Objects, member: str) -> Spec:
 
 
 def _declare_removal(objects: Objects) -> Spec:
-    """Declare `rm` for accounts. Their channels stay, and may still lead to the person."""
+    """Declare `rm` for accounts."""
 
     def run(console: Console, _flags: Flags, arguments: list[str]) -> None:
-        channels = _list_channels(console)
-
         def remove(reference: str) -> None:
-            address = objects.address(reference)
-            name = console.engine.get(address)["Name"] if channels else ""
-            console.engine.delete(address)
-            console.line(reference)
-            if left := " ".join(row["Name"] for row in channels if row["Author"] == name):
-                console.warn(
-                    f"warning: the channels that {name} has added still get alerts; to remove "
-                    f"them, run swarm alert channel rm {left}"
-                )
+            with _warning_of_channels(console, objects, reference):
+                console.engine.delete(objects.address(reference))
+                console.line(reference)
 
         common.each(arguments, remove)
 
     return objects.removal()._replace(run=run)
+
+
+@contextlib.contextmanager
+def _warning_of_channels(console: Console, objects: Objects, reference: str) -> Iterator[None]:
+    """Name the channels of an account that the block removes or disables; a team may need them."""
+    channels = _list_channels(console)
+    name = console.engine.get(objects.address(reference))["Name"] if channels else ""
+    yield
+    if names := ", ".join(row["Name"] for row in channels if row["Author"] == name):
+        console.warn(
+            f"warning: the channels that {name} has added get no more alerts: {names}; remove "
+            "them, and add again those that are needed"
+        )
 
 
 def _list_channels(console: Console) -> list[Any]:

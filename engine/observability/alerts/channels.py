@@ -7,6 +7,7 @@ from aiohttp import web
 from engine.gate.rights import collection_for, rights_of
 from engine.gate.state import transact, view_of
 from engine.http.requests import CLOCK, RNG, attempt_of, backend_of, body_decoder, json_response
+from manager.access.channels import explain_suspension
 from manager.alerts import channels
 from manager.alerts.messages import create_test_notice, format_time
 from manager.alerts.notices import find_notices
@@ -43,9 +44,9 @@ async def list_channels(request: web.Request) -> web.StreamResponse:
             collection=row.collection,
             pending=len(find_notices(row, alerts, silences, now)),
             last_sent_at=format_time(row.last_sent_at),
-            last_error=row.error,
+            last_error=explain_suspension(view, row) or row.error,
             author=row.author,
-            logs=channels.may_get_logs(backend_of(request).control().view(), row),
+            logs=channels.may_get_logs(view, row),
         )
         for row in view.table(AlertChannel)
         if rights.allows("channel.list", row.collection)
@@ -67,7 +68,7 @@ async def create(request: web.Request) -> web.StreamResponse:
         is_restricted=not rights.is_admin,
         author=rights.name,
         has_logs=spec.logs,
-        reader_id=rights.account_id if spec.logs and not rights.is_admin else "",
+        reader_id=rights.account_id,
     )
     # First, since Apprise reads the files that a URL names.
     channels.check_target(backend_of(request).control().view(), channel)

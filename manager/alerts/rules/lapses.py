@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from gotext.timestamps import rfc3339
+from manager.access.channels import list_active
 from manager.access.places import own_collection
 from manager.alerts.conditions import PLANNED_SECONDS, Condition
 from manager.alerts.situation import Situation
@@ -13,7 +14,7 @@ from manager.doctor.alerting import describe_channel_remedy
 from manager.doctor.cluster import root_checks
 from pki.clocks import CLOCK_REMEDY, explain_slow_clock
 from proto.access.collections import ROOT
-from proto.objects import AlertChannel, root_certificates_pem
+from proto.objects import root_certificates_pem
 from proto.objects.alerts import CRITICAL, WARNING
 from proto.system.storedtimes import discard_future, is_future
 
@@ -119,7 +120,7 @@ def find_late_backup(situation: Situation) -> Iterator[Condition]:
 
 def find_failing_channels(situation: Situation) -> Iterator[Condition]:
     """Yield the channels that have accepted nothing for a while, so that others are told."""
-    for channel in situation.view.table(AlertChannel):
+    for channel in list_active(situation.view):
         if channel.error:
             yield Condition(
                 rule=CHANNEL_RULE,

@@ -9,6 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from manager.access.places import collection_exists, missing_collection, own_collection
+from manager.control.access.administrators import keep_administrator
 from manager.control.access.lookup import (
     account_noun,
     find_account,
@@ -16,7 +17,7 @@ from manager.control.access.lookup import (
     refuse_full,
     refuse_taken_name,
 )
-from manager.control.access.tokens import end_sessions, remove_credentials
+from manager.control.access.tokens import remove_credentials
 from manager.control.admission import note_use
 from manager.store import Transaction
 from proto.access.collections import parse_collection, private_collection
@@ -92,7 +93,7 @@ def add_account(tx: Transaction, account: Account) -> Account:
 
 
 def update_account(tx: Transaction, account: Account, change: AccountChange) -> None:
-    """Change an account."""
+    """Change an account. A new password ends all credentials, since a thief may have made some."""
     if account.is_service and (change.is_admin or change.password_hash):
         raise InvalidError(
             f"service account {account.name} can have neither a password nor an administrator's "
@@ -109,7 +110,9 @@ def update_account(tx: Transaction, account: Account, change: AccountChange) -> 
     values = {name: value for name, value in change._asdict().items() if value is not None}
     tx.update(replace(account, **values))
     if change.password_hash is not None and change.password_hash != account.password_hash:
-        end_sessions(tx, account.id)
+        tx.allow_parts()
+        remove_credentials(tx, account.id)
+    keep_administrator(tx, account)
 
 
 def delete_account(tx: Transaction, account: Account) -> None:
@@ -126,6 +129,7 @@ def delete_account(tx: Transaction, account: Account) -> None:
     if not account.is_service:
         note_use(tx, own_collection(account))
     tx.delete(Account, account.id)
+    keep_administrator(tx, account)
 
 
 def _delete_grants(tx: Transaction, subject_id: str) -> None:

@@ -6,6 +6,7 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
+from manager.control.access.administrators import keep_administrator
 from manager.control.consequences.check import describe_refusal, is_obstacle
 from manager.control.signin.external import accounts_of, withdraw
 from manager.store import Transaction, View
@@ -205,6 +206,9 @@ def remove_provider(tx: Transaction, reference: str) -> None:
     """Remove a provider. Its users keep their accounts and objects, and lose their access."""
     row = find_provider(tx, reference)
     tx.allow_parts()
-    for account in accounts_of(tx, row.id):
+    accounts = list(accounts_of(tx, row.id))
+    for account in accounts:
         withdraw(tx, account)
+    for account in accounts:
+        keep_administrator(tx, account)
     tx.delete(IdentityProvider, row.id)

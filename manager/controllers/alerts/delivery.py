@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import structlog
 
+from manager.access.channels import list_active
 from manager.alerts.channels import may_get_logs
 from manager.alerts.notices import Notice, find_notices
 from manager.controllers.alerts.sending import group_notices, send_notices
@@ -61,7 +62,7 @@ class Deliverer:
 
     def start_due(self, view: View, alerts: Collection[Alert]) -> None:
         """Start the deliveries that are due."""
-        channels = () if is_isolated(view) else view.table(AlertChannel)
+        channels = () if is_isolated(view) else list_active(view)
         if is_trial(view):  # The original may still run, and tell of all the rest.
             alerts = [alert for alert in alerts if alert.rule == TAKEOVER_RULE]
         silences = list(view.table(AlertSilence))

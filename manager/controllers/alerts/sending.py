@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from manager.access.channels import explain_suspension
 from manager.alerts.channels import check_target
 from manager.alerts.messages import SEPARATE_MAX, compose_message, encode_event
 from manager.alerts.notices import Notice
@@ -16,7 +17,7 @@ from manager.alerts.targets import WEBHOOK, classify_url
 from manager.controllers.alerts.jobs import SECONDS_MAX, Job
 from manager.controllers.webhook import build_headers, call_url
 from manager.store import View
-from proto.errors import InvalidError, UnavailableError, reason_of
+from proto.errors import DeniedError, InvalidError, UnavailableError, reason_of
 from proto.late import LateName
 from proto.objects import AlertChannel
 from proto.system.fairslots import FairSlots
@@ -46,9 +47,11 @@ async def send_notices(view: View, channel: AlertChannel, notices: Sequence[Noti
     """Send one message.
 
     Raises:
-        DeniedError: the channel's target is no longer allowed.
+        DeniedError: the channel is suspended, or its target is no longer allowed.
         UnavailableError: the channel has not accepted it.
     """
+    if reason := explain_suspension(view, channel):
+        raise DeniedError(f"channel {channel.name} gets no alerts: {reason}")
     check_target(view, channel)
     kind, cluster = classify_url(channel.url), view.require_cluster()
     if kind == WEBHOOK:

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from manager.store.migrations import bindings, data, encodings, roles, rows
+from manager.store.migrations import bindings, channels, data, encodings, roles, rows
 from manager.store.transaction import Transaction
 
 MIGRATIONS: tuple[tuple[int, Callable[[Transaction], None]], ...] = (
@@ -17,6 +17,7 @@ MIGRATIONS: tuple[tuple[int, Callable[[Transaction], None]], ...] = (
     (21, rows.add_causes),
     (21, rows.add_asked_versions),
     (21, encodings.convert_route_secrets),
+    (21, channels.bind_authors),
     (21, rows.turn_on_refusals),
 )
 """Each migration, after the first level whose states do not need it."""

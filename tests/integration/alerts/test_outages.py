@@ -36,7 +36,7 @@ def test_only_entitled_channels_get_the_log_of_the_first_failure(site):
     cluster.swarm("m1", "collection", "create", "/Shared/shop")
     cluster.swarm("m1", "alert", "allow", URL)
     cluster.api("m1", "POST", "/access/v1/roles", {"Name": "pager", "Actions": ["channel.create"]})
-    users = {"ann": "restricted-control", "bob": "restricted-control", "eve": "pager"}
+    users = dict.fromkeys(("ann", "bob", "gus"), "restricted-control") | {"eve": "pager"}
     for name, role in users.items():
         cluster.api("m1", "POST", "/access/v1/users", {"Name": name})
         grant = {"Subject": name, "Role": role, "Collection": "/Shared/shop"}
@@ -48,7 +48,10 @@ def test_only_entitled_channels_get_the_log_of_the_first_failure(site):
         status = Bundle(folder).ask(cluster.host("m1"), "POST", path, channel)[0]
         assert status == (403 if name == "eve" else 201)
         if name == "bob":
+            cluster.api("m1", "POST", "/access/v1/grants", grant | {"Role": "pager"})
             cluster.api("m1", "DELETE", f"/access/v1/grants/{granted['ID']}")
+        if name == "gus":
+            cluster.api("m1", "POST", "/access/v1/users/gus/update", {"IsDisabled": True})
     add_channel(cluster, "mail", MAIL_URL, "--logs")
     script = "sh -c 'mkdir /data/lock && echo password-$((6*7)); exit 1'"
     options = ("--collection", "/Shared/shop", "--mount", "src=data,dst=/data", *ON_WORKER)
@@ -57,6 +60,7 @@ def test_only_entitled_channels_get_the_log_of_the_first_failure(site):
     for path in ("mail", "/ann", "/bob", "/hook"):
         (message,) = eventually(lambda path=path: receiver.read(path))
         assert ("password-42" in message["body"]) == (path in {"mail", "/ann"}), path
+    assert not receiver.read("/gus")
     (alert,) = cluster.api("m1", "GET", "/alerts/v1/alerts")
     assert "password-42" not in json.dumps(alert) + cluster.host("m1").log.read_text()
     assert "password-42" in cluster.swarm("m1", "service", "logs", alert["TaskID"]).stdout

@@ -132,7 +132,8 @@ def test_team_gets_only_its_alerts_at_an_allowed_target(site):
     cluster.swarm("m1", "alert", "disallow", f"{URL}/teams")
     assert ask("POST", "channels/shop/test")[0] == 403
     cluster.swarm("m1", "service", "rm", "cart", "foreign")
-    assert cluster.swarm("m1", "user", "rm", "alice").stderr.endswith("channel rm shop\n")
+    assert "get no more alerts: shop;" in cluster.swarm("m1", "user", "rm", "alice").stderr
+    assert "author alice was removed" in cluster.swarm("m1", "alert", "channel", "ls").stdout
     cluster.swarm("m1", "alert", "channel", "rm", "ops", "shop")
 
 

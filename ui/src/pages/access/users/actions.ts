@@ -122,7 +122,7 @@ export function setPassword(account: AccountRow): void {
     title: `Set the password of ${account.Name}`,
     verb: "Set password",
     fields: { password: { ...PASSWORD_FIELD, required: true } },
-    affects: [`The sessions and contexts of ${account.Name}, which end`],
+    affects: [`All sessions, tokens and certificates of ${account.Name}, which end`],
     command: () => cli("user update", "--password-stdin", account.Name),
     run: async ({ password }) => {
       await post(`${addressOf(account)}/update`, { Password: password });
@@ -152,7 +152,8 @@ export function toggleDisabled(account: AccountRow): void {
     title: `${verb} ${Name}`,
     verb,
     danger: !IsDisabled,
-    description: "All requests of a disabled account are rejected. Its workloads keep running.",
+    description:
+      "All requests of a disabled account are rejected, and its channels get no alerts. Its workloads keep running.",
     affects: IsDisabled
       ? undefined
       : [...ownAccess(account), `The sessions, tokens and certificates of ${Name}`],
@@ -169,7 +170,7 @@ export const remove = reportFailure(async (account: AccountRow) => {
   const grants = (await readGrants()).filter(({ Subject }) => Subject === Name);
   const channels = (await get<Channel[]>(CHANNELS)).filter(({ Author }) => Author === Name);
   const names = channels.map((channel) => channel.Name).join(", ");
-  const left = names && ` The channels that it has added still get alerts: ${names}.`;
+  const left = names && ` The channels that it has added get no more alerts: ${names}.`;
   openAction({
     title: `Remove ${Name}`,
     verb: "Remove",
