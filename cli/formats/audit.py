@@ -35,7 +35,12 @@ HEADER = _line([*_COLUMNS, "OBJECT"])
 def audit_line(record: Mapping[str, Any]) -> str:
     """Return the table row of a record that has all `FIELDS`."""
     result = record["Result"]
-    details = [f"{name}={value}" for name, value in record["Details"].items()]
+    named = record["Object"]
+    details = [
+        f"{name}={value}"
+        for name, value in record["Details"].items()
+        if value != named and not named.endswith((f":{value}", f"@{value}"))
+    ]
     reason = [f"({record['Reason'].partition('; ')[0]})"] if record["Reason"] else []
     about = [record["Object"] or record["ObjectID"][:_SHORT_ID], *details, *reason]
     return _line(

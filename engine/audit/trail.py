@@ -18,14 +18,16 @@ from aiohttp import web
 
 from engine.audit.budget import Budget
 from engine.audit.log import AuditLog
+from engine.audit.naming import name_object
 from engine.audit.record import AuditRecord, Result, moment_of
 from engine.gate.authorize import decoded_body
 from engine.gate.call import Call
 from engine.gate.policy import Resource
-from engine.gate.route import Place, Route
+from engine.gate.route import NODE_PARAMETER, Place, Route
 from engine.gate.targets import Scope
-from engine.http.requests import flag_in
+from engine.http.requests import backend_of, flag_in
 from engine.interfaces.backend import CoreBackend
+from proto.access.signin import CODE_REQUIRED
 from proto.clock import Clock
 from proto.errors import SwarmError
 from proto.text import printable
@@ -33,6 +35,7 @@ from proto.text import printable
 TEXT_CHARACTERS_MAX = 256
 """The longest name or detail in a record; a longer one is cut."""
 _UNKNOWN_ACTION = "api.unknown"
+_CODE_REQUIRED = CODE_REQUIRED.encode()
 
 
 class _Created(msgspec.Struct):
@@ -40,7 +43,9 @@ class _Created(msgspec.Struct):
 
     ID: str = ""
     Id: str = ""
+    NodeId: str = ""
     Name: str = ""
+    Role: object = None
 
 
 _CREATED = msgspec.json.Decoder(_Created)
@@ -73,7 +78,7 @@ class Trail:
         needs_body = route.resource.scope is Scope.NEW or route.audit_details is not None
         body = await decoded_body(request, route) if needs_body else None
         if call.resource is None:
-            call.resource = await _named_resource(request, route, body)
+            call.resource = await find_named_resource(request, route, body)
         if route.audited_query or route.audit_details:
             query = request.query
             details = {name: query[name] for name in route.audited_query if flag_in(query, name)}
@@ -84,6 +89,8 @@ class Trail:
                     details.update(route.audit_details(request, body))
             shown = {name: _text(value) for name, value in details.items() if value}
             call.details = {**call.details, **shown}
+        if reference := call.details.get(NODE_PARAMETER):
+            call.details = {**call.details, NODE_PARAMETER: _name_node(request, reference)}
         call.request_id = call.request_id or self._new_id()
         now = call.started_at = self._clock.wall()
         # The manager that has forwarded a request to this leader has recorded its start.
@@ -97,6 +104,8 @@ class Trail:
         is_wanted = self._level != "off" if call.denial else route and self.records(route)
         if call.is_recorded or not is_wanted:
             return
+        if self._level != "all" and _asks_for_code(response):
+            return  # The client repeats the sign-in with the code, and that has the record.
         call.is_recorded = True
         if response is not None and (isinstance(response, web.Response) or not call.status):
             call.status = response.status
@@ -133,7 +142,7 @@ class Trail:
             node_i_d=self._backend.node_id,
             via=call.via,
             kind=resource.kind,
-            object=_text(resource.name),
+            object=_text(name_object(call)),
             object_i_d=resource.id,
             details=call.details,
             status=call.status,
@@ -150,13 +159,29 @@ def _text(text: str) -> str:
     return text if is_plain else printable(text, TEXT_CHARACTERS_MAX)
 
 
-async def _named_resource(request: web.Request, route: Route, body: object) -> Resource:
+async def find_named_resource(request: web.Request, route: Route, body: object) -> Resource:
+    """Return the object that a request names, as far as this node knows it."""
     target, references = route.resource, route.resource.references(request, body)
     if target.lookup is not None and not target.is_exact and len(references) == 1:
         # If there is no such object, the record has the reference, and the handler the error.
         with contextlib.suppress(SwarmError):
             return await target.lookup(request, references[0])
     return Resource(target.kind, name=",".join(references))
+
+
+def _name_node(request: web.Request, reference: str) -> str:
+    backend = backend_of(request)
+    with contextlib.suppress(SwarmError):  # The handler has the error.
+        if backend.is_manager and (node := backend.control().view().nodes.get(reference)):
+            return _text(node.name)
+    return reference
+
+
+def _asks_for_code(response: web.StreamResponse | None) -> bool:
+    """Tell whether a password was right, and the TOTP code is still to come."""
+    if not isinstance(response, web.Response) or response.status != HTTPStatus.UNAUTHORIZED:
+        return False
+    return isinstance(response.body, bytes) and _CODE_REQUIRED in response.body
 
 
 def changed_fields(old: msgspec.Struct, new: msgspec.Struct) -> str:
@@ -183,5 +208,7 @@ def _final_resource(
     is_created = target.scope is Scope.NEW and call.status == HTTPStatus.CREATED
     if is_created and isinstance(response, web.Response) and isinstance(response.body, bytes):
         new = _CREATED.decode(response.body)
-        return Resource(known.kind, new.ID or new.Id, known.name or new.Name)
+        if known.kind == "node" and isinstance(new.Role, str):  # The join token decides it.
+            call.details = {**call.details, "role": _text(new.Role)}
+        return Resource(known.kind, new.ID or new.Id or new.NodeId, known.name or new.Name)
     return known

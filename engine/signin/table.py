@@ -14,6 +14,7 @@ from aiohttp.typedefs import Handler
 
 from engine.consistency.attempts import Kind
 from engine.convert import signin as wire
+from engine.gate.call import CALL
 from engine.gate.route import Audience, Body, Consistency, Doc, Place, Route
 from engine.gate.targets import Lookup, Scope, Target, created, listed, whole
 from engine.http.requests import BACKEND, body_decoder
@@ -75,6 +76,13 @@ def _known_user(request: web.Request, asked: wire.WireSignIn | None) -> str:
 def _token_details(_request: web.Request, asked: wire.WireTokenRequest) -> Mapping[str, str]:
     narrowing = {"roles": asked.roles, "actions": asked.actions, "collections": asked.collections}
     return {"account": asked.account} | {key: ",".join(names) for key, names in narrowing.items()}
+
+
+def _describe_owner(request: web.Request, _body: object) -> Mapping[str, str]:
+    view, token = request.app[BACKEND].control().view(), request[CALL].resource
+    row = view.tokens.get(token.id) if token else None
+    account = view.accounts.get(row.account_id) if row else None
+    return {"account": "" if account is None else account.name}
 
 
 def _given_fields(_request: web.Request, asked: wire.WireProviderSpec) -> Mapping[str, str]:
@@ -233,6 +241,7 @@ ROUTES = (
         engine.signin.routes.tokens.remove,
         "token.remove",
         _existing("token", engine.signin.routes.tokens.lookup),
+        audit_details=_describe_owner,
         doc=Doc("Revoke a token, and the credentials that were created with it.", status=204),
     ),
     _read(

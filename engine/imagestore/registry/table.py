@@ -86,8 +86,27 @@ def _settings(_request: web.Request, asked: wire.WireRepositoryChange) -> Mappin
     given = msgspec.structs.asdict(asked)
     del given["name"], given["description"]
     return {
-        name.replace("_", "-"): str(value) for name, value in given.items() if value is not None
+        name.replace("_", "-"): _format_setting(value)
+        for name, value in given.items()
+        if value is not None
     }
+
+
+def _format_setting(value: object) -> str:
+    match value:
+        case tuple():
+            return ",".join(map(_format_setting, value)) or "none"
+        case wire.WireRule():
+            return f"{value.pattern}:last={value.keep_last}:seconds={value.keep_seconds:.0f}"
+        case bool():
+            return str(value).lower()
+        case _:
+            return str(value)
+
+
+def _describe_content(request: web.Request, _body: object) -> Mapping[str, str]:
+    reference = request.match_info.get("reference") or request.match_info["digest"]
+    return {"digest" if ":" in reference else "tag": reference}
 
 
 ROUTES = (
@@ -122,18 +141,30 @@ ROUTES = (
     ),
     _route("GET", _MANIFEST, engine.imagestore.registry.pulling.get_manifest, "repo.pull"),
     _route("HEAD", _MANIFEST, engine.imagestore.registry.pulling.get_manifest, "repo.pull"),
-    _route("PUT", _MANIFEST, engine.imagestore.registry.pushing.put_manifest, "repo.push"),
+    _route(
+        "PUT",
+        _MANIFEST,
+        engine.imagestore.registry.pushing.put_manifest,
+        "repo.push",
+        audit_details=_describe_content,
+    ),
     _route(
         "DELETE",
         _MANIFEST,
         engine.imagestore.registry.pushing.remove_manifest,
         "repo.delete",
+        audit_details=_describe_content,
         **_LEADER,
     ),
     _route("GET", _BLOB, engine.imagestore.registry.pulling.get_blob, "repo.pull", is_stream=True),
     _route("HEAD", _BLOB, engine.imagestore.registry.pulling.get_blob, "repo.pull"),
     _route(
-        "DELETE", _BLOB, engine.imagestore.registry.pushing.remove_blob, "repo.delete", **_LEADER
+        "DELETE",
+        _BLOB,
+        engine.imagestore.registry.pushing.remove_blob,
+        "repo.delete",
+        audit_details=_describe_content,
+        **_LEADER,
     ),
     _uploading(
         "POST",
@@ -198,6 +229,7 @@ ROUTES = (
             "repo.update",
         ),
         Doc("Add a webhook, and return its ID.", request=wire.WireWebhookSpec, status=201),
+        audit_details=lambda _request, _asked: {"webhook": "added"},
     ),
     _write(
         *(
@@ -207,6 +239,7 @@ ROUTES = (
             "repo.update",
         ),
         Doc("Remove a webhook.", status=204),
+        audit_details=lambda _request, _asked: {"webhook": "removed"},
     ),
     _read(
         *(

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from aiohttp import web
 
 from engine.gate.call import principal_of
+from engine.gate.rights import state_of
 from engine.gate.route import UPLOAD, Audience, Body, Consistency, Doc, Route
 from engine.gate.targets import created, listed, whole
 from engine.http.requests import body_decoder, container_backend_of, json_response
@@ -23,6 +24,7 @@ from proto.images.scanning import (
 )
 from proto.images.storenames import STORE_PATH
 from proto.late import LateName, call_late
+from proto.objects import Dismissal
 
 if TYPE_CHECKING:
     import engine.imagestore.scanning.advisories
@@ -48,6 +50,12 @@ async def container_images(request: web.Request) -> web.StreamResponse:
     return json_response(
         {row.id: row.image_id for row in container_backend_of(request).containers()}
     )
+
+
+def _name_dismissal(request: web.Request, _body: object) -> str:
+    view, reference = state_of(request), request.match_info["id"]
+    row = None if view is None else view.table(Dismissal).get(reference)
+    return reference if row is None else row.vulnerability
 
 
 ROUTES = (
@@ -186,7 +194,7 @@ ROUTES = (
         f"{SCANS_PATH}/dismissals/{{id}}",
         call_late(engine.imagestore.scanning.dismissals.remove),
         "vuln.dismiss",
-        created("vuln", lambda request, _: request.match_info["id"]),
+        created("vuln", _name_dismissal),
         consistency=Consistency.STRICT,
         doc=Doc("Remove a dismissal.", status=HTTPStatus.NO_CONTENT.value),
     ),

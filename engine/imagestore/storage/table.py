@@ -101,6 +101,7 @@ ROUTES: tuple[Route, ...] = (
         f"{CACHE_PATH}/images/{{name:.+}}",
         call_late(engine.imagestore.storage.cache.remove),
         *_CONFIGURE,
+        audit_details=lambda request, _asked: {"image": request.match_info["name"]},
         doc=Doc("Remove an image or a repository from the pull-through cache.", status=_DONE),
     ),
     _from_node(

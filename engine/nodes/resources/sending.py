@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable
 from http import HTTPStatus
 from typing import Any
@@ -13,12 +14,14 @@ import structlog
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from engine.audit.trail import find_named_resource
 from engine.fairness.admission import count_stream
 from engine.gate.authorize import decoded_body, find_visible
 from engine.gate.call import CALL, MANDATE_HEADER, declared
 from engine.gate.local.lookup import refuse_replicated_mounts
 from engine.gate.mandate import ClusterNetwork, ImageToReview, Mandate, header_of, mandate_for
 from engine.gate.nodes import NODE, node_ref, node_resource
+from engine.gate.policy import Resource
 from engine.gate.rights import collection_for, rights_of
 from engine.gate.route import ALL_NODES, NODE_PARAMETER, Place
 from engine.gate.targets import Scope
@@ -31,6 +34,7 @@ from engine.http.requests import (
     json_response,
     relay_backend_of,
 )
+from engine.http.terminals.commands import container_of_command
 from engine.images.imageaccess import access_in
 from engine.nodes.relay.client import NodeResponse, send_request
 from engine.nodes.relay.relay import relayed_to
@@ -61,24 +65,33 @@ NODE_SECONDS_MAX = 5.0
 NODES_AT_ONCE_MAX = 32
 
 _SENT_HEADERS = ("Accept", "Content-Type", "X-Registry-Auth")
+_CONTAINER_ID = re.compile(r"[0-9a-f]{12,64}")
 _VOLUMES, _CONTAINERS = "/volumes", "/containers/json"
 
 
 async def sent_to_named_node(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Let the node in the query answer a request, be it this one or another."""
-    route, reference = declared(request), request.query[NODE_PARAMETER]
+    reference = request.query[NODE_PARAMETER]
     if reference == ALL_NODES:
         return await _listed_everywhere(request, handler)
     if not reference:
         raise InvalidError(f"the parameter {NODE_PARAMETER} is empty: name a node, or omit it")
     backend = relay_backend_of(request)
     if node_ref(request, reference) == backend.node_id:
-        return await handler(request)
+        return await _answered_here(request, handler)
     if request[CALL].is_restricted:
         reference = (await find_visible(request, NODE, reference)).id
     node = backend.control().nodes.get(reference)
     if node.id == backend.node_id:
-        return await handler(request)
+        return await _answered_here(request, handler)
+    return await _answered_there(request, node)
+
+
+async def _answered_there(request: web.Request, node: Node) -> web.StreamResponse:
+    route, names = declared(request), request.match_info
+    if route.resource.scope is Scope.EXISTING and route.resource.kind == "container":
+        name = container_of_command(names["id"]) if "id" in names else names.get("name", "")
+        await _note_container(request, node, name)
     if route.resource.scope is Scope.LISTED:
         visibility_of(request)  # The node applies it.
     if route.action == "image.create" and not request.query.get("fromImage"):
@@ -87,13 +100,42 @@ async def sent_to_named_node(request: web.Request, handler: Handler) -> web.Stre
     body = await decoded_body(request, route)
     mandate = _prepared(request, _mandate(request, node), body)
     if route.action == "container.create" and body is not None:
-        return await _created(request, node, mandate, body)
+        response = await _created(request, node, mandate, body)
+        text = response.body if isinstance(response, web.Response) else None
+        is_unnamed = response.status == HTTPStatus.CREATED and not request.query.get("name")
+        if is_unnamed and isinstance(text, bytes):
+            await _note_container(request, node, _decoded(text, _Named).id)
+        return response
     is_upload = route.body.is_streamed and route.action == "volume.create"
     if route.place is Place.TASK_NODE or is_upload:
-        connection = await backend.connect_node_by_id(node.id)
+        connection = await relay_backend_of(request).connect_node_by_id(node.id)
         return await relayed_to(request, connection, {MANDATE_HEADER: header_of(mandate)})
     async with _repeated(request, node, mandate) as answer:
         return await passed_back(request, answer)
+
+
+async def _answered_here(request: web.Request, handler: Handler) -> web.StreamResponse:
+    call, target = request[CALL], declared(request).resource
+    if call.started_at and target.scope is Scope.EXISTING:
+        call.resource = await find_named_resource(request, declared(request), None)
+    return await handler(request)
+
+
+class _Named(msgspec.Struct, rename="pascal"):
+    id: str
+    name: str = ""
+
+
+async def _note_container(request: web.Request, node: Node, reference: str) -> None:
+    """Ask a node for the name of a container with this ID, if the audit log follows the request."""
+    call = request[CALL]
+    if not call.started_at or not _CONTAINER_ID.fullmatch(reference):
+        return
+    with contextlib.suppress(SwarmError, TimeoutError):  # The record then has the ID.
+        async with asyncio.timeout(NODE_SECONDS_MAX):
+            target = f"/containers/{reference}/json?{NODE_PARAMETER}={node.id}"
+            found = await fetched(request, node, target, _Named)
+        call.resource = Resource("container", found.id[:64], found.name.removeprefix("/"))
 
 
 def _mandate(request: web.Request, node: Node, rights: Rights | None = None) -> Mandate:

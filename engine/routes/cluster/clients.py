@@ -123,6 +123,13 @@ async def _lookup(request: web.Request, reference: str) -> Resource:
     return _resource(backend_of(request).control().clients.get(reference, creator_of(request)))
 
 
+def _describe_owner(request: web.Request, _body: object) -> dict[str, str]:
+    control = backend_of(request).control()
+    row = control.clients.get(request.match_info["id"], creator_of(request))
+    account = control.view().accounts.get(row.account_id)
+    return {"user": "" if account is None else account.name}
+
+
 @once_per_request
 async def _request_in(request: web.Request) -> _WireClientRequest:
     return await asked_of(request, _WireClientRequest)
@@ -272,6 +279,7 @@ ROUTES = (
         in_path("client", "id", _lookup),
         place=Place.LEADER,
         retry=Kind.REPEATABLE,
+        audit_details=_describe_owner,
         doc=Doc("Revoke a client certificate.", status=204),
     ),
 )

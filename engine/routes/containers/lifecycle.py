@@ -137,6 +137,7 @@ async def create(request: web.Request) -> web.StreamResponse:
         chosen = new_name(rng, is_numbered=bool(taken))
         name = "" if chosen in taken else chosen
     _refuse_name_of_task(request, name)
+    request[CALL].resource = Resource("container", name=name)
     await to_the_end(request, containers.create(spec, name, container_id, admission))
     found = warnings_of(spec.host, containers.runtime.missing_limits)
     if containers.runtime.has_user_ranges:

@@ -432,6 +432,7 @@ async def load(request: web.Request) -> web.StreamResponse:
             refs = list(await load_all(upload_of(request), progress=shown))
             for ref in refs:
                 _tell(request, access.collection, "load", ref)
+            request[CALL].resource = Resource("image", name=",".join(refs))
             return refs
 
         return await to_the_end(request, read_all())

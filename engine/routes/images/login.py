@@ -7,6 +7,8 @@ import asyncio
 import msgspec
 from aiohttp import web
 
+from engine.gate.call import CALL
+from engine.gate.policy import Resource
 from engine.gate.route import JSON, Route
 from engine.gate.targets import (
     DAEMON,
@@ -47,6 +49,7 @@ async def log_in(request: web.Request) -> web.StreamResponse:
     if len(asked.username) + len(asked.password) + len(tokens) > _CREDENTIALS_BYTES_MAX:
         raise InvalidError(f"username and password exceed {_CREDENTIALS_BYTES_MAX} bytes")
     domain = registry_domain(asked.serveraddress)
+    request[CALL].resource = Resource("registry", name=domain)
     auth = RegistryAuth(
         username=asked.username,
         password=asked.password,

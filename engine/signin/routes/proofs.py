@@ -6,6 +6,7 @@ import contextlib
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+import structlog
 from aiohttp import web
 
 from engine.gate.call import principal_of
@@ -20,6 +21,8 @@ from proto.objects import Account
 
 if TYPE_CHECKING:
     from engine.signin.oidc import OidcClient
+
+log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 USERNAME_CHARACTERS_MAX = 255
 
@@ -63,6 +66,7 @@ def code_attempt(request: web.Request, account: Account, code: str) -> Iterator[
         yield
         return
     if not code:
+        log.info("totp_code_requested", user=account.name, source=principal_of(request).source)
         raise UnauthorizedError(CODE_REQUIRED)
     throttle = request.app[SHARED].get(Throttle)
     throttle.admit_code(account.id, request.app[CLOCK].monotonic())

@@ -38,7 +38,7 @@ async def lookup(request: web.Request, reference: str) -> Resource:
     """Find a token that the caller manages, for the gate."""
     view = backend_of(request).control().view()
     row = tokens.find_token(view, creator_of(request), reference)
-    return Resource("token", row.id, row.name)
+    return Resource("token", row.id, row.name or "session")
 
 
 async def list_all(request: web.Request) -> web.StreamResponse:

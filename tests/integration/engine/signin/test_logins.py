@@ -55,7 +55,7 @@ async def test_guessing_is_limited_without_keeping_others_out(web, monkeypatch):
 
 
 async def test_new_password_ends_other_sessions_only(web):
-    """API tokens and bundles stay. An administrator's reset ends all sessions."""
+    """API tokens and bundles stay. An administrator's reset ends all credentials."""
     own = await web.user("alice")
     others = [await web.sign_in("alice"), await web.certify(own, "context", IsSession=True)]
     kept = [own, await web.token(own), await web.certify(own, "bundle")]
@@ -70,7 +70,7 @@ async def test_new_password_ends_other_sessions_only(web):
     assert (await web.try_sign_in("alice")).status == 401
     await web.sign_in("alice", NEW_PASSWORD)
     await web.admin("POST", "/access/v1/users/alice/update", {"Password": PASSWORD})
-    assert [await web.status(by) for by in kept] == [401, 200, 200]
+    assert [await web.status(by) for by in kept] == [401, 401, 403]
 
 
 async def test_new_password_has_one_line(web):
@@ -108,6 +108,11 @@ async def test_totp_counts_once_confirmed_and_each_code_once(web):
     assert (await web.try_sign_in("alice", "wrong", Code=second)).status == 401
     both = await asyncio.gather(*(web.try_sign_in("alice", Code=second) for _ in range(2)))
     assert sorted(answer.status for answer in both) == [201, 401]
+
+    records = [record async for record in web.trail.log.read(Selection(), follows=False) if record]
+    results = [record.result for record in records if record.action == "session.create"]
+    assert sorted(results) == ["failed"] * 3 + ["ok"] * 3  # The request for the code is no failure.
+    assert {r.object for r in records if r.action.startswith("totp.")} == {"alice"}
 
     assert (await post("/disable", Password=PASSWORD, Code=second)).status == 401
     assert (await web.ask("DELETE", "/signin/v1/totp/alice", by=session)).status == 403
@@ -184,3 +189,42 @@ async def test_logs_name_sign_ins_and_hold_no_secret(web):
     everything = f"{records}{logged}{stored}"
     for secret in (PASSWORD, "hunter2", session[-60:-5], token[-60:-5], enrolled.json()["Secret"]):
         assert secret not in everything
+
+
+async def test_last_administrator_cannot_lock_themselves_out(web):
+    """One who cannot sign in is no second one. A manager's socket can still remove the last."""
+    own, path = await web.user("root", IsAdmin=True), "/access/v1/users/root"
+    for other in ({"Name": "idle"}, {"Name": "gone", "Password": PASSWORD, "IsDisabled": True}):
+        await web.admin("POST", "/access/v1/users", other | {"IsAdmin": True})
+    for method, target, body in (
+        ("POST", f"{path}/update", {"IsAdmin": False}),
+        ("POST", f"{path}/update", {"IsDisabled": True}),
+        ("DELETE", path, None),
+    ):
+        assert (
+            "root is the last administrator"
+            in (await web.ask(method, target, body, by=own)).message
+        )
+    assert (await web.ask("POST", f"{path}/update", {"Description": "x"}, by=own)).status == 204
+    second = await web.user("second", IsAdmin=True)
+    demote = {"IsAdmin": False}
+    answers = await asyncio.gather(
+        web.ask("POST", "/access/v1/users/second/update", demote, by=own),
+        web.ask("POST", f"{path}/update", demote, by=second),
+    )
+    assert [answer.status for answer in answers].count(204) == 1
+    await web.run("swarm", "user", "rm", "root", "second")
+
+
+async def test_audit_log_names_the_owner_of_a_credential(web):
+    """Also if it is removed by its ID."""
+    own, admin = await web.user("alice"), await web.user("root", IsAdmin=True)
+    token_id = (await web.token(own)).split("_")[1]
+    await web.certify(own, "laptop")
+    for path in (f"/tokens/v1/{token_id}", "/clients/v1/laptop"):
+        assert (await web.ask("DELETE", path, by=admin)).status == 204
+    records = [record async for record in web.trail.log.read(Selection(), follows=False) if record]
+    assert [(record.object, record.details) for record in records[-2:]] == [
+        ("ci", {"account": "alice"}),
+        ("laptop", {"user": "alice"}),
+    ]
