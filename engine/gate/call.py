@@ -35,6 +35,7 @@ class Call:
         is_restricted: whether the policy has to be asked about each object.
         allowed: what the policy has allowed a restricted caller, to be checked again later.
         is_filtered: whether the handler has taken the visibility filter.
+        is_concealed: whether the gate edits the response, which therefore must come as one body.
         resource: the object that it acts on, as far as that is known.
         details: further values for the audit log.
         status: the status of the response, once that has begun.
@@ -56,6 +57,7 @@ class Call:
     is_restricted = True
     allowed: tuple[Access, ...] = ()
     is_filtered = False
+    is_concealed = False
     resource: Resource | None = None
     details: Mapping[str, str] = {}
     status = 0

@@ -123,6 +123,7 @@ class Route(msgspec.Struct, frozen=True):
         reaches_nodes: whether a manager sends it to the node that `NODE_PARAMETER` names.
         is_stream: whether the response may last as long as the client likes. Like an upload, it
             does not count towards the limit of requests in progress.
+        has_values: whether the response has the commands or variables of containers.
         extra_seconds: how much longer than usual a manager waits for the leader's response.
     """
 
@@ -147,6 +148,7 @@ class Route(msgspec.Struct, frozen=True):
     aliases: tuple[str, ...] = ()
     reaches_nodes: bool = False
     is_stream: bool = False
+    has_values: bool = False
     extra_seconds: float = 0.0
 
     def __post_init__(self) -> None:

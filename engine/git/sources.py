@@ -21,6 +21,7 @@ from engine.http.requests import (
     json_response,
 )
 from engine.routes.services.stack_plans import described
+from manager.access.values import reads_stack
 from manager.control.admission import knows_stack, require_on_stack
 from manager.control.stacks.rollouts import record_failed_build
 from manager.git import settings
@@ -58,7 +59,8 @@ async def _describe(request: web.Request, action: str) -> web.StreamResponse:
     revision = next((r for r in revisions_of(view, stack) if r.number == source.revision), None)
     drift = []
     if revision is not None and rights.allows(_INSPECT, source.collection):
-        drift = await described(decode_state(revision.data), state_of(view, stack), view, view)
+        old, new = decode_state(revision.data), state_of(view, stack)
+        drift = await described(old, new, view, view, shows_values=reads_stack(rights, view, stack))
     may_deploy = rights.allows("stack.deploy", source.collection)
     return json_response(
         msgspec.structs.replace(

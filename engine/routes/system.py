@@ -200,5 +200,6 @@ ROUTES = (
         "system.df",
         listed("daemon"),
         consistency=Consistency.LOCAL,
+        has_values=True,
     ),
 )

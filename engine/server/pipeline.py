@@ -159,6 +159,14 @@ async def _routed(
     trail = request.app[AUDIT]
     if trail is not None and trail.records(route):
         await trail.begin(request, call, route)
+    return await _dispatch(handler, request, route, names_node=names_node)
+
+
+async def _dispatch(
+    handler: Handler, request: web.Request, route: Route, *, names_node: bool
+) -> web.StreamResponse:
+    """Run the handler where the route says, within the steps that it needs."""
+    call = request[CALL]
     here = partial(_run_restricted, route, handler) if call.is_restricted else handler
     if route.consistency.is_linearized:
         here = partial(_run_in_turn, here)
@@ -168,11 +176,19 @@ async def _routed(
         here = partial(sent_to_named_node, handler=here)
     elif route.place is Place.TASK_NODE:
         here = partial(sent_to_node, handler=here)
+    if route.has_values and call.is_restricted and not call.mandate:
+        here = partial(_run_concealed, here)
     if route.consistency.is_linearized:
         here = partial(linearized, handler=here)
     if route.place is Place.LEADER:
         return await sent_to_leader(request, here)
     return await here(request)
+
+
+async def _run_concealed(handler: Handler, request: web.Request) -> web.StreamResponse:
+    from engine.gate.concealing import conceal_values  # noqa: PLC0415 -- only with users
+
+    return await conceal_values(request, handler)
 
 
 async def _run_in_turn(handler: Handler, request: web.Request) -> web.StreamResponse:

@@ -19,6 +19,10 @@ def _actions(**verbs: str) -> frozenset[str]:
 HOST_ACCESS = "host.access"
 """Allows whatever the allow lists do not: privileged mode, host paths, devices and the like."""
 SCHEDULE = "node.schedule"
+READ_VALUES = "variable.read"
+"""Shows the values of variables, and the arguments that may have them."""
+DEPLOYING = _actions(service="create", stack="deploy")
+"""Each of these implies `READ_VALUES`: a client that deploys fills in the stack's variables."""
 
 OPEN = _actions(
     system="ping version info df",
@@ -116,6 +120,7 @@ _WORKLOADS = _actions(
     alert="silence",
     channel="create remove test",
     backup="create restore",
+    variable="read",
 )
 _CONTROL = _actions(
     host="access",

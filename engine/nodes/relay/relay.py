@@ -76,7 +76,7 @@ async def relayed_to(
         return await put(connection, path, upload_of(request), vouching)
     body = await body_bytes(request)
     headers = {name: request.headers[name] for name in _SENT_HEADERS if name in request.headers}
-    if call.is_browser and "Sec-WebSocket-Key" not in headers:
+    if call.is_concealed or (call.is_browser and "Sec-WebSocket-Key" not in headers):
         from engine.nodes.relay.client import send_request  # noqa: PLC0415 -- loads h11
         from engine.nodes.relay.relayresponse import passed_back  # noqa: PLC0415 -- loads h11
 

@@ -10,6 +10,7 @@ from http import HTTPStatus
 
 from aiohttp import web
 
+from engine.gate.call import CALL
 from engine.http.requests import STREAMS
 from engine.nodes.relay.client import NodeResponse
 from proto.errors import UnavailableError
@@ -22,7 +23,7 @@ async def passed_back(request: web.Request, answer: NodeResponse) -> web.StreamR
     """Give a client the status, the type and the body of a node's response."""
     headers = {name: answer.headers[name] for name in _PASSED_HEADERS if name in answer.headers}
     status = answer.status if answer.status >= HTTPStatus.OK else HTTPStatus.BAD_GATEWAY
-    if answer.length is not None and answer.length <= _PIECE_BYTES:
+    if request[CALL].is_concealed or (answer.length is not None and answer.length <= _PIECE_BYTES):
         return web.Response(status=status, headers=headers, body=await answer.read())
     response = web.StreamResponse(status=status, headers=headers)
     try:

@@ -292,6 +292,7 @@ ROUTES = on_any_node(
         "container.list",
         listed("container"),
         consistency=Consistency.LOCAL,
+        has_values=True,
     ),
     Route(
         "GET",
@@ -301,5 +302,6 @@ ROUTES = on_any_node(
         CONTAINER,
         place=Place.TASK_NODE,
         consistency=Consistency.LOCAL,
+        has_values=True,
     ),
 )

@@ -220,6 +220,7 @@ _OF_CONTAINERS = on_any_node(
         "container.top",
         msgspec.structs.replace(CONTAINER, check=_check_top),
         place=Place.TASK_NODE,
+        has_values=True,
     ),
     Route(
         "GET",

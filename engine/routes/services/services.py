@@ -25,7 +25,7 @@ from engine.convert.service import (
 from engine.fairness.admission import run_in_thread
 from engine.gate.call import CALL
 from engine.gate.policy import Resource
-from engine.gate.rights import act_for_caller
+from engine.gate.rights import act_for_caller, rights_of
 from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.targets import (
     created,
@@ -53,6 +53,7 @@ from engine.listing.lists import WRITTEN, list_response
 from engine.routes.services.volume_refresh import check_image_volumes, refresh_volumes
 from gotext.timestamps import rfc3339
 from manager.access.places import collection_of_service
+from manager.access.values import hide_service, hide_spec, reads_spec, restore_values
 from manager.control import AuthSource, UpdateOrder
 from manager.control.services.submission import (
     Creation,
@@ -108,10 +109,12 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     )
     services = select_services(visible, filters)
     has_status = flag(request, "status")
-    written = request.app[WRITTEN]
+    written, rights = request.app[WRITTEN], rights_of(request)
 
     def convert(service: Service) -> Json | msgspec.Raw:
         status = control.services.status(service) if has_status else None
+        if not reads_spec(rights, service.spec):
+            return service_to_json(hide_service(service), status=status)
         return written.json_of(service, status and service_status_to_json(service, status))
 
     return await list_response(
@@ -126,6 +129,8 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     """Describe a service."""
     control = backend_of(request).control()
     service = control.services.get(request.match_info["id"])
+    if not reads_spec(rights_of(request), service.spec):
+        service = hide_service(service)
     members = service_to_json(service, insert_defaults=flag(request, "insertDefaults"))
     return json_response(members)
 
@@ -136,7 +141,9 @@ async def history(request: web.Request) -> web.StreamResponse:
     Docker's Engine has no such list.
     """
     services = backend_of(request).control().services
-    kept = await run_in_thread(request, partial(services.history, request.match_info["id"]))
+    service = services.get(request.match_info["id"])
+    is_shown = reads_spec(rights_of(request), service.spec)
+    kept = await run_in_thread(request, partial(services.history, service.id))
     return json_response(
         [
             _WireServiceRevision(
@@ -144,7 +151,7 @@ async def history(request: web.Request) -> web.StreamResponse:
                 created_at=rfc3339(one.row.created_at),
                 tasks=one.tasks,
                 is_present=one.is_present,
-                spec=service_spec_to_json(one.row.spec),
+                spec=service_spec_to_json(one.row.spec if is_shown else hide_spec(one.row.spec)),
             )
             for one in kept
         ]
@@ -208,6 +215,8 @@ async def _submit(request: web.Request, change: Submission) -> ServiceResult:
     if not isinstance(change, Creation):
         with contextlib.suppress(NotFoundError):  # The change reports that, by the newest state.
             changed.append(services.get(change.ref))
+    if isinstance(change, Update) and changed:  # Now, since variables also say where data is.
+        change = msgspec.structs.replace(change, spec=restore_values(change.spec, changed[0].spec))
     await refresh_volumes(request, [] if isinstance(change, Rollback) else [change.spec], changed)
     if request[CALL].is_restricted and not isinstance(change, Creation):
         from engine.nodes.resources.volumes import look_up_volumes  # noqa: PLC0415 -- only with users

@@ -19,6 +19,7 @@ from engine.convert.wire import decoded
 from engine.http.requests import registry_auth_in
 from engine.schema.write import to_json
 from gotext.timestamps import rfc3339
+from manager.access.values import hide_spec
 from manager.control import AuthSource
 from manager.control.deployments.request import Deployment, WantedService, refuse
 from manager.control.stacks.apply import service_named
@@ -118,10 +119,10 @@ def _wanted_service(wire: WireService) -> WantedService:
     return WantedService(spec, auth, wire.keep_image, wire.unbuilt, wire.hold_image, is_named)
 
 
-async def plan_of(outcome: Outcome) -> WirePlan:
+async def plan_of(outcome: Outcome, *, shows_values: bool) -> WirePlan:
     """Describe what a deployment has done."""
     before, after = outcome.old_view, outcome.new_view
-    changes = await described(outcome.old, outcome.new, before, after)
+    changes = await described(outcome.old, outcome.new, before, after, shows_values=shows_values)
     changed = {change.name for change in changes if change.kind == "service"}
     services = []
     for name in outcome.services:
@@ -141,7 +142,7 @@ async def plan_of(outcome: Outcome) -> WirePlan:
         old, new = before.services.get(service_id), after.services.get(service_id)
         assert old is not None
         assert new is not None
-        changes += _service_change(old.spec, new.spec)
+        changes += _service_change(old.spec, new.spec, shows_values=False)
     return WirePlan(
         outcome.revision,
         outcome.restores,
@@ -171,7 +172,7 @@ def _unseen_changes(old: Service, new: Service) -> Iterable[WireChange]:
 
 
 async def described(
-    old: StackState, new: StackState, old_view: View, new_view: View
+    old: StackState, new: StackState, old_view: View, new_view: View, *, shows_values: bool
 ) -> list[WireChange]:
     """Return the changes between two states; the views have the contents of their configs."""
     found: list[WireChange] = []
@@ -183,7 +184,7 @@ async def described(
             service = service_named(new_view, change.name)
             # A one-off service is forced to run again, which is no change of its spec.
             is_one_off = service is not None and service.is_one_off
-            updates = _service_change(change.old, change.new)
+            updates = _service_change(change.old, change.new, shows_values=shows_values)
             found += (u for u in updates if u.details or u.new_contents or not is_one_off)
         else:
             details = _details(change, old_view, new_view)
@@ -192,7 +193,9 @@ async def described(
     return found
 
 
-def _service_change(old: ServiceSpec, new: ServiceSpec) -> Iterable[WireChange]:
+def _service_change(
+    old: ServiceSpec, new: ServiceSpec, *, shows_values: bool
+) -> Iterable[WireChange]:
     """Yield how a service changes; nothing if two clients only spell the same spec differently."""
     container, before = new.task.container, contents_of(old)
     references = [
@@ -202,7 +205,8 @@ def _service_change(old: ServiceSpec, new: ServiceSpec) -> Iterable[WireChange]:
     contents = {
         name for file_id, number, name in references if before.get(file_id, number) != number
     }
-    changes = changes_of(service_spec_to_json(old), service_spec_to_json(new))
+    shown = (old, new) if shows_values else (hide_spec(old), hide_spec(new, old))
+    changes = changes_of(*map(service_spec_to_json, shown))
     details = list(lines_of(reword_service_changes(changes)))
     replaces_tasks = difference_of(old, new) is Difference.TEMPLATE
     if details or contents or replaces_tasks:

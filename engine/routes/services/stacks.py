@@ -21,8 +21,9 @@ from engine.convert.stack import (
     WireRevisionDetails,
     WireRollback,
 )
-from engine.gate.call import CALL, principal_of
+from engine.gate.call import CALL, declared, principal_of
 from engine.gate.policy import Resource
+from engine.gate.rights import rights_of
 from engine.gate.route import Body, Consistency, Doc, Place, Route
 from engine.gate.targets import in_path
 from engine.http.requests import (
@@ -38,6 +39,8 @@ from engine.images.trust.hooks import with_review
 from engine.routes.services.volume_refresh import check_image_volumes, refresh_volumes
 from engine.schema.write import to_json
 from gotext.timestamps import rfc3339
+from manager.access.actions import DEPLOYING, READ_VALUES
+from manager.access.values import HIDDEN, hide_spec, reads_stack
 from manager.store.git_sources import CREDENTIAL_KIND, get_source
 from proto.deployments.gitwire import CommitResult
 from proto.deployments.outcomes import OnFailure
@@ -109,7 +112,13 @@ async def _planned(
 ) -> web.StreamResponse:
     from engine.routes.services.stack_plans import plan_of
 
-    return json_response(await plan_of(await _run_change(request, change, specs)))
+    shows_values = declared(request).action in DEPLOYING or _reads_values(request)
+    outcome = await _run_change(request, change, specs)
+    return json_response(await plan_of(outcome, shows_values=shows_values))
+
+
+def _reads_values(request: web.Request) -> bool:
+    return reads_stack(rights_of(request), backend_of(request).control().view(), _name(request))
 
 
 async def _run_change(
@@ -232,6 +241,13 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     """Describe a revision."""
     number = _number(request.match_info["revision"])
     row, state = backend_of(request).control().stacks.revision(_name(request), number)
+    if not _reads_values(request):
+        text = f"# {HIDDEN}: reading this file needs the permission {READ_VALUES}\n"
+        state = msgspec.structs.replace(
+            state,
+            compose_files=dict.fromkeys(state.compose_files, text),
+            services={name: hide_spec(spec) for name, spec in state.services.items()},
+        )
     details = WireRevisionDetails(
         **msgspec.structs.asdict(_revision_to_json(row)),
         compose_files=dict(state.compose_files),
@@ -265,7 +281,9 @@ async def diff(request: web.Request) -> web.StreamResponse:
 
     number = _number(request.query.get("revision", ""))
     found = backend_of(request).control().stacks.compare(_name(request), number)
-    changes = await described(found.old, found.new, found.view, found.view)
+    changes = await described(
+        found.old, found.new, found.view, found.view, shows_values=_reads_values(request)
+    )
     return json_response(WireDifference(found.revision, changes))
 
 

@@ -270,6 +270,8 @@ class FileControl[F: (Secret, Config)]:
         service stay that was rolled back to it before. If there are too many services for one
         transaction, `finish` has to follow.
         """
+        from manager.control.specs.urls import check_urls  # noqa: PLC0415 -- not idle
+
         row = tx.table(self._row).get(file_id)
         assert row is not None
         if NAMESPACE_LABEL in row.spec.labels:
@@ -278,9 +280,12 @@ class FileControl[F: (Secret, Config)]:
             )
             row = msgspec.structs.replace(row, superseded_digest="" if is_deployment else digest)
         row = set_content(tx, row, data)
+        users = [one for one in tx.services if file_id in contents_of(one.spec)]
+        for user in users:  # Here, since some get the content only in a later transaction.
+            check_urls(tx, user, {file_id: data})
         before = tx.savepoint()
-        for user in [one.id for one in tx.services if file_id in contents_of(one.spec)]:
-            give_contents(tx, user, {file_id: row.content})
+        for user in users:
+            give_contents(tx, user.id, {file_id: row.content})
             if tx.byte_count > _BYTES_MAX or tx.change_count > TRANSACTION_CHANGES_MAX:
                 tx.roll_back(before)
                 tx.update(msgspec.structs.replace(row, is_unfinished=True))

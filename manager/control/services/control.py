@@ -51,6 +51,7 @@ from manager.store.tasks.spec_versions import find_served_version
 from manager.store.volumes.locations import has_volumes, leave_data
 from manager.store.volumes.replicated.rows import list_migrations
 from proto.access.collections import ROOT
+from proto.containers.variables import VARIABLES_LABEL
 from proto.errors import InvalidError
 from proto.ids import NodeID, ServiceID, new_id
 from proto.objects import (
@@ -85,6 +86,7 @@ def write_update(tx: Transaction, service: Service, *, is_deployment: bool = Fal
     """
     former = tx.services.get(service.id)
     assert former is not None
+    _check_urls(tx, service)
     warnings = check_disruption(tx, service, former)
     _admit_volumes(tx, service, former, is_deployment=is_deployment)
     end_conflicting(tx, service, former)
@@ -94,6 +96,13 @@ def write_update(tx: Transaction, service: Service, *, is_deployment: bool = Fal
         tx.create(changes.spec_version_of(service, former.spec))
     warnings += _bind_volumes(tx, service, former, is_deployment=is_deployment)
     return warnings if is_deployment else warnings + warn_of_no_failover(tx, service)
+
+
+def _check_urls(view: View, service: Service) -> None:
+    if VARIABLES_LABEL in service.spec.task.container.labels and not service.run_of:
+        from manager.control.specs.urls import check_urls  # noqa: PLC0415 -- only then
+
+        check_urls(view, service)
 
 
 def _end_following(view: View, service: Service, former: Service) -> Service:
@@ -123,6 +132,7 @@ def _note_versions(tx: Transaction, service: Service, former: Service) -> Servic
 
 def write_creation(tx: Transaction, service: Service, *, is_deployment: bool = False) -> list[str]:
     """Store a new service with its first spec version; the rest is as in `write_update`."""
+    _check_urls(tx, service)
     warnings = check_disruption(tx, service, None)
     _admit_volumes(tx, service, None, is_deployment=is_deployment)
     end_conflicting(tx, service, None)

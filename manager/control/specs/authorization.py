@@ -19,6 +19,7 @@ from manager.access.caller import Caller, caller_of, rights_in
 from manager.access.resolve import rights_of_account
 from manager.access.rights import Rights, denial
 from manager.access.servicelist import CLUSTER_OBJECTS
+from manager.access.values import restore_values
 from manager.allocator.endpoints import network_of
 from manager.control.admission import collection_of_changed, collection_of_new
 from manager.control.images.access import check_image_use
@@ -86,6 +87,8 @@ def authored(
         NotFoundError: a collection or network does not exist, or the caller may not see it.
         InvalidError: the same for a secret, config or service account.
     """
+    if not is_rollback:
+        spec = restore_values(spec, former)
     if any(mount.volume_labels or mount.is_unwritten for mount in spec.task.container.mounts):
         from manager.store.volumes.unwritten import settle_mounts  # noqa: PLC0415 -- only then
 

@@ -11,8 +11,10 @@ from typing import NamedTuple
 
 import msgspec
 
+from manager.access.actions import READ_VALUES
 from manager.access.caller import caller_of, rights_in
 from manager.access.places import checked_collection, stack_collections
+from manager.access.values import HIDDEN
 from manager.control.admission import (
     check_deployment_place,
     knows_stack,
@@ -86,7 +88,9 @@ def read_variables(view: View, stack: str, *, for_previews: bool = False) -> Kno
     row = get_variables(view, collection, stack, for_previews=for_previews)
     revisions = () if for_previews else revisions_of(view, stack)
     last_used = revisions[0].variables if revisions else ()
-    return KnownVariables(collection, row.values, tuple(sorted(row.secrets)), last_used)
+    is_shown = rights_in(view).allows(READ_VALUES, collection)
+    values = row.values if is_shown else dict.fromkeys(row.values, HIDDEN)
+    return KnownVariables(collection, values, tuple(sorted(row.secrets)), last_used)
 
 
 def change_variables(
@@ -134,7 +138,9 @@ def _refuse_new_passwords(
     """Nobody can read a secret variable, so its value could not be set again afterwards."""
     if secrets := {variable.name: variable.value for variable in change.set if variable.secret}:
         from manager.control.consequences import check, passwords  # noqa: PLC0415 -- only then
+        from manager.control.specs.urls import check_new_variables  # noqa: PLC0415 -- only then
 
+        check_new_variables(view, stack, secrets)
         found = passwords.find_replaced_secrets(view, stack, secrets)
         if obstacles := [row for row in found if check.is_obstacle(view, consent, row)]:
             raise check.describe_refusal(f"stack {stack}", obstacles)
@@ -154,6 +160,12 @@ def _apply(row: StackVariables, change: VariablesChange) -> StackVariables:
         secrets.pop(name, None)
     for variable in change.set:
         _check_name(variable.name)
+        if variable.value == HIDDEN:
+            if variable.secret or variable.name not in values:
+                raise InvalidError(
+                    f"the variable {variable.name} has the placeholder {HIDDEN}: give its value"
+                )
+            continue
         if variable.secret and not variable.value:
             raise InvalidError(f"the secret variable {variable.name} is empty")
         if not variable.secret and variable.name in secrets:

@@ -15,7 +15,7 @@ from engine.gate.mandate import Mandate, header_of
 from engine.gate.targets import Scope
 from engine.server.app import ROUTES
 from proto.images.signatures.keys import public_pem
-from tests.integration.access.teams import BANK, IMAGE, SHOP, cluster_with_teams, user
+from tests.integration.access.teams import BANK, IMAGE, SHOP, cluster_with_teams, grant, user
 from tests.integration.cluster.conftest import _eventually as eventually
 from tests.support.bundles import Bundle
 
@@ -302,3 +302,65 @@ def test_kept_logs_stay_in_their_collection(cluster, alice):
     assert re.findall("orders|accounts|returns", read(alice)[1]) == ["orders", "returns"]
     assert alice.ask("GET", "/logs/v1/local/tasks?service=report")[0] == 403
     remove()
+
+
+STACK = """
+services:
+  db:
+    image: {image}
+    command: sh -c "sleep 10000; echo sesame"
+    stop_grace_period: 0s
+    environment: {{PLAIN: "{value}", STORED: $STORED}}
+    healthcheck: {{test: "true sesame", interval: 1s}}
+    deploy: {{mode: replicated, update_config: {{monitor: 1s}}}}
+"""
+
+
+def test_values_are_hidden_from_those_who_cannot_deploy(cluster, alice, tmp_path):
+    """In each response that has them, also from the worker; scaling keeps them."""
+    alice.swarm("stack", "env", "set", "app", "STORED=sesame")
+    for value in ("sesame1", "sesame2"):
+        (tmp_path / "app.yml").write_text(STACK.format(image=alice.image, value=value))
+        alice.swarm("stack", "deploy", "--wait", "-c", str(tmp_path / "app.yml"), "app")
+    lone = IDLE | {"Cmd": ["sh", "-c", "sleep 10000; echo sesame"], "Env": ["A=sesame"]}
+    for node in ("m1", "w1"):
+        path = f"/containers/create?node={node}&collection={SHOP}"
+        created = cluster.api("m1", "POST", path, lone)["Id"]
+        cluster.api("m1", "POST", f"/containers/{created}/rename?node={node}&name=lone")
+        cluster.api("m1", "POST", f"/containers/{created}/start?node={node}")
+    shown = cluster.swarm("m1", "audit", "--format", "{{.Action}} {{.Object}}").stdout
+    names = re.findall(r"^container\.(?:create|start) (.*)", shown, re.MULTILINE)[-4:]
+    assert [re.sub(r"[a-z]+_\w+", "generated", n) for n in names] == ["generated", "lone"] * 2
+
+    actions = ("--action", "service.update,stack.rollback,node.inspect")
+    cluster.swarm("m1", "role", "create", "scaler", "--from", "view-only", *actions)
+    docker = user(cluster, "sam", "scaler", SHOP)
+    sam = Bundle(cluster.lab.data / "bundle-sam")
+    tasks = cluster.api("m1", "GET", "/tasks?filters={%22service%22:[%22app_db%22]}")
+    (task,) = (row for row in tasks if row["DesiredState"] == "running")
+    container = f"/containers/{task['Status']['ContainerStatus']['ContainerID']}"
+    for path in (
+        *("/services", "/services?status=1", "/services/app_db", "/services/app_db/history"),
+        *("/tasks", f"/tasks/{task['ID']}", f"{container}/json", f"{container}/top"),
+        *(f"/stacks/v1/app/{end}" for end in ("revisions/1", "diff?revision=1", "variables")),
+        *(f"/containers/{end}" for end in ("json", "lone/json", "lone/top", "json?node=*")),
+        *(f"/containers/{end}?node=w1" for end in ("json", "lone/json", "lone/top")),
+        *("/system/df", "/v1.41/system/df", "/system/df?verbose=1", f"/v1.41{container}/json"),
+    ):
+        for bundle, is_shown in ((alice.bundle, True), (sam, False)):
+            status, text = bundle.ask(cluster.host("m1"), "GET", path)
+            assert (status, "sesame" in text, "(hidden" in text) == (200, is_shown, not is_shown)
+    status, plan = sam.ask(cluster.host("m1"), "POST", "/stacks/v1/app/rollback?dryRun=1", {})
+    assert "sesame" not in plan
+    assert "sesame" not in docker("inspect", container.rpartition("/")[2], "app_db")
+
+    template = cluster.api("m1", "GET", "/services/app_db")["Spec"]["TaskTemplate"]
+    docker("service", "scale", "--detach", "app_db=2")
+    assert cluster.api("m1", "GET", "/services/app_db")["Spec"]["TaskTemplate"] == template
+    assert cluster.api("m1", "GET", f"/tasks/{task['ID']}")["DesiredState"] == "running"
+    grant(cluster, "alice", "view-only", BANK)  # She now reads only some of what she sees.
+    for path in (f"{container}/json", f"{container}/top", "/containers/json?node=*"):
+        assert "sesame" in alice.bundle.ask(cluster.host("m1"), "GET", path)[1]
+    alice.swarm("stack", "rm", "app")
+    for node in ("m1", "w1"):
+        cluster.api("m1", "DELETE", f"/containers/lone?node={node}&force=1")

@@ -34,6 +34,7 @@ WITHOUT_ROUTE = {
     "config.use",
     "volume.use",
     "image.use",
+    "variable.read",
 }
 
 

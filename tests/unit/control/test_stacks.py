@@ -148,9 +148,9 @@ async def test_a_dry_run_has_the_plan_of_the_deployment(deploy, store):
     wanted = (service("web", "web:2", configs=["app"], mode=ReplicatedMode(replicas=0)),)
     objects = {"configs": (file("app", b"a\nc\n"),), "prunes": True}
     before = rows(store)
-    planned = await plan_of(await deploy(*wanted, is_dry_run=True, **objects))
+    planned = await plan_of(await deploy(*wanted, is_dry_run=True, **objects), shows_values=True)
     assert rows(store) == before
-    deployed = await plan_of(await deploy(*wanted, **objects))
+    deployed = await plan_of(await deploy(*wanted, **objects), shows_values=True)
     assert planned == replace(deployed, deployment=0)
     config, old, web = planned.changes
     assert config.details == ["content changed", "  -b", "  +c"]
@@ -303,7 +303,7 @@ async def test_a_rollback_restores_services_and_contents_together(deploy, contro
     await deploy(*second, secrets=(file("key", b"second password"),), prunes=True)
     await control.networks.remove("net")
     found = control.stacks.compare("shop", 0)
-    changes = await described(found.old, found.new, found.view, found.view)
+    changes = await described(found.old, found.new, found.view, found.view, shows_values=True)
     assert [(change.name, change.action) for change in changes] == [
         *(("net", "remove"), ("key", "update"), ("new", "create")),
         *(("old", "remove"), ("web", "update")),
@@ -416,7 +416,7 @@ async def test_users_of_an_external_secret_follow_its_content(deploy, store):
     """The plan names them."""
     await deploy(secrets=(file("key", b"1"),))
     await deploy(service("reader", labels=OTHER, secrets=["key"]), stack="blog")
-    plan = await plan_of(await deploy(secrets=(file("key", b"2"),)))
+    plan = await plan_of(await deploy(secrets=(file("key", b"2"),)), shows_values=True)
     assert [(change.name, change.new_contents) for change in plan.changes] == [
         *(("key", []), ("reader", ["secret key"]))
     ]

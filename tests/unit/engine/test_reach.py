@@ -74,8 +74,10 @@ async def test_a_node_cannot_set_a_browsers_headers():
     """Only the type of the body passes."""
     head = b"HTTP/1.1 302 Found\r\nLocation: /x\r\nSet-Cookie: a=b\r\nContent-Type: text/plain\r\n"
     node = Node(head + b"Content-Security-Policy: \r\nContent-Length: 0\r\n\r\n")
+    request = make_mocked_request("GET", "/volumes")
+    request[CALL] = Call(None)
     async with remote.send_request(node, "GET", "/volumes", {}, b"") as answer:
-        response = await exchange.passed_back(make_mocked_request("GET", "/volumes"), answer)
+        response = await exchange.passed_back(request, answer)
     assert {name.lower() for name in response.headers} == {"content-type"}
 
 

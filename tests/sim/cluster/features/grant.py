@@ -14,6 +14,7 @@ _TEAMS = {"ops/web": "alice", "money/pay": "bob"}
 _ROLES = ("view-only", "restricted-control", "full-control", "on-call")
 _IMAGE = "registry.test/base:1"
 _HOOKS = "http://hooks.test"
+_READING = ("service.create", "stack.deploy")
 _LISTS = {
     **{
         f"{kind}s": (f"{kind} ls", f"{kind}.list")
@@ -232,6 +233,7 @@ class Grant(Feature):
         parts["configs"] = parts["secrets"]
         labels = {"swarm.route": f"{stack}.{place}.test:80,issuer=cluster"}
         web = {"image": "web:1", "deploy": {"labels": labels}, **{kind: ["web"] for kind in parts}}
+        web["environment"] = {"PASSWORD": f"value-in-{place}"}
         file.write_text(json.dumps({"services": {"web": web}, **parts}))
         mount = f"--mode global --mount src={stack}-data,dst=/team"
         for line in (
@@ -326,6 +328,9 @@ class Grant(Feature):
             text = text.replace(f"grant-{place}-data is taken", "")  # A user has guessed that name.
             if f"grant-{place}" in text and not self._rights.allows(any, caller, action, path):
                 self.cluster.violate(f"a user sees what is hidden: {caller}: {line}: {outcome}")
+            may_read = any(self._rights.allows(any, caller, way, path) for way in _READING)
+            if f"value-in-{place}" in text and not may_read:
+                self.cluster.violate(f"a user reads a variable: {caller}: {line}: {outcome}")
 
     def _judge(self, host, caller, line, needs):
         outcome, is_exact = self._run(host, line, caller)
