@@ -41,7 +41,7 @@ async def start_closing_task(site, must_close):
 @pytest.fixture(params=["configured", "added"])
 async def site(site, request, monkeypatch):
     """A proxy that keeps idle connections, and gets its routes at its start or afterwards."""
-    monkeypatch.setattr(plan, "_POOL", "pool-max-conn -1 pool-purge-delay 1h")
+    monkeypatch.setattr(plan, "_POOL", plan._POOL.replace("500ms", "1h"))
     if request.param == "added":
         await site.serve([])
     return site
@@ -59,6 +59,29 @@ async def test_only_reads_reuse_connections(site):
             response = await client.request("shop.test", method=method, body=body)
             assert response.seen["headers"]["connection"] == ["close"]
             assert connections.count(connections[-1]) == 1
+
+
+async def test_each_of_many_clients_keeps_its_own_connection(site):
+    """Although only one is in use at a time."""
+    await site.serve(["web.1"], web=ROUTE)
+    with contextlib.ExitStack() as stack:
+        clients = [stack.enter_context(contextlib.closing(Client())) for _ in range(20)]
+        for client in clients * 3:
+            assert (await client.request("shop.test")).status == 200
+    connections = site.tasks["web.1"].connections
+    assert connections[20:40] == connections[40:]
+    assert len(set(connections)) == 40
+
+
+async def test_idle_client_occupies_no_task(site, monkeypatch):
+    """The client's own connection stays."""
+    monkeypatch.setattr(plan, "_POOL", plan._POOL.replace("1h", "500ms"))
+    await site.serve(["web.1"], web=ROUTE)
+    with contextlib.closing(Client()) as client:
+        for _ in range(2):
+            await client.request("shop.test")
+        await until(site.tasks["web.1"].connections[1].is_closing)
+        assert (await client.request("shop.test")).status == 200
 
 
 class TwiceAnsweringTask(Task):
