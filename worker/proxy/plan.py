@@ -31,7 +31,7 @@ _CHECKS = (
 
 # In HAProxy 2.6 a server that is added at run time has no defaults for these. Idle connections are
 # closed soon: they occupy the workers of some tasks, and delay the shutdown of others.
-# Without `pool-low-conn`, it would keep only as many as are in use at once, not one for each client.
+# Without `pool-low-conn`, it would keep only as many as are in use at once, not one per client.
 _POOL = "pool-max-conn -1 pool-low-conn 10000 pool-purge-delay 500ms"
 
 # The proxy reaches a task by the cluster's own path, and tasks mostly sign their own certificates.
