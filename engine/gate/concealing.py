@@ -5,6 +5,7 @@ The manager that knows the caller's grants does this, also for another node's re
 
 from __future__ import annotations
 
+import asyncio
 from http import HTTPStatus
 from typing import Any
 
@@ -12,14 +13,19 @@ import msgspec
 from aiohttp import web
 from aiohttp.typedefs import Handler
 
+from engine.gate.authorize import find_visible
 from engine.gate.call import CALL, declared
 from engine.gate.rights import rights_of
+from engine.gate.route import NODE_PARAMETER
+from engine.http.requests import backend_of
 from engine.schema.exceptions import Json
 from manager.access.actions import READ_VALUES
 from manager.access.rights import Rights
-from manager.access.values import HIDDEN, hide_env, hide_words
+from manager.access.values import HIDDEN, hide_env, hide_words, reads_collection, reads_spec
+from manager.store import View
 from proto.access.collections import ROOT
 from proto.errors import UnavailableError
+from proto.ids import container_id_of
 
 _TASK_LABEL = "com.docker.swarm.task.id"
 
@@ -27,8 +33,9 @@ _TASK_LABEL = "com.docker.swarm.task.id"
 async def conceal_values(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Answer a request whose route `has_values` for a restricted caller."""
     rights, action = rights_of(request), declared(request).action
-    seen = rights.collections("container.list" if action == "system.df" else action)
-    if all(rights.allows(READ_VALUES, path) for path in seen):
+    if rights.allows(READ_VALUES, ROOT):
+        return await handler(request)
+    if action == "container.top" and await _reads_processes(request):
         return await handler(request)
     request[CALL].is_concealed = True
     response = await handler(request)
@@ -43,32 +50,53 @@ async def conceal_values(request: web.Request, handler: Handler) -> web.StreamRe
     return response
 
 
+async def _reads_processes(request: web.Request) -> bool:
+    """Decide beforehand, since the response does not say whose container it is."""
+    control, rights = backend_of(request).control(), rights_of(request)
+    name = request.match_info["name"].removeprefix("/")
+    if task := await asyncio.to_thread(control.tasks.of_container, name):
+        return reads_spec(control.view(), rights, control.tasks.spec_of(task))
+    if NODE_PARAMETER in request.query:  # Only that node knows the collection.
+        paths = rights.collections("container.top")
+    else:
+        paths = (
+            (await find_visible(request, declared(request).resource, name)).collection or ROOT,
+        )
+    return all(_reads_standalone(control.view(), rights, path) for path in paths)
+
+
 def _conceal(request: web.Request, action: str, answer: Any) -> None:
-    rights = rights_of(request)
     if action == "container.top":
-        # Of a container that `node` names, only that node knows the collection.
-        places = [access.resource.collection or ROOT for access in request[CALL].allowed]
-        if not places or not all(rights.allows(READ_VALUES, path) for path in places):
-            for process in answer["Processes"] or ():
-                process[-1] = _hide_line(process[-1])
+        for process in answer["Processes"] or ():
+            process[-1] = _hide_line(process[-1])
     elif action == "container.inspect":
-        if not _reads(rights, answer, answer["Config"].get("Labels")):
+        if not _reads(request, answer, answer["Config"].get("Labels")):
             _hide_details(answer)
     else:
         if action == "system.df":
             usage = answer.get("ContainerUsage") or {}
             answer = [*(answer.get("Containers") or ()), *(usage.get("Items") or ())]
         for row in answer:
-            if not _reads(rights, row, row.get("Labels")):
+            if not _reads(request, row, row.get("Labels")):
                 row["Command"] = _hide_line(row["Command"])
 
 
-def _reads(rights: Rights, container: Json, labels: Json | None) -> bool:
-    collection = container.get("Collection", ROOT)
-    is_standalone = _TASK_LABEL not in (labels or {})
-    return rights.allows(READ_VALUES, collection) or (
-        is_standalone and rights.allows("container.create", collection)
-    )
+def _reads(request: web.Request, container: Json, labels: Json | None) -> bool:
+    control, rights = backend_of(request).control(), rights_of(request)
+    view, collection = control.view(), container.get("Collection", ROOT)
+    task_id = (labels or {}).get(_TASK_LABEL)
+    if task_id is None:
+        return _reads_standalone(view, rights, collection)
+    task = view.tasks.get(task_id)
+    # The author of a standalone container may have given it any label, and an image may have one.
+    if task is None or container_id_of(task.id) != container["Id"]:
+        return rights.allows(READ_VALUES, collection)
+    return reads_spec(view, rights, control.tasks.spec_of(task), collection)
+
+
+def _reads_standalone(view: View, rights: Rights, collection: str) -> bool:
+    may_create = rights.allows("container.create", collection)
+    return may_create or reads_collection(view, rights, collection)
 
 
 def _hide_line(command: str) -> str:

@@ -60,7 +60,8 @@ async def _describe(request: web.Request, action: str) -> web.StreamResponse:
     drift = []
     if revision is not None and rights.allows(_INSPECT, source.collection):
         old, new = decode_state(revision.data), state_of(view, stack)
-        drift = await described(old, new, view, view, shows_values=reads_stack(rights, view, stack))
+        shows_values = reads_stack(view, rights, stack, old, new)
+        drift = await described(old, new, view, view, shows_values=shows_values)
     may_deploy = rights.allows("stack.deploy", source.collection)
     return json_response(
         msgspec.structs.replace(

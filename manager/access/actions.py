@@ -20,9 +20,7 @@ HOST_ACCESS = "host.access"
 """Allows whatever the allow lists do not: privileged mode, host paths, devices and the like."""
 SCHEDULE = "node.schedule"
 READ_VALUES = "variable.read"
-"""Shows the values of variables, and the arguments that may have them."""
-DEPLOYING = _actions(service="create", stack="deploy")
-"""Each of these implies `READ_VALUES`: a client that deploys fills in the stack's variables."""
+"""Shows the values of variables also to those who cannot deploy; see `values.py`."""
 
 OPEN = _actions(
     system="ping version info df",
@@ -120,7 +118,6 @@ _WORKLOADS = _actions(
     alert="silence",
     channel="create remove test",
     backup="create restore",
-    variable="read",
 )
 _CONTROL = _actions(
     host="access",
@@ -133,6 +130,7 @@ _CONTROL = _actions(
     trust="update",
     backup="remove",
     volume="migrate",
+    variable="read",
 )
 GRANTABLE = _VIEW | _WORKLOADS | _CONTROL
 """Roles give these on collections."""

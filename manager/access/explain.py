@@ -4,14 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from manager.access.actions import (
-    ADMIN_ONLY,
-    DEPLOYING,
-    OPEN,
-    READ_VALUES,
-    RESTRICTED_ACTIONS,
-    SELF_SERVICE,
-)
+from manager.access.actions import ADMIN_ONLY, OPEN, RESTRICTED_ACTIONS, SELF_SERVICE
 from manager.access.places import own_collection
 from manager.access.resolve import actions_of, grants_of, rights_of_account, role_of
 from manager.store import View
@@ -44,8 +37,7 @@ def _sources(view: View, account: Account, action: str, collection: str) -> Iter
     """Describe the grants that give the action; if none does, the others on the collection."""
     own = own_collection(account)
     grants = [row for row in grants_of(view, account.id) if is_within(collection, row.collection)]
-    enough = {action, *(DEPLOYING if action == READ_VALUES else ())}
-    giving = [row for row in grants if enough & actions_of(view, row.role_id)]
+    giving = [row for row in grants if action in actions_of(view, row.role_id)]
     is_own = bool(own) and is_within(collection, own)
     is_own_enough = is_own and action in RESTRICTED_ACTIONS
     lacks = "" if giving or is_own_enough else f", which lacks {action}"

@@ -7,9 +7,7 @@ from typing import NamedTuple
 
 from manager.access.actions import (
     BUILT_IN_ROLES,
-    DEPLOYING,
     GRANTABLE,
-    READ_VALUES,
     RESTRICTED_ACTIONS,
     SCHEDULER_ACTIONS,
 )
@@ -19,7 +17,6 @@ from manager.store import View
 from manager.store.git_sources import CREDENTIAL_KIND, find_git_account
 from proto.access.collections import ROOT, is_within, is_within_any
 from proto.errors import DeniedError
-from proto.levels import FEATURE_LEVEL
 from proto.objects import Account, ApiToken, Grant, Role, ownership_of, spec_version_id
 from proto.states import TaskState
 
@@ -109,17 +106,10 @@ def rights_of_account(
         default_collection=_default_collection(account, own, narrowing),
         # A certificate has all rights of its account, so a narrowed token gets none.
         may_certify=account.is_service and is_token and narrowing is None,
-        inherited=_merged((path, _add_implied(view, actions)) for path, actions in granted),
+        inherited=_merged(granted),
         exact=dict.fromkeys(nodes, default_actions),
         has_default_nodes=has_default_nodes and default_actions == SCHEDULER_ACTIONS,
     )
-
-
-def _add_implied(view: View, actions: frozenset[str]) -> frozenset[str]:
-    # A leader of the previous release would store a placeholder that is sent back.
-    sends_back = view.feature_level < FEATURE_LEVEL and "service.update" in actions
-    is_implied = sends_back or not DEPLOYING.isdisjoint(actions)
-    return actions | {READ_VALUES} if is_implied and READ_VALUES not in actions else actions
 
 
 def _default_collection(account: Account, own: str, narrowing: Narrowing | None) -> str:
@@ -253,7 +243,6 @@ class RightsCache:
         sources = (
             *(view.groups, view.memberships, view.collections, view.roles, view.grants),
             default_node_collections(view),
-            view.feature_level,
         )
         if sources != known_sources:
             remembered = {}

@@ -5,6 +5,9 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Iterator, Mapping
 
+from msgspec.structs import replace
+
+from manager.access.actions import HOST_ACCESS
 from manager.access.allowlist import (
     ANY,
     LABEL_PREFIX,
@@ -17,6 +20,9 @@ from manager.access.allowlist import (
     allowed,
     label_violations,
 )
+from manager.access.resolve import rights_of_account
+from manager.access.rights import Rights
+from manager.store import View
 from proto.containers.capabilities import DEFAULT, kernel_name
 from proto.objects import (
     OVERLAY,
@@ -43,6 +49,7 @@ from proto.objects import (
     TaskSpec,
     Ulimit,
     UpdateConfig,
+    ownership_of,
 )
 from proto.objects.replication import is_replicated_driver
 from proto.text import printable
@@ -225,3 +232,16 @@ _SERVICE_RULES: Rules = {
 
 CLUSTER_OBJECTS = AllowList({**SHARED_RULES, **_SERVICE_RULES})
 """The allow list for `ServiceSpec`, `NetworkSpec` and `FileSpec`."""
+
+
+def find_lacking_action(view: View, rights: Rights, task: TaskSpec) -> str:
+    """Return an action that a template's containers have and the caller lacks; "" if none."""
+    ownership = ownership_of(task)
+    reaches_host = CLUSTER_OBJECTS.violations(replace(task, log_driver=None))
+    if reaches_host and not rights.allows(HOST_ACCESS, ownership.collection):
+        return HOST_ACCESS
+    account = view.accounts.get(ownership.api_account)
+    if account is None:
+        return ""
+    lacking = rights.lacking_of(rights_of_account(view, account, is_task=True))
+    return next((action for action, _ in lacking), "")

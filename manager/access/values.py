@@ -8,32 +8,75 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from manager.access.actions import READ_VALUES
+from manager.access.caller import rights_in
 from manager.access.places import stack_collections
-from manager.access.rights import Rights
+from manager.access.rights import Rights, denial
+from manager.access.servicelist import find_lacking_action
 from manager.store import View
-from proto.access.collections import ROOT
+from proto.access.collections import API_ACCOUNT_LABEL, ROOT
 from proto.errors import InvalidError
-from proto.objects import ContainerSpec, Service, ServiceSpec, ownership_of
-from proto.text import printable
+from proto.levels import FEATURE_LEVEL
+from proto.objects import ContainerSpec, Service, ServiceSpec, ownership_of, with_ownership
+from proto.text import printable, quoted
+
+if TYPE_CHECKING:
+    from manager.store.stacks.state import StackState
 
 HIDDEN = "(hidden)"
 _CHANGED = "(hidden, changed)"
+_READING = (READ_VALUES, "stack.deploy", "service.create")
 
 
-def reads_spec(rights: Rights, spec: ServiceSpec) -> bool:
-    """Tell whether a caller may see the values of a stored spec."""
-    return rights.allows(READ_VALUES, ownership_of(spec.task).collection)
-
-
-def reads_stack(rights: Rights, view: View, stack: str) -> bool:
-    """Tell whether a caller may see the values in a stack's revisions and plans."""
-    return rights.is_admin or all(
-        rights.allows(READ_VALUES, path) for path in stack_collections(view, stack) or (ROOT,)
+def reads_collection(view: View, rights: Rights, collection: str) -> bool:
+    """Tell whether a caller may see a stack's variables. A client that deploys fills them in."""
+    return any(rights.allows(action, collection) for action in _READING) or (
+        _has_old_manager(view) and rights.allows("service.update", collection)
     )
+
+
+def _has_old_manager(view: View) -> bool:
+    """Such a leader would store the placeholders that come back."""
+    return view.feature_level < FEATURE_LEVEL
+
+
+def reads_spec(view: View, rights: Rights, spec: ServiceSpec, collection: str = "") -> bool:
+    """Tell whether a caller may see the values of a stored spec, which may have moved since."""
+    collection = collection or ownership_of(spec.task).collection
+    if rights.allows(READ_VALUES, collection):
+        return True
+    return reads_collection(view, rights, collection) and (
+        _has_old_manager(view) or not find_lacking_action(view, rights, spec.task)
+    )
+
+
+def reads_stack(view: View, rights: Rights, stack: str, *states: StackState) -> bool:
+    """Tell whether a caller may see the values in some states of a stack."""
+    specs = [spec for state in states for spec in state.services.values()]
+    return rights.is_admin or all(
+        reads_collection(view, rights, path)
+        and all(reads_spec(view, rights, spec, path) for spec in specs)
+        for path in stack_collections(view, stack) or (ROOT,)
+    )
+
+
+def show_spec(view: View, rights: Rights, spec: ServiceSpec, collection: str = "") -> ServiceSpec:
+    """Return a stored spec as a caller may see it."""
+    return spec if reads_spec(view, rights, spec, collection) else hide_spec(spec)
+
+
+def show_service(view: View, rights: Rights, service: Service) -> Service:
+    """Return a service as a caller may see it; the same object if nothing is hidden."""
+    collection, previous = ownership_of(service.spec.task).collection, service.previous_spec
+    spec = show_spec(view, rights, service.spec)
+    shown = previous and show_spec(view, rights, previous, collection)
+    if spec is service.spec and shown is previous:
+        return service
+    return replace(service, spec=spec, previous_spec=shown)
 
 
 def hide_env(env: Iterable[str]) -> tuple[str, ...]:
@@ -70,23 +113,19 @@ def hide_spec(spec: ServiceSpec, former: ServiceSpec | None = None) -> ServiceSp
     )
 
 
-def hide_service(service: Service) -> Service:
-    """Return a service without the values of its present and previous spec."""
-    previous = service.previous_spec and hide_spec(service.previous_spec)
-    return replace(service, spec=hide_spec(service.spec), previous_spec=previous)
-
-
-def restore_values(spec: ServiceSpec, former: ServiceSpec | None) -> ServiceSpec:
+def restore_values(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> ServiceSpec:
     """Give the placeholders in a new spec the values that the service has.
 
     Raises:
         InvalidError: a placeholder stands for no stored value.
+        DeniedError: the change would let the view's caller see the values.
     """
     container = spec.task.container
     old = ContainerSpec() if former is None else former.task.container
     words = (*container.command, *container.args, *_get_test(container))
     if HIDDEN not in words and not any(entry.endswith(HIDDEN) for entry in container.env):
         return spec
+    _refuse_takeover(view, spec, former)
     stored = defaultdict[str, list[str]](list)
     for entry, hidden in zip(old.env, hide_env(old.env), strict=True):
         stored[hidden].append(entry)
@@ -119,6 +158,20 @@ def restore_values(spec: ServiceSpec, former: ServiceSpec | None) -> ServiceSpec
         restore("the command", container.args, old.args, 0),
         restore("the health check", _get_test(container), _get_test(old), 1),
     )
+
+
+def _refuse_takeover(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> None:
+    """A user could otherwise drop what is beyond their rights, and so get to see the values."""
+    rights = rights_in(view)
+    if former is None or reads_spec(view, rights, former):
+        return
+    ownership = ownership_of(former.task)
+    accounts = {row.task.container.labels.get(API_ACCOUNT_LABEL) for row in (spec, former)}
+    if len(accounts) > 1:
+        ownership = replace(ownership, api_account="")
+    if reads_spec(view, rights, with_ownership(spec, ownership)):
+        what = f"service {quoted(former.name)}: replace each {HIDDEN} with a value of your own"
+        raise denial(rights.name, READ_VALUES, what)
 
 
 def _get_test(container: ContainerSpec) -> tuple[str, ...]:

@@ -53,7 +53,7 @@ from engine.listing.lists import WRITTEN, list_response
 from engine.routes.services.volume_refresh import check_image_volumes, refresh_volumes
 from gotext.timestamps import rfc3339
 from manager.access.places import collection_of_service
-from manager.access.values import hide_service, hide_spec, reads_spec, restore_values
+from manager.access.values import restore_values, show_service, show_spec
 from manager.control import AuthSource, UpdateOrder
 from manager.control.services.submission import (
     Creation,
@@ -109,12 +109,12 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     )
     services = select_services(visible, filters)
     has_status = flag(request, "status")
-    written, rights = request.app[WRITTEN], rights_of(request)
+    written, view, rights = request.app[WRITTEN], control.view(), rights_of(request)
 
     def convert(service: Service) -> Json | msgspec.Raw:
         status = control.services.status(service) if has_status else None
-        if not reads_spec(rights, service.spec):
-            return service_to_json(hide_service(service), status=status)
+        if (shown := show_service(view, rights, service)) is not service:
+            return service_to_json(shown, status=status)
         return written.json_of(service, status and service_status_to_json(service, status))
 
     return await list_response(
@@ -129,8 +129,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     """Describe a service."""
     control = backend_of(request).control()
     service = control.services.get(request.match_info["id"])
-    if not reads_spec(rights_of(request), service.spec):
-        service = hide_service(service)
+    service = show_service(control.view(), rights_of(request), service)
     members = service_to_json(service, insert_defaults=flag(request, "insertDefaults"))
     return json_response(members)
 
@@ -142,7 +141,8 @@ async def history(request: web.Request) -> web.StreamResponse:
     """
     services = backend_of(request).control().services
     service = services.get(request.match_info["id"])
-    is_shown = reads_spec(rights_of(request), service.spec)
+    view, rights = backend_of(request).control().view(), rights_of(request)
+    collection = collection_of_service(service)
     kept = await run_in_thread(request, partial(services.history, service.id))
     return json_response(
         [
@@ -151,7 +151,7 @@ async def history(request: web.Request) -> web.StreamResponse:
                 created_at=rfc3339(one.row.created_at),
                 tasks=one.tasks,
                 is_present=one.is_present,
-                spec=service_spec_to_json(one.row.spec if is_shown else hide_spec(one.row.spec)),
+                spec=service_spec_to_json(show_spec(view, rights, one.row.spec, collection)),
             )
             for one in kept
         ]
@@ -216,7 +216,8 @@ async def _submit(request: web.Request, change: Submission) -> ServiceResult:
         with contextlib.suppress(NotFoundError):  # The change reports that, by the newest state.
             changed.append(services.get(change.ref))
     if isinstance(change, Update) and changed:  # Now, since variables also say where data is.
-        change = msgspec.structs.replace(change, spec=restore_values(change.spec, changed[0].spec))
+        spec = restore_values(backend.control().view(), change.spec, changed[0].spec)
+        change = msgspec.structs.replace(change, spec=spec)
     await refresh_volumes(request, [] if isinstance(change, Rollback) else [change.spec], changed)
     if request[CALL].is_restricted and not isinstance(change, Creation):
         from engine.nodes.resources.volumes import look_up_volumes  # noqa: PLC0415 -- only with users

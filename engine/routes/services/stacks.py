@@ -21,7 +21,7 @@ from engine.convert.stack import (
     WireRevisionDetails,
     WireRollback,
 )
-from engine.gate.call import CALL, declared, principal_of
+from engine.gate.call import CALL, principal_of
 from engine.gate.policy import Resource
 from engine.gate.rights import rights_of
 from engine.gate.route import Body, Consistency, Doc, Place, Route
@@ -39,7 +39,7 @@ from engine.images.trust.hooks import with_review
 from engine.routes.services.volume_refresh import check_image_volumes, refresh_volumes
 from engine.schema.write import to_json
 from gotext.timestamps import rfc3339
-from manager.access.actions import DEPLOYING, READ_VALUES
+from manager.access.actions import READ_VALUES
 from manager.access.values import HIDDEN, hide_spec, reads_stack
 from manager.store.git_sources import CREDENTIAL_KIND, get_source
 from proto.deployments.gitwire import CommitResult
@@ -56,6 +56,8 @@ if TYPE_CHECKING:
     from manager.control.deployments.request import Deployment
     from manager.control.stacks.control import Outcome
     from manager.control.stacks.revisions import Origin
+    from manager.store import View
+    from manager.store.stacks.state import StackState
 
 # ruff: noqa: PLC0415 -- A cluster without stacks loads none of their code.
 
@@ -112,13 +114,14 @@ async def _planned(
 ) -> web.StreamResponse:
     from engine.routes.services.stack_plans import plan_of
 
-    shows_values = declared(request).action in DEPLOYING or _reads_values(request)
+    view = backend_of(request).control().view()  # The stack may be gone afterwards.
     outcome = await _run_change(request, change, specs)
+    shows_values = _reads_values(request, view, outcome.old, outcome.new)
     return json_response(await plan_of(outcome, shows_values=shows_values))
 
 
-def _reads_values(request: web.Request) -> bool:
-    return reads_stack(rights_of(request), backend_of(request).control().view(), _name(request))
+def _reads_values(request: web.Request, view: View, *states: StackState) -> bool:
+    return reads_stack(view, rights_of(request), _name(request), *states)
 
 
 async def _run_change(
@@ -241,7 +244,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     """Describe a revision."""
     number = _number(request.match_info["revision"])
     row, state = backend_of(request).control().stacks.revision(_name(request), number)
-    if not _reads_values(request):
+    if not _reads_values(request, backend_of(request).control().view(), state):
         text = f"# {HIDDEN}: reading this file needs the permission {READ_VALUES}\n"
         state = msgspec.structs.replace(
             state,
@@ -281,8 +284,9 @@ async def diff(request: web.Request) -> web.StreamResponse:
 
     number = _number(request.query.get("revision", ""))
     found = backend_of(request).control().stacks.compare(_name(request), number)
+    shows_values = _reads_values(request, found.view, found.old, found.new)
     changes = await described(
-        found.old, found.new, found.view, found.view, shows_values=_reads_values(request)
+        found.old, found.new, found.view, found.view, shows_values=shows_values
     )
     return json_response(WireDifference(found.revision, changes))
 

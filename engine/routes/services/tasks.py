@@ -33,8 +33,7 @@ from engine.listing.lists import list_response
 from engine.routes.cluster.hidden_nodes import omit_hidden_nodes, replace_hidden_names
 from engine.routes.cluster.nodes import hidden_nodes
 from engine.routes.services.services import SERVICE
-from manager.access.rights import Rights
-from manager.access.values import hide_spec, reads_spec
+from manager.access.values import show_spec
 from manager.allocator.collisions import TaskCollisions
 from manager.allocator.kept_ports import KeptPorts
 from proto.errors import NotFoundError
@@ -109,9 +108,11 @@ async def list_all(request: web.Request) -> web.StreamResponse:
     convert = create_task_converter(control.networks.all())
     explained = task_explainer(control, hidden_nodes(request))
     # Now, since a version may be deleted while a long list is written.
-    rights = rights_of(request)
+    view, rights = control.view(), rights_of(request)
     examples = {(task.service_id, task.spec_version): task for task in tasks}
-    specs = {key: _show_spec(rights, control.tasks.spec_of(task)) for key, task in examples.items()}
+    specs = {
+        key: show_spec(view, rights, control.tasks.spec_of(task)) for key, task in examples.items()
+    }
 
     def to_json(part: Sequence[Task]) -> list[Any]:
         return [
@@ -119,10 +120,6 @@ async def list_all(request: web.Request) -> web.StreamResponse:
         ]
 
     return await list_response(request, tasks, to_json)
-
-
-def _show_spec(rights: Rights, spec: ServiceSpec) -> ServiceSpec:
-    return spec if reads_spec(rights, spec) else hide_spec(spec)
 
 
 def task_explainer(control: Control, hidden: Sequence[Node] = ()) -> Callable[[Task], Task]:
@@ -173,7 +170,7 @@ async def inspect(request: web.Request) -> web.StreamResponse:
     task = control.tasks.get(request.match_info["id"])
     networks = control.networks.all()
     shown = task_explainer(control, hidden_nodes(request))(task)
-    spec = _show_spec(rights_of(request), control.tasks.spec_of(task))
+    spec = show_spec(control.view(), rights_of(request), control.tasks.spec_of(task))
     return json_response(task_to_json(shown, spec, networks))
 
 

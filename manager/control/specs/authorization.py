@@ -18,7 +18,7 @@ from manager.access.backupcommands import require_backup_commands
 from manager.access.caller import Caller, caller_of, rights_in
 from manager.access.resolve import rights_of_account
 from manager.access.rights import Rights, denial
-from manager.access.servicelist import CLUSTER_OBJECTS
+from manager.access.servicelist import CLUSTER_OBJECTS, find_lacking_action
 from manager.access.values import restore_values
 from manager.allocator.endpoints import network_of
 from manager.control.admission import collection_of_changed, collection_of_new
@@ -88,7 +88,7 @@ def authored(
         InvalidError: the same for a secret, config or service account.
     """
     if not is_rollback:
-        spec = restore_values(spec, former)
+        spec = restore_values(view, spec, former)
     if any(mount.volume_labels or mount.is_unwritten for mount in spec.task.container.mounts):
         from manager.store.volumes.unwritten import settle_mounts  # noqa: PLC0415 -- only then
 
@@ -242,19 +242,6 @@ def _coming_specs(service: Service) -> Iterator[ServiceSpec]:
     is_open = status is None or status.state.is_active or status.state.is_paused
     if service.previous_spec and service.previous_spec_version != service.spec_version and is_open:
         yield service.previous_spec
-
-
-def find_lacking_action(view: View, rights: Rights, task: TaskSpec) -> str:
-    """Return an action that a template's containers have and the caller lacks; "" if none."""
-    ownership = ownership_of(task)
-    reaches_host = CLUSTER_OBJECTS.violations(replace(task, log_driver=None))
-    if reaches_host and not rights.allows(HOST_ACCESS, ownership.collection):
-        return HOST_ACCESS
-    account = view.accounts.get(ownership.api_account)
-    if account is None:
-        return ""
-    lacking = rights.lacking_of(rights_of_account(view, account, is_task=True))
-    return next((action for action, _ in lacking), "")
 
 
 def _completed(view: View, spec: ServiceSpec, former: ServiceSpec | None) -> ServiceSpec:

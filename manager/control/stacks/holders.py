@@ -6,7 +6,7 @@ from manager.access.actions import RESTRICTED_ACTIONS
 from manager.access.caller import rights_in
 from manager.access.resolve import rights_of_account
 from manager.access.rights import denial
-from manager.control.specs.authorization import find_lacking_action
+from manager.access.servicelist import find_lacking_action
 from manager.store import View
 from manager.store.git_sources import list_previews
 from proto.objects import StackSource

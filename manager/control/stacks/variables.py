@@ -11,10 +11,9 @@ from typing import NamedTuple
 
 import msgspec
 
-from manager.access.actions import READ_VALUES
 from manager.access.caller import caller_of, rights_in
 from manager.access.places import checked_collection, stack_collections
-from manager.access.values import HIDDEN
+from manager.access.values import HIDDEN, reads_collection
 from manager.control.admission import (
     check_deployment_place,
     knows_stack,
@@ -88,7 +87,7 @@ def read_variables(view: View, stack: str, *, for_previews: bool = False) -> Kno
     row = get_variables(view, collection, stack, for_previews=for_previews)
     revisions = () if for_previews else revisions_of(view, stack)
     last_used = revisions[0].variables if revisions else ()
-    is_shown = rights_in(view).allows(READ_VALUES, collection)
+    is_shown = reads_collection(view, rights_in(view), collection)
     values = row.values if is_shown else dict.fromkeys(row.values, HIDDEN)
     return KnownVariables(collection, values, tuple(sorted(row.secrets)), last_used)
 

@@ -15,7 +15,7 @@ from engine.gate.mandate import Mandate, header_of
 from engine.gate.targets import Scope
 from engine.server.app import ROUTES
 from proto.images.signatures.keys import public_pem
-from tests.integration.access.teams import BANK, IMAGE, SHOP, cluster_with_teams, grant, user
+from tests.integration.access.teams import BANK, IMAGE, SHOP, cluster_with_teams, user
 from tests.integration.cluster.conftest import _eventually as eventually
 from tests.support.bundles import Bundle
 
@@ -332,7 +332,7 @@ def test_values_are_hidden_from_those_who_cannot_deploy(cluster, alice, tmp_path
     names = re.findall(r"^container\.(?:create|start) (.*)", shown, re.MULTILINE)[-4:]
     assert [re.sub(r"[a-z]+_\w+", "generated", n) for n in names] == ["generated", "lone"] * 2
 
-    actions = ("--action", "service.update,stack.rollback,node.inspect")
+    actions = ("--action", "service.update,stack.rollback,network.create,network.connect,image.use")
     cluster.swarm("m1", "role", "create", "scaler", "--from", "view-only", *actions)
     docker = user(cluster, "sam", "scaler", SHOP)
     sam = Bundle(cluster.lab.data / "bundle-sam")
@@ -351,16 +351,22 @@ def test_values_are_hidden_from_those_who_cannot_deploy(cluster, alice, tmp_path
             status, text = bundle.ask(cluster.host("m1"), "GET", path)
             assert (status, "sesame" in text, "(hidden" in text) == (200, is_shown, not is_shown)
     status, plan = sam.ask(cluster.host("m1"), "POST", "/stacks/v1/app/rollback?dryRun=1", {})
-    assert "sesame" not in plan
+    assert (status, "sesame" in plan, "(hidden, changed)" in plan) == (200, False, True), plan
     assert "sesame" not in docker("inspect", container.rpartition("/")[2], "app_db")
 
     template = cluster.api("m1", "GET", "/services/app_db")["Spec"]["TaskTemplate"]
     docker("service", "scale", "--detach", "app_db=2")
     assert cluster.api("m1", "GET", "/services/app_db")["Spec"]["TaskTemplate"] == template
     assert cluster.api("m1", "GET", f"/tasks/{task['ID']}")["DesiredState"] == "running"
-    grant(cluster, "alice", "view-only", BANK)  # She now reads only some of what she sees.
-    for path in (f"{container}/json", f"{container}/top", "/containers/json?node=*"):
-        assert "sesame" in alice.bundle.ask(cluster.host("m1"), "GET", path)[1]
+    cluster.swarm("m1", "service", "update", "--cap-add", "SYS_TIME", "--replicas", "1", "app_db")
+    tasks = cluster.api("m1", "GET", "/tasks?filters={%22service%22:[%22app_db%22]}")
+    (task,) = (row for row in tasks if row["DesiredState"] == "running")
+    container = f"/containers/{task['Status']['ContainerStatus']['ContainerID']}"
+    for path in (f"/tasks/{task['ID']}", f"{container}/json", f"{container}/top?node=w1"):
+        status, text = alice.bundle.ask(cluster.host("m1"), "GET", path)
+        assert (status, "sesame" in text) == (200, False), "she can no longer deploy it"
+    alice.swarm("service", "scale", "--detach", "app_db=0")
+    assert "PLAIN=sesame2" in str(cluster.api("m1", "GET", "/services/app_db")["Spec"])
     alice.swarm("stack", "rm", "app")
     for node in ("m1", "w1"):
         cluster.api("m1", "DELETE", f"/containers/lone?node={node}&force=1")

@@ -3,17 +3,16 @@
 import pytest
 
 from engine.routes.services.stack_plans import plan_of
-from manager.access.explain import explain
 from manager.access.values import HIDDEN, hide_spec, reads_spec, restore_values
-from manager.control.access.lookup import find_account
 from manager.control.stacks.variables import change_variables, read_variables
+from manager.store import View
 from proto.containers.variables import VARIABLES_LABEL, SecretVariables, format_variables
 from proto.deployments.gitwire import VariablesChange, WireVariable
-from proto.errors import InvalidError
+from proto.errors import DeniedError, InvalidError
 from proto.levels import PREVIOUS_LEVEL
-from proto.objects import HealthConfig, ReplicatedJobMode
+from proto.objects import HealthConfig, ReplicatedJobMode, ReplicatedMode
 from tests.unit.access.conftest import SHOP, World, replace, spec_of, with_container
-from tests.unit.access.test_stacks import deploy, deployment
+from tests.unit.access.test_stacks import HOST_ROOT, deploy, deployment
 
 VALUES = {
     "env": ("A=sesame", "UNSET", "A=sesame2", "EMPTY="),
@@ -29,9 +28,9 @@ def test_hidden_spec_is_restored_exactly():
     hidden = hide_spec(spec)
     assert "sesame" not in repr(hidden)
     assert hidden.task.container.command == ("redis-server", HIDDEN)
-    assert restore_values(hidden, spec) == spec
+    assert restore_values(View.empty(), hidden, spec) == spec
     changed = with_container(env=("NEW=1", f"A={HIDDEN}"))(hidden)
-    assert restore_values(changed, spec).task.container.env == ("NEW=1", "A=sesame")
+    assert restore_values(View.empty(), changed, spec).task.container.env == ("NEW=1", "A=sesame")
 
 
 @pytest.mark.parametrize(
@@ -63,11 +62,21 @@ async def test_whoever_deploys_reads_values(world, actions, reads):
     await world.as_("alice").services.create(spec_of())
     await world.role("custom", *actions)
     await world.grant("bob", "custom", SHOP)
-    assert reads_spec(world.rights("bob"), world.service().spec) == reads
-    is_allowed, (reason, *_) = explain(
-        world.view, find_account(world.view, "bob"), "variable.read", SHOP
-    )
-    assert (is_allowed, "lacks" in reason) == (reads, not reads)
+    assert reads_spec(world.view, world.rights("bob"), world.service().spec) == reads
+
+
+async def test_values_of_a_service_with_more_rights_stay_hidden(world):
+    """A member can scale it, but not get at them by taking its bind mount away."""
+    await world.as_("", SHOP).services.create(spec_of(mounts=HOST_ROOT, **VALUES))
+    stored = world.service().spec.task
+    assert not reads_spec(world.view, world.rights("alice"), world.service().spec)
+    scaled = ReplicatedMode(replicas=3)
+    await world.update("alice", change=lambda spec: replace(hide_spec(spec), mode=scaled))
+    assert (world.service().spec.mode, world.service().spec.task) == (scaled, stored)
+    with pytest.raises(DeniedError, match=r"variable\.read"):
+        await world.update("alice", change=lambda s: with_container(mounts=())(hide_spec(s)))
+    await world.grant("alice", "full-control", SHOP)
+    assert reads_spec(world.view, world.rights("alice"), world.service().spec)
 
 
 async def test_nobody_who_can_update_gets_placeholders_while_an_old_manager_may_lead():
@@ -77,7 +86,10 @@ async def test_nobody_who_can_update_gets_placeholders_while_an_old_manager_may_
     for name, role in (("ann", "scaler"), ("bob", "view-only")):
         await world.user(name)
         await world.grant(name, role, "/")
-    assert [reads_spec(world.rights(name), spec_of()) for name in ("ann", "bob")] == [True, False]
+    assert [reads_spec(world.view, world.rights(name), spec_of()) for name in ("ann", "bob")] == [
+        True,
+        False,
+    ]
 
 
 async def test_plan_says_only_which_values_change(world):

@@ -14,7 +14,7 @@ from engine.interfaces.backend import InitRequest, JoinRequest, NodeInfo, SwarmF
 from engine.server.listeners import Listener, make_app, serve_unix
 from manager.control import AuthSource
 from manager.control.services.submission import Creation, ServiceResult, Update
-from manager.store import Watch
+from manager.store import View, Watch
 from proto.errors import NotFoundError, UnavailableError
 from proto.ids import ContainerID, ImageID, NodeID, ServiceID, TaskID
 from proto.levels import FEATURE_LEVEL
@@ -185,6 +185,7 @@ class FakeControl:
         self.nodes = FakeNodes(self.calls)
         self.services = FakeServices(self.calls)
         self.tasks = FakeTasks(self.services)
+        self.view = View.empty
 
 
 class FakeImages:
