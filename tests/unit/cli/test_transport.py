@@ -328,7 +328,7 @@ def test_commands_import_little(tmp_path: Path) -> None:
         [
             f"proto.{name}"
             for name in (
-                *("clock", "errors", "images", "images.references", "late", "marks"),
+                *("clock", "errors", "images", "images.references", "late"),
                 *("parsing", "parsing.units", "parsing.units.durations", "text"),
             )
         ]
