@@ -31,7 +31,8 @@ def read_task_logs(
     lines = backend.task_logs(task_ids, options)
     if not is_limited(request[CALL]):
         return lines
-    nodes = (backend.control().tasks.get(task_id).node_id for task_id in task_ids)
+    # From the table, since a role with `service.logs` need not see tasks.
+    nodes = (task.node_id for task in map(backend.control().view().tasks.get, task_ids) if task)
     counts = Counter[str](node for node in nodes if node != backend.node_id)
     counts[_ALL] = counts.total()  # This includes the tasks without a node.
 
