@@ -166,7 +166,7 @@ async def test_restricted_caller_gets_a_share_of_the_task_logs_of_a_node(monkeyp
         yield task_ids[0]
 
     tasks = SimpleNamespace(get=lambda task_id: SimpleNamespace(node_id=task_id[0]))
-    control = SimpleNamespace(tasks=tasks)
+    control = SimpleNamespace(view=lambda: SimpleNamespace(tasks=tasks))
     backend = SimpleNamespace(node_id="m", task_logs=task_logs, control=lambda: control)
     monkeypatch.setattr(tasklogs, "container_backend_of", lambda _request: backend)
     app = web.Application()
