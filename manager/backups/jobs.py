@@ -78,7 +78,7 @@ def queue_job(tx: Transaction, row: BackupSet, job: BackupJob) -> BackupJob:
 
 
 def find_due(view: View, now: float, rng: random.Random) -> Iterator[tuple[BackupSet, BackupJob]]:
-    """Yield the jobs that the schedules ask for, at most one for each set that has none."""
+    """Yield the jobs that the schedules and changes of access ask for, at most one for each set."""
     if get_target(view) is None or is_read_only(view):
         return
     open_jobs = list_open(view)
@@ -86,13 +86,16 @@ def find_due(view: View, now: float, rng: random.Random) -> Iterator[tuple[Backu
     drills = {row.id for row in list_due_drills(view, now)} - {job.set_id for job in open_jobs}
     latest: dict[Schedule, float] = {}
     for row in view.table(BackupSet):
+        if has_unsaved_access(view, row, now) and not is_postponed(view, row, BACKUP, now):
+            yield row, BackupJob(id=new_id(rng), kind=BACKUP)
+            continue
         if row.id in busy or row.is_awaited:
             continue
         schedule = find_schedule(view, row)
         if schedule is not None and schedule not in latest:
             latest[schedule] = schedule.latest(now) or 0.0
         due_at = None if schedule is None else latest[schedule]
-        kind = BACKUP if has_unsaved_access(view, row, now) else _choose_kind(row, due_at, now)
+        kind = _choose_kind(row, due_at, now)
         if kind and not is_postponed(view, row, kind, now, due_at if kind == BACKUP else None):
             yield row, BackupJob(id=new_id(rng), kind=kind)
         elif row.id in drills:
@@ -161,7 +164,7 @@ def awaits_tasks(view: View, job: BackupJob) -> bool:
 
 
 def _rank_job(job: BackupJob) -> tuple[bool, ...]:
-    return job.kind != RESTORE, job.kind == DRILL, not job.is_manual
+    return job.kind != RESTORE, job.kind == DRILL, not job.is_manual, job.kind == PRUNE
 
 
 def list_needs(view: View, job: BackupJob, *, is_running: bool = False) -> set[tuple[str, ...]]:

@@ -13,6 +13,7 @@ from manager.store import View
 from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     AccessSettings,
+    BackupJob,
     BackupSet,
     DomainAssignment,
     Grant,
@@ -21,7 +22,7 @@ from proto.objects import (
     Membership,
     Role,
 )
-from proto.objects.backups import CLUSTER_SET_ID
+from proto.objects.backups import BACKUP, CLUSTER_SET_ID
 from proto.system.storedtimes import has_elapsed
 
 PAUSE_SECONDS = 10.0
@@ -45,9 +46,13 @@ def compute_access_digest(view: View) -> str:
 
 def has_unsaved_access(view: View, row: BackupSet, now: float) -> bool:
     """Tell whether a set is the state's, and due for a change of access."""
+    if row.id != CLUSTER_SET_ID:
+        return False
+    jobs = view.table(BackupJob).find("set_id", row.id)
     return (
-        row.id == CLUSTER_SET_ID
-        and not row.error
+        not row.error
         and has_elapsed(row.attempted_at, PAUSE_SECONDS, now)
+        # One that is running may have read the state already; this is asked again after it.
+        and not any(job.is_open and job.kind == BACKUP for job in jobs)
         and row.access_digest != compute_access_digest(view)
     )

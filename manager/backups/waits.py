@@ -13,7 +13,7 @@ from manager.store.backup_sets import get_target
 from proto.access.collections import is_within_any
 from proto.errors import InvalidError
 from proto.objects import BackupJob
-from proto.objects.backups import PRUNE, QUEUED, REMOVE, RESTORE, RUNNING
+from proto.objects.backups import CLUSTER_SET_ID, PRUNE, QUEUED, REMOVE, RESTORE, RUNNING
 
 STALL_SECONDS = 1800.0
 """How long a job may make no progress, unless the target has another limit."""
@@ -66,13 +66,14 @@ def blocks_restore(view: View, running: Collection[BackupJob]) -> bool:
 
 
 def delays_request(view: View, job: BackupJob, running: Collection[BackupJob]) -> bool:
-    """Tell whether a job is a prune, and only prunes keep a user's job from starting.
+    """Tell whether a job is a prune, and only prunes hold up a user's job or the state's.
 
     It then gives way if it merely waits to delete, as on a target that cannot sync.
     """
     others = [other for other in running if other.kind != PRUNE]
     return job.kind == PRUNE and any(
-        wanted.is_manual and wanted.kind != PRUNE for wanted in choose_runnable(view, others)
+        (wanted.is_manual or wanted.set_id == CLUSTER_SET_ID) and wanted.kind != PRUNE
+        for wanted in choose_runnable(view, others)
     )
 
 

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.backups import revocations
-from proto.objects import Account, BackupSet, Cluster, Grant
+from manager.backups import jobs, revocations, waits
+from proto.objects import Account, BackupJob, BackupSet, Cluster, Grant
 from proto.objects.cluster import RemovedNode
 from tests.unit.backups.test_decisions import fail, list_due
 
@@ -69,3 +69,16 @@ def test_such_a_backup_is_retried_if_it_fails(saved):
     assert find_due(saved) == []
     saved.now += 3600
     assert find_due(saved) == STATE
+
+
+def test_a_prune_that_waits_gives_way(saved):
+    """On a target that cannot sync, it waits for a minute after each backup."""
+    prune = BackupJob(id="prune", kind="prune", state="running")
+    prune = saved.run(lambda tx: jobs.queue_job(tx, saved.get("cluster"), prune))
+    saved.put(replace(ALICE, is_disabled=True))
+    assert find_due(saved) == STATE
+    saved.run(lambda tx: jobs.queue_job(tx, saved.get("cluster"), BackupJob(id="b", kind="backup")))
+    assert find_due(saved) == []
+    assert waits.delays_request(saved.view, prune, [prune])
+    saved.run(lambda tx: waits.requeue_job(tx, "prune"))
+    assert [job.id for job in jobs.choose_runnable(saved.view, [])] == ["b"]
