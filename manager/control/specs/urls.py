@@ -17,7 +17,7 @@ from proto.objects import ContainerSpec, Service, ServiceSpec, file_version_id
 
 # Source: RFC 3986, section 3.2. Browsers and Node.js take a backslash for a slash.
 _USER_INFO = re.compile(r"://([^/?#\s]*)@")
-_DELIMITER = re.compile(rb"[/?#@\[\]\\\x00-\x20]")
+_DELIMITER = re.compile(rb"[/?#@\[\]\\\x00-\x1f]")
 
 
 def _name_variable(placeholder: str) -> str:
@@ -68,7 +68,7 @@ def check_urls(view: View, service: Service, given: Mapping[str, bytes] = {}) ->
         names = ", ".join(sorted(name for name, _ in found))
         raise InvalidError(
             f"{who} has the secret variable {names} in the user or password of a URL, and its "
-            "value would change the URL's meaning: choose one without spaces and : / ? # @ [ ] "
+            "value would change the URL's meaning: choose one without newlines and : / ? # @ [ ] "
             "\\, as from `openssl rand -hex 24`, or percent-encode it in a second variable"
         )
 

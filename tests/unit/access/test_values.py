@@ -138,7 +138,7 @@ def with_url(text, value, field="env"):
 @pytest.mark.parametrize(
     ("text", "value"),
     [
-        *(("postgres://app:PW@db/app", f"sesame{c}x") for c in "/?#@[]\\ \n"),
+        *(("postgres://app:PW@db/app", f"sesame{c}x") for c in "/?#@[]\\\n"),
         ("postgres://app@server:PW@db/app", "sesame/x"),
         ("redis://:PW@cache", "sesame#x"),
         ("amqp://PW:password@queue", "sesame:x"),
@@ -154,7 +154,7 @@ async def test_secret_that_breaks_a_url_is_refused(world, text, value, field):
 @pytest.mark.parametrize(
     ("text", "value"),
     [
-        ("postgres://app:PW@db/app", "k3%2FZq+8x:=!$&"),
+        ("postgres://app:PW@db/app", "k3%2FZq+8x:=!$& y"),
         ("postgres://PW@db/app", "user:password"),
         ("https://host/PW?to=a@b", "a/b"),
         ("PW", "postgres://app:x@db/app"),
