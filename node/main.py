@@ -79,6 +79,8 @@ from worker.images.store import ImageStore
 from worker.keptlogs.keeper import KeptLogs
 from worker.network.networking import Networking
 from worker.network.nodemade import NodeMadeNetworks
+from worker.network.reach.fence import Fence
+from worker.network.reach.policy import KnownPolicy
 from worker.runtime import dockersocket
 from worker.runtime.linux import cgroups
 from worker.runtime.namespaces.userns import check_kernel
@@ -385,7 +387,8 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
         keep_log=kept_logs.keep,
     )
     subnets = BridgeSubnets(config.bridge_subnets_file)
-    own_networks = standalone_networks(config, clock, subnets)
+    reach = KnownPolicy(config.reach_file)
+    own_networks = standalone_networks(config, clock, subnets, reach)
     node_made = NodeMadeNetworks(config.worker_dir / "places.json", own_networks.all)
     own_networks.users_in_swarm = node_made.users_of
     node = SwarmNode(
@@ -420,6 +423,7 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
             ),
             node_made,
             nameservers=config.defaults.nameservers,
+            fence=Fence(config.instance, reach),
         ),
         clock=clock,
         rng=get_world().rng,
@@ -435,6 +439,7 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
         trial=HostTrial(config.instance, partial(try_runtimes, candidates=(binaries.name,))),
     )
     node.kept_logs = kept_logs
+    node.share_reach(reach)
     node.history = make_recorder(
         config, lambda: node.agent, runtime.cgroup_of, clock, node.count_requests
     )
@@ -473,7 +478,10 @@ def registries_of(config: DaemonConfig) -> str:
 
 
 def standalone_networks(
-    config: DaemonConfig, clock: Clock, subnets: BridgeSubnets | None = None
+    config: DaemonConfig,
+    clock: Clock,
+    subnets: BridgeSubnets | None = None,
+    reach: KnownPolicy | None = None,
 ) -> StandaloneNetworks:
     """Create the networks for the containers of users."""
     subnets = subnets or BridgeSubnets(config.bridge_subnets_file)
@@ -503,6 +511,7 @@ def standalone_networks(
         pools=config.address_pools,
         instance=msgspec.structs.replace(config.instance, is_open=config.is_bridge_open),
         nameservers=config.defaults.nameservers,
+        policy=reach,
     )
     subnets.of_networks = networks.subnets
     return networks

@@ -77,6 +77,7 @@ from worker.images.removal import ImageUse
 from worker.images.store import ImageStore
 from worker.network.innerports import connect_inside
 from worker.network.networking import ContainerNetworks
+from worker.network.reach.policy import KnownPolicy
 from worker.runtime.api import (
     ContainerConfig,
     ContainerConsole,
@@ -818,6 +819,10 @@ class SwarmNode:
         if connector is None:
             raise UnavailableError(f"node {node_id} is no longer in the swarm")
         return await connector.connect_node(node_id)
+
+    def share_reach(self, policy: KnownPolicy) -> None:
+        """Pass on what the leader lets the containers of users reach."""
+        self._parts.reach = policy
 
     @property
     def kept_logs(self) -> KeptLogs | None:

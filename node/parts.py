@@ -51,6 +51,7 @@ from worker.images.clusterroots import use_cluster_roots
 from worker.images.store import ImageStore
 from worker.images.transfer.pull_through import PullCache
 from worker.network.networking import ContainerNetworks
+from worker.network.reach.policy import KnownPolicy
 from worker.proxy.proxying import NodeProxy
 from worker.runtime.api import Runtime
 from worker.standalone.cluster import ClusterNetworks
@@ -124,6 +125,7 @@ class Parts:
         self._port_watch: PortWatch | None = None
         self.make_app: Callable[[], web.Application] | None = None
         self.life = Lifecycle()
+        self.reach: KnownPolicy | None = None
         self.departure: Departure | None = None
         self.resources = NodeResources(config, images, standalone)
         self._cached_registries: tuple[str, ...] = ()
@@ -495,6 +497,8 @@ class Parts:
         self._cached_registries = session.cached_registries
         self.volume_watch.stored = session.node.description.volumes_digest
         self.disk.set_log_rotation(is_on=session.rotates_logs)
+        if self.reach is not None:
+            self.reach.follow(session.node.id, session.reach)
         if self.resources.agent is not None:
             self.resources.agent.meter.want(session.measures_usage)
             self.resources.agent.peers.set_leader(is_reached=session.move_to != ANY_MANAGER)

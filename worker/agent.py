@@ -33,7 +33,6 @@ import structlog
 
 from disk import jobthread
 from overlay.api import Attachment
-from proto.access.collections import ROOT
 from proto.clock import Clock
 from proto.errors import (
     DeniedError,
@@ -614,10 +613,8 @@ class Agent:
         """Restore the isolation and the API sockets of running tasks."""
         callers = []
         for assignment in running:
-            ownership = ownership_of(assignment.spec.task)
-            if ownership.collection != ROOT:
-                self._network.confine(container_id_of(assignment.task.id), ownership.collection)
-            if ownership.api_account:
+            self._runner.confine(assignment)
+            if ownership_of(assignment.spec.task).api_account:
                 callers.append(assignment.task.id)
         if self._api_sockets is not None:
             await self._api_sockets.adopt(callers)

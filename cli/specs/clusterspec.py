@@ -32,6 +32,11 @@ def merged(spec: Mapping[str, Any], flags: Flags) -> ClusterSpec:
     for name, (part, field) in _FIELDS.items():
         if name in flags:
             new[part] = {**(new.get(part) or {}), field: flags[name]}
+    if "reach" in flags:
+        reach: dict[str, list[str]] = {}
+        for name, destinations in flags.many("reach"):
+            reach.setdefault(name, []).extend(destinations)
+        new["Orchestration"] = {**(new.get("Orchestration") or {}), "Reach": reach}
     if "rebalance-joined" in flags:
         from proto.services.choices import JOINED_MOVES  # noqa: PLC0415 -- rare
 
@@ -57,6 +62,18 @@ def merged(spec: Mapping[str, Any], flags: Flags) -> ClusterSpec:
         allowed = {PREEMPTION.label: "true" if flags.is_on("preemption") else "false"}
         new["Labels"] = {**(new.get("Labels") or {}), **allowed}
     return new
+
+
+def parse_reach(text: str) -> tuple[str, list[str]]:
+    """Read a value of --reach: a service or collection, and its destinations.
+
+    Raises:
+        InvalidError: one of the two is missing.
+    """
+    name, _, destinations = text.rpartition("=")
+    if not name or not destinations:
+        raise InvalidError("use NAME=DESTINATIONS, such as app=nodes:5432 or /Shared/shop=none")
+    return name, [] if destinations == "none" else destinations.split(",")
 
 
 def availability(flags: Flags) -> str:

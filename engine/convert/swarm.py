@@ -55,7 +55,8 @@ def cluster_to_json(cluster: Cluster) -> Json:
     """Convert the cluster without its join tokens, as /info shows it."""
     members: Json = {"ID": cluster.id}
     members.update(meta(cluster.version, cluster.created_at, cluster.updated_at))
-    members["Spec"] = cluster_spec_to_json(cluster.spec)
+    # That setting names collections and services which a user may not see.
+    members["Spec"] = cluster_spec_to_json(msgspec.structs.replace(cluster.spec, reach={}))
     members["TLSInfo"] = _tls_info_to_json(cluster)
     members["RootRotationInProgress"] = cluster.root_rotation is not None
     members["DefaultAddrPool"] = list(cluster.default_address_pool)
@@ -83,7 +84,7 @@ def _tls_info_to_json(cluster: Cluster) -> Json:
 
 def swarm_to_json(cluster: Cluster) -> Json:
     """Convert the cluster with its join tokens, for GET /swarm; never log the result."""
-    members = cluster_to_json(cluster)
+    members = cluster_to_json(cluster) | {"Spec": cluster_spec_to_json(cluster.spec)}
     members["JoinTokens"] = {
         "Worker": cluster.join_tokens.worker,
         "Manager": cluster.join_tokens.manager,

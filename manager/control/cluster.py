@@ -109,8 +109,13 @@ class ClusterControl:
             key = cluster.unlock_key if spec.auto_lock_managers else ""
             if spec.auto_lock_managers and (rotate_unlock_key or not key):
                 key = Kek.generate(draw_secret).format()
+            if spec.reach and spec.reach != cluster.spec.reach:
+                from manager.control.reach import change_reach  # noqa: PLC0415 -- rare
+
+                cluster = change_reach(tx, cluster, spec.reach)
+            stored = msgspec.structs.replace(spec, reach=cluster.spec.reach)
             changed = msgspec.structs.replace(
-                cluster, spec=spec, join_tokens=tokens, unlock_key=key
+                cluster, spec=stored, join_tokens=tokens, unlock_key=key
             )
             if is_rotation_wanted(changed, new_root):
                 changed = begin_rotation(changed, tx.now, new_root)

@@ -10,9 +10,7 @@ from manager.store.transaction import Transaction
 from nodeport.access.validation import checked_description
 from proto.errors import InvalidError, RemovedError
 from proto.ids import NodeID
-from proto.levels import (
-    check_node_level,
-)
+from proto.levels import FEATURE_LEVEL, check_node_level
 from proto.objects import Node, NodeDescription, NodeState, NodeStatus
 
 DESCRIPTION_BYTES_MAX = 64 * 1024
@@ -31,10 +29,16 @@ def accepted(node_id: NodeID, description: NodeDescription) -> NodeDescription:
     return checked_description(description)
 
 
-def _with_own_key(
+def _make_storable(
     tx: Transaction, node_id: NodeID, description: NodeDescription
 ) -> NodeDescription:
-    """Leave out a tunnel's key that another node has: packets for that one would go elsewhere."""
+    """Leave out what the cluster's level lacks, and a tunnel's key that another node has.
+
+    Packets for that node would go elsewhere.
+    """
+    listeners = description.listeners
+    if tx.feature_level < FEATURE_LEVEL:
+        listeners = tuple(msgspec.structs.replace(row, is_container=False) for row in listeners)
 
     def own(key: str) -> str:
         is_own = all(other == node_id for other in tx.nodes.find_ids("tunnel_key", key))
@@ -42,6 +46,7 @@ def _with_own_key(
 
     return msgspec.structs.replace(
         description,
+        listeners=listeners,
         tunnel_key=own(description.tunnel_key),
         spare_tunnel_key=own(description.spare_tunnel_key),
     )
@@ -62,7 +67,7 @@ def registration(
             raise RemovedError(node_id)
         if asked.engine.is_outdated:
             check_node_level(asked.hostname, asked.engine.feature_level)
-        description = _with_own_key(tx, node_id, asked)
+        description = _make_storable(tx, node_id, asked)
         status = NodeStatus(
             state=NodeState.READY,
             message=description.trouble,
@@ -89,7 +94,7 @@ def redescription(node_id: NodeID, asked: NodeDescription) -> Callable[[Transact
         node = tx.nodes.get(node_id)
         if node is None:
             return
-        description = _with_own_key(tx, node_id, asked)
+        description = _make_storable(tx, node_id, asked)
         status = node.status
         if status.state is NodeState.READY:
             message = description.trouble

@@ -118,8 +118,18 @@ from proto.errors import (
     UnavailableError,
 )
 from proto.ids import NodeID, ServiceID, TaskID, new_id
+from proto.levels import FEATURE_LEVEL
 from proto.networking.examination import ExaminationRequest
-from proto.objects import Cluster, Node, NodeRole, NodeState, Task, root_certificates_pem
+from proto.objects import (
+    Account,
+    Cluster,
+    Node,
+    NodeRole,
+    NodeState,
+    Service,
+    Task,
+    root_certificates_pem,
+)
 from proto.objects.absence import DOWN_REASONS
 from proto.services.choices import DRAIN_TIMEOUT
 from proto.sessions.assignments import SessionInfo
@@ -159,6 +169,7 @@ class _Common(msgspec.Struct, frozen=True):
     measures_usage: bool
     cached_registries: tuple[str, ...]
     rotates_logs: bool
+    reach: bytes
 
 
 class _Where:
@@ -195,6 +206,8 @@ class DispatcherMachine:
         self._common: _Common | None = None
         # Whether nodes were told to measure what their tasks use, and of which managers.
         self._told = (False, facts.managers, cached_registries(facts.view))
+        # The encoded `ReachPolicy`, and the version of the state that it was made from.
+        self._reach, self._reach_version = _encode_reach(facts.view), facts.view.version
         self._heartbeats = _heartbeats_of(facts.view)
         self._detector = FailureDetector(
             facts.view,
@@ -729,6 +742,7 @@ class DispatcherMachine:
                 self._is_measuring(),
                 cached_registries(view),
                 view.cluster is not None and view.cluster.rotates_logs,
+                self._reach,
             )
         return self._common
 
@@ -744,6 +758,7 @@ class DispatcherMachine:
             measures_usage=common.measures_usage,
             cached_registries=common.cached_registries,
             rotates_logs=common.rotates_logs,
+            reach=common.reach,
             move_to=session.move_to,
             renew_certificate=node.id in self._facts.renewing
             or session.has_certificate_of_other_role(node),
@@ -762,6 +777,11 @@ class DispatcherMachine:
         if self._told != present:
             self._told = present
             self._review(now)
+
+    def _update_reach(self) -> None:
+        if self._reach_version != self._view.version:
+            self._reach, self._reach_version = _encode_reach(self._view), self._view.version
+            self._common = None
 
     def _update_info(self, session: Session, node: Node) -> None:
         info = self._info_for(session, node)
@@ -788,6 +808,7 @@ class DispatcherMachine:
 
     def _review_if_changed(self, now: float) -> None:
         """Review the sessions only if that can change something: there may be thousands."""
+        self._update_reach()
         is_same = self._reviewed == (self._common_info(), self._facts.renewing)
         if not is_same or now + self._wall_offset >= self._first_expiry:
             self._review(now)
@@ -821,6 +842,8 @@ class DispatcherMachine:
                 case _:
                     pass
         self._tell_urgent(now)
+        if any(map(_precedes_containers, changes)):
+            self._review_if_changed(now)
         concerned = self._networks.apply(self._view, changes) & self._of_node.keys()
         stopping = self._stop_awaited(stopping)
         self._drain_proxies(stopping, now)
@@ -1251,3 +1274,21 @@ def _is_other_program(older: Registration, newer: Registration) -> bool:
 def _take(allowance: Allowance, session: Session, count: int, now: float) -> float:
     """Return how many seconds a node has to wait until it may have `count` things stored."""
     return 0.0 if session.is_local else allowance.take(session.node_id, now, count)
+
+
+def _encode_reach(view: View) -> bytes:
+    """Return nothing without users, and until a migration has marked the services of 0.4."""
+    has_users = any(view.services.keys("collection")) or not all(
+        account.is_admin for account in view.accounts
+    )
+    if not has_users or view.cluster is None or view.feature_level < FEATURE_LEVEL:
+        return b""
+    from manager.dispatcher.networking.reach import build_policy  # noqa: PLC0415 -- only then
+
+    return msgspec.msgpack.encode(build_policy(view))
+
+
+def _precedes_containers(change: Change) -> bool:
+    """Tell whether a container may need a change of the `ReachPolicy` before the next review."""
+    is_run = change.old is None and isinstance(change.new, Service) and bool(change.new.run_of)
+    return is_run or isinstance(change.new, Account | Cluster)

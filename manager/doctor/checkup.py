@@ -10,7 +10,7 @@ import msgspec
 from manager.allocator.kept_ports import port_checks
 from manager.doctor import cluster
 from manager.doctor.alerting import check_alerting
-from manager.doctor.consequences import check_exposure
+from manager.doctor.consequences import check_exposure, check_reach
 from manager.doctor.images import image_checks
 from manager.doctor.lapses import check_lapses
 from manager.doctor.logshippers import log_shipper_checks
@@ -107,6 +107,7 @@ async def check_cluster(
         *cluster.root_checks(view.require_cluster(), clock.wall()),
         *cluster.security_checks(view),
         *check_exposure(view),
+        *check_reach(view),
         *check_workers(view),
         *cluster.check_families(nodes),
         *image_checks(view),

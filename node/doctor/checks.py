@@ -81,6 +81,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
         slow_clock: says that the clock is behind the cluster's CA, if it is.
         strays: control groups and directories that belong to no container.
         stopped: how many containers of users have ended and are kept.
+        unfenced: the names of those from 0.4 that reach the nodes' ports without `host.access`.
         modes: the permissions of the API's socket and the state directory, by path.
         running: the containers that run.
         images_omitted: why this manager's last scheduled backup has no images.
@@ -124,6 +125,7 @@ class NodeReadings(msgspec.Struct, frozen=True, kw_only=True):
     is_certificate_early: bool = False
     strays: tuple[str, ...] = ()
     stopped: int = 0
+    unfenced: tuple[str, ...] = ()
     modes: Mapping[str, int] = {}
     socket: str = ""
     insecure_registries: tuple[str, ...] = ()
@@ -388,6 +390,13 @@ def _firewall(node: NodeReadings) -> Iterator[Check]:
             "them or host-firewall is off."
         )
         yield Check("firewall", "warning", what, _opening_remedy(firewall, ports))
+    if node.unfenced:
+        what = (
+            "These containers still reach all ports of the nodes, although their creators lack "
+            f"host.access: {some_of(node.unfenced)}."
+        )
+        remedy = "Allow what their collections need with swarm update --reach, and recreate them."
+        yield Check("firewall", "failure", what, remedy)
     if node.denied_ports:
         what = (
             f"The firewall denies the published port {some_of(node.denied_ports)}, at least to "

@@ -7,15 +7,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator
+from functools import partial
 from itertools import chain
 
 from node.install.requirements import mesh_problem
 from overlay.instance import Instance
 from overlay.kernel.netns import in_new_thread, uncancelled
+from overlay.kernel.tables import Table
 from overlay.preflight.required import RuleTrial, from_text, list_required, try_rules
 from proto.errors import RuntimeFailedError
 from proto.monitoring.checks import Check
 from resolver.sockets import PORT, redirect_queries
+from worker.network.reach.policy import Scope
 
 _RULES_REMEDY = (
     "Upgrade Swarm if the error is one of syntax. Otherwise install nftables, and boot your "
@@ -90,9 +93,22 @@ def list_required_rules(instance: Instance) -> list[RuleTrial]:
 def list_optional_rules(instance: Instance) -> Iterator[RuleTrial]:
     """Yield the rules of the features that a node can do without."""
     from overlay.preflight.optional import list_optional  # noqa: PLC0415 -- only for `doctor`
+    from proto.networking.reach import ReachPolicy  # noqa: PLC0415 -- the same
     from worker.network.isolation import format_rules  # noqa: PLC0415 -- the same
+    from worker.network.reach.rules import format_chains  # noqa: PLC0415 -- the same
     from worker.replication.fences import format_fence  # noqa: PLC0415 -- the same
 
     yield from list_optional(instance)
     yield from_text("trial restores", format_rules(["10.0.1.2/24"]))
     yield from_text("replicated volumes", format_fence(60.0, 2e9))
+    policy = ReachPolicy(
+        allowed={"/": ("nodes:22", "192.0.2.0/24")},
+        addresses=("192.0.2.1", "192.0.2.3"),
+        ports=(("tcp", 80, 80), ("tcp", 100, 199)),
+        programs=(("192.0.2.1", "tcp", 80), ("192.0.2.3", "tcp", 80)),
+    )
+    name, links = instance.reach_table, {"sw0": Scope("/"), "sw1": Scope("/a")}
+    for family, chains in zip(("inet", "bridge"), format_chains(name, links, policy), strict=True):
+        yield RuleTrial(
+            "the containers of users", partial(Table(family, name).write, chains=chains)
+        )

@@ -142,7 +142,8 @@ def with_container_ports(machine: Machine, published: Callable[[], Iterable[Node
         programs = machine.listeners()
         ports = {(port.published_port, port.protocol) for port in published()}
         lowest = sorted(ports)[: LISTENERS_MAX - len(programs)]
-        return (*programs, *(Listener(protocol=protocol, port=port) for port, protocol in lowest))
+        own = (Listener(protocol=kind, port=port, is_container=True) for port, kind in lowest)
+        return (*programs, *own)
 
     return msgspec.structs.replace(machine, listeners=listeners)
 

@@ -107,6 +107,11 @@ class DaemonConfig(msgspec.Struct, frozen=True, kw_only=True):
         return self.state_dir / "rotate-logs"
 
     @property
+    def reach_file(self) -> Path:
+        """What the node's last cluster lets the containers of users reach."""
+        return self.state_dir / "reach"
+
+    @property
     def disk_note_file(self) -> Path:
         """What takes the space, while the disk is short of it; see `worker.diskspace`."""
         return self.run_dir / "disk-usage"

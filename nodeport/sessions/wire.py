@@ -204,6 +204,7 @@ def _info(session: SessionInfo) -> pb.SessionInfo:
         cached_registries=session.cached_registries,
         move_to=session.move_to,
         rotates_logs=session.rotates_logs,
+        reach=session.reach,
     )
 
 
@@ -227,6 +228,7 @@ def session_of(info: pb.SessionInfo) -> SessionInfo:
         cached_registries=tuple(info.cached_registries),
         move_to=info.move_to,
         rotates_logs=info.rotates_logs,
+        reach=info.reach,
     )
 
 

@@ -126,11 +126,13 @@ class Listener(Stored, frozen=True, order=True):
 
     Attributes:
         address: its only address there; 0.0.0.0 and :: are all of one IP version, "" all of both.
+        is_container: whether it is the published port of a standalone container instead.
     """
 
     protocol: str = "tcp"
     port: int = 0
     address: str = ""
+    is_container: bool = False
 
     @override
     def __str__(self) -> str:
@@ -725,6 +727,8 @@ class Cluster(Stored, frozen=True):
     rotates_logs: bool = False
     # The rules for the names of the image store that are in no repository.
     image_retention: tuple[RetentionRule, ...] = ()
+    # The services that reach the nodes' own ports as in 0.4, until an administrator decides.
+    unfenced_services: tuple[ServiceID, ...] = ()
 
     @override
     def __repr__(self) -> str:

@@ -322,6 +322,7 @@ class Ownership(Stored, frozen=True):
         api_account: the ID of the service account of their API socket; "" if they have none.
         kept_volumes: the volumes that the service had when it was moved, each as its name and the
             collection that it was moved from. Volumes stay where they are, and it may use them.
+        is_fenced: whether `has_host_access` comes only from an administrator's change of mounts.
     """
 
     collection: str = "/"
@@ -332,6 +333,12 @@ class Ownership(Stored, frozen=True):
     has_host_access: bool = True
     api_account: str = ""
     kept_volumes: tuple[tuple[str, str], ...] = ()
+    is_fenced: bool = False
+
+    @property
+    def reaches_nodes(self) -> bool:
+        """Whether its containers may reach link-local addresses and the nodes' own ports."""
+        return self.has_host_access and not self.is_fenced
 
 
 _UNRESTRICTED = Ownership()
@@ -500,3 +507,6 @@ class ClusterSpec(Stored, frozen=True):
     allowed: Annotated[tuple[str, ...], At("Orchestration.Allowed")] = ()
     # Whether a change that does harm needs consent. `swarm init` and a migration turn it on.
     refuses_harm: Annotated[bool, At("Orchestration.RefuseHarm")] = False
+    # The destinations of `proto/networking/reach.py`, by a collection's path or a service's ID. A
+    # request has only the entries that it changes.
+    reach: Annotated[Unsaid[Mapping[str, tuple[str, ...]]], At("Orchestration.Reach")] = {}

@@ -17,6 +17,10 @@ PORT_MAX = 65_535
 MANAGER_PORT = 2377
 """Where managers listen unless they are told otherwise."""
 
+METADATA_ADDRESSES = ("fd00:ec2::254", "fd20:ce::254", "100.100.100.200")
+"""Where clouds serve a machine's credentials, besides link-local addresses. Source: the manuals of
+Amazon EC2, Google Compute Engine and Alibaba Cloud."""
+
 HOSTNAME_CHARACTERS_MAX = 253
 """The longest name of a host. Source: RFC 1035 sec. 2.3.4, without the length bytes."""
 

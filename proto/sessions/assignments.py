@@ -167,6 +167,7 @@ class SessionInfo(msgspec.Struct, frozen=True, kw_only=True):
         move_to: the manager to which the node should move its session, or
             `proto.sessions.hosting.ANY_MANAGER`; "" if it should stay.
         rotates_logs: whether the node rotates the logs that have no `max-size`.
+        reach: a `ReachPolicy` as msgpack; empty if the node is to keep the one that it has.
     """
 
     session_id: str
@@ -180,6 +181,7 @@ class SessionInfo(msgspec.Struct, frozen=True, kw_only=True):
     cached_registries: tuple[str, ...] = ()
     move_to: str = ""
     rotates_logs: bool = False
+    reach: bytes = b""
 
     def says_the_same(self, other: SessionInfo) -> bool:
         """Tell whether another message would tell the node nothing new.
@@ -200,6 +202,7 @@ class SessionInfo(msgspec.Struct, frozen=True, kw_only=True):
             and self.cached_registries == other.cached_registries
             and self.move_to == other.move_to
             and self.rotates_logs is other.rotates_logs
+            and self.reach == other.reach
         )
 
 

@@ -430,6 +430,7 @@ class SessionInfo(_message.Message):
     CACHED_REGISTRIES_FIELD_NUMBER: _builtins.int
     MOVE_TO_FIELD_NUMBER: _builtins.int
     ROTATES_LOGS_FIELD_NUMBER: _builtins.int
+    REACH_FIELD_NUMBER: _builtins.int
     session_id: _builtins.str
     node: _builtins.bytes
     """msgpack of proto.objects.Node: this node as the managers see it, with its wanted role."""
@@ -449,6 +450,8 @@ class SessionInfo(_message.Message):
     """The ID of the manager to which the node should move its session; `*` for any other."""
     rotates_logs: _builtins.bool
     """Whether the node is to rotate the logs of containers that have no `max-size`."""
+    reach: _builtins.bytes
+    """What the containers of users may reach, as msgpack; empty to keep what the node knows."""
     @_builtins.property
     def managers(self) -> _containers.RepeatedCompositeFieldContainer[Global___ManagerPeer]: ...
     @_builtins.property
@@ -469,10 +472,11 @@ class SessionInfo(_message.Message):
         cached_registries: _abc.Iterable[_builtins.str] | None = ...,
         move_to: _builtins.str = ...,
         rotates_logs: _builtins.bool = ...,
+        reach: _builtins.bytes = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cached_registries", b"cached_registries", "heartbeat_milliseconds", b"heartbeat_milliseconds", "managers", b"managers", "measures_usage", b"measures_usage", "move_to", b"move_to", "node", b"node", "renew_certificate", b"renew_certificate", "roots_pem", b"roots_pem", "rotates_logs", b"rotates_logs", "session_id", b"session_id", "spread_milliseconds", b"spread_milliseconds"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cached_registries", b"cached_registries", "heartbeat_milliseconds", b"heartbeat_milliseconds", "managers", b"managers", "measures_usage", b"measures_usage", "move_to", b"move_to", "node", b"node", "reach", b"reach", "renew_certificate", b"renew_certificate", "roots_pem", b"roots_pem", "rotates_logs", b"rotates_logs", "session_id", b"session_id", "spread_milliseconds", b"spread_milliseconds"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

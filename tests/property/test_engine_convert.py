@@ -262,6 +262,7 @@ CLUSTER = st.builds(
     task_log_driver=st.none() | DRIVER,
     allowed=_some(WORD),
     refuses_harm=st.booleans(),
+    reach=st.dictionaries(WORD, _some(WORD), max_size=2),
 )
 
 
@@ -338,7 +339,7 @@ def test_the_strategies_name_every_field() -> None:
         PortConfig: 5,
         NodeSpec: 4,
         # One of them, how many heartbeats may be missed, is not in the Engine's JSON.
-        ClusterSpec: 17,
+        ClusterSpec: 18,
     }
     assert covered == {kind: len(msgspec.structs.fields(kind)) for kind in covered}
 

@@ -48,6 +48,7 @@ from worker.execution.waits import NO_TASK, SHOWN_SECONDS, Waits
 from worker.images.api import Image, ImageConfig
 from worker.network.following import NetworkFollower
 from worker.network.networking import ContainerNetworks, NameSettings
+from worker.network.reach.policy import Scope
 from worker.runtime.api import NEW_NAMESPACE, ContainerMount, Runtime, UserNamespace
 from worker.runtime.mounts.binds import check_sources
 from worker.task.container import (
@@ -482,12 +483,20 @@ class Runner:
         wanted = frozenset(key for key in numbers if key[1])
         if wanted:
             await self._network.refuse_taken(wanted)
-        if (collection := ownership_of(assignment.spec.task).collection) != ROOT:
-            self._network.confine(container_id, collection)
+        self.confine(assignment)
         attachment = await self._network.attach(
             container_id, namespace=own.network_path if own is not None else ""
         )
         return attachment.netns_path, attachment.address
+
+    def confine(self, assignment: Assignment) -> None:
+        """Tell the networks whose task it is, before it is connected or adopted."""
+        task, ownership = assignment.task, ownership_of(assignment.spec.task)
+        if ownership.collection != ROOT:
+            self._network.confine(container_id_of(task.id), ownership.collection)
+        if not ownership.reaches_nodes:
+            scope = Scope(ownership.collection, task.service_id)
+            self._network.fence(container_id_of(task.id), scope)
 
     async def _joined(self, assignment: Assignment, container_id: ContainerID) -> None:
         """Connect a container to the cluster's networks."""

@@ -10,12 +10,10 @@ import ipaddress
 from collections.abc import Iterable
 
 from proto.errors import DeniedError
+from proto.parsing.address import METADATA_ADDRESSES
 from proto.text import printable
 
-# Source: the manuals of Amazon EC2, Google Compute Engine and Alibaba Cloud.
-_METADATA_SERVICES = frozenset(
-    map(ipaddress.ip_address, ("fd00:ec2::254", "fd20:ce::254", "100.100.100.200"))
-)
+_METADATA_SERVICES = frozenset(map(ipaddress.ip_address, METADATA_ADDRESSES))
 _DENIED = "access denied: "
 
 

@@ -42,6 +42,8 @@ from proto.networking.networks import (
 from proto.system.waiting import Changes
 from resolver.api import Asker, Resolver
 from worker.network.nodemade import NodeMadeNetworks
+from worker.network.reach.fence import Fence
+from worker.network.reach.policy import Scope
 from worker.runtime.networktypes import NOBODY, NameSettings, NetworkFigures
 from worker.runtime.spec import hostdns
 
@@ -94,6 +96,9 @@ class ContainerNetworks(Protocol):
 
     def confine(self, container_id: ContainerID, collection: str) -> None:
         """Name the collection of a container, before `start` or `attach`; see `NodeNetwork`."""
+
+    def fence(self, container_id: ContainerID, scope: Scope) -> None:
+        """Keep a container from the nodes; to be called before `start` or `attach`."""
 
     async def start(
         self,
@@ -184,6 +189,8 @@ class Networking(ContainerNetworks):
         make_resolver: Callable[[Callable[[], NetworkUpdate | None]], Resolver] | None,
         node_made: NodeMadeNetworks | None = None,
         nameservers: tuple[str, ...] = (),
+        *,
+        fence: Fence | None = None,
     ) -> None:
         """Create the object; `start` changes the kernel.
 
@@ -195,7 +202,9 @@ class Networking(ContainerNetworks):
             node_made: the networks of the swarm that the node makes by its own settings.
             nameservers: are asked for names outside of the cluster by containers that name none;
                 empty means those of the host.
+            fence: None if the containers' owner has its own.
         """
+        self._fence = fence
         self._nameservers = nameservers
         self._node_made = node_made
         self._told: Changes[str] = Changes()
@@ -263,6 +272,11 @@ class Networking(ContainerNetworks):
         self._bridge.confine(container_id, collection)
 
     @override
+    def fence(self, container_id: ContainerID, scope: Scope) -> None:
+        assert self._fence is not None
+        self._fence.add(container_id, scope)
+
+    @override
     async def start(
         self,
         live: frozenset[ContainerID],
@@ -290,6 +304,8 @@ class Networking(ContainerNetworks):
             return overlays.state.complete_or_none()
 
         self._resolver = self._make_resolver and self._make_resolver(known)
+        if self._fence is not None:
+            await self._fence.start(live)
         attached = await self._bridge.start(live, avoided)
         joined = {**attached, **guests}
         self._joined, self._guests = set(joined), guests.keys() - attached.keys()
@@ -336,6 +352,8 @@ class Networking(ContainerNetworks):
         namespace, interface = where
         attachment = guest
         if attachment is None:
+            if self._fence is not None and container_id in self._fence:
+                await self._fence.apply()
             attach = partial(self._bridge.attach, container_id, namespace)
             attachment = await (attach(interface=interface) if interface else attach())
             self._bridged[container_id] = attachment
@@ -489,6 +507,8 @@ class Networking(ContainerNetworks):
                 await self._overlays.note_bridged(container_id, "")
             await self._bridge.detach(container_id)
             self._bridged.pop(container_id, None)
+            if self._fence is not None:
+                self._fence.remove(container_id)
 
     @override
     async def refuse_taken(self, ports: frozenset[PortKey]) -> None:
@@ -568,6 +588,8 @@ class Networking(ContainerNetworks):
         self._joined.clear()
         self._guests.clear()
         self._bridged.clear()
+        if self._fence is not None:
+            await self._fence.close()
         if resolver is not None:
             await resolver.close()
         if overlays is not None:
@@ -590,3 +612,6 @@ class Networking(ContainerNetworks):
             await resolver.destroy()
         await overlays.destroy()
         await self._bridge.destroy()
+        if self._fence is not None:
+            await self._fence.close()
+            await self._fence.start(())

@@ -30,6 +30,8 @@ from proto.objects import ALL_ADDRESSES6, NodePort
 from proto.system.paths import is_directory
 from worker.network.addressing import HERE
 from worker.network.networking import ContainerNetworks
+from worker.network.reach.fence import Fence
+from worker.network.reach.policy import Scope
 from worker.standalone import layout
 from worker.standalone.cluster import ClusterNetworks
 from worker.standalone.layout import ContainerInterface
@@ -70,6 +72,7 @@ class Connections:
         bridges: the user-defined bridges.
         namespaces: the directory of the containers' namespaces.
         avoided: returns the subnets that a new NAT bridge must not get.
+        fence: keeps the containers of users from the nodes.
     """
 
     def __init__(
@@ -79,7 +82,10 @@ class Connections:
         bridges: UserBridges,
         namespaces: Path,
         avoided: Callable[[], Sequence[ipaddress.IPv4Network]],
+        *,
+        fence: Fence,
     ) -> None:
+        self._fence = fence
         self.cluster: ClusterNetworks | None = None
         self._bridge = bridge
         self._others = others
@@ -120,6 +126,9 @@ class Connections:
             state.has_local = any(map(_is_local, interfaces))
             state.collection = record.collection
             state.nat = state.nat or _recorded(record)
+            if scope := record.scope:
+                self._fence.add(container_id, scope, _list_ports(container_id, interfaces))
+        await self.step("was being adopted", partial(self._fence.start, live))
         await self.step("was being adopted", partial(self._adopt_namespaces, live, directories))
         if live or _has_files(directories[0]):
             await self.start_bridge()
@@ -227,6 +236,7 @@ class Connections:
 
     async def close(self) -> None:
         """Release the resources of this process; containers keep their networks."""
+        await self._fence.close()
         if self._bridge.gateway is not None:
             await self.step("was being released", self._bridge.close)
         if self._has_others:
@@ -264,6 +274,7 @@ class Connections:
         namespace: str,
         has_ports: bool,
         collection: str = ROOT,
+        scope: Scope | None = None,
     ) -> Attachment:
         """Give a container exactly the interfaces of its networks; those that it has stay.
 
@@ -273,6 +284,7 @@ class Connections:
             namespace: the network namespace that it has already; "" if it has none.
             has_ports: whether it publishes ports.
             collection: the container's.
+            scope: None unless it has to be kept from the nodes.
 
         Returns:
             Its namespace, with its place on the default bridge or that of its gateway interface.
@@ -290,6 +302,9 @@ class Connections:
             await self._start_others()
         state = self._connected.setdefault(container_id, _Connected())
         state.collection = collection
+        if scope is not None:
+            self._fence.add(container_id, scope, _list_ports(container_id, interfaces))
+            await self.step("was being connected", self._fence.apply, _what(container_id))
         await self._leave(container_id, state, interfaces, has_gateway=has_gateway)
         path = self.namespace_of(container_id)
         present = await self._in_kernel(
@@ -423,6 +438,7 @@ class Connections:
             container_id, "remove", partial(netns.unpin, self.namespace_of(container_id))
         )
         del self._connected[container_id]
+        self._fence.remove(container_id)
 
     def _as_guest(
         self, container_id: ContainerID, state: _Connected, *, is_of_cluster: bool
@@ -521,6 +537,12 @@ class Connections:
             seconds_max=STEP_SECONDS_MAX,
             former_seconds_max=STEP_SECONDS_MAX,
         )
+
+
+def _list_ports(container_id: ContainerID, interfaces: Iterable[ContainerInterface]) -> list[str]:
+    """Return the names of a container's links on user-defined bridges, on the node's side."""
+    networks = (link.network_id for link in interfaces if link.kind == "bridge")
+    return [BridgePort(container_id=container_id, network_id=key).name for key in networks]
 
 
 def port_of(

@@ -243,4 +243,5 @@ class StandaloneContainer:
             created_network_mode=record.created_network_mode,
             spec=spec,
             collection=record.collection,
+            keeps_node_ports=record.keeps_node_ports and not record.ownership.reaches_nodes,
         )

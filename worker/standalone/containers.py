@@ -445,6 +445,7 @@ class StandaloneContainers:
             name=name,
             spec=without_task_labels(with_image(spec, image.config), collection),
             ownership=admission.ownership,
+            keeps_node_ports=admission.ownership.reaches_nodes,
             pinned=admission.networks,
             image_id=image.id,
             layers=image.layer_dirs,

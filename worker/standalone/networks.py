@@ -71,6 +71,8 @@ from worker.network.addressing import (
     update_of,
 )
 from worker.network.networking import ContainerNetworks, NameSettings
+from worker.network.reach.fence import Fence
+from worker.network.reach.policy import KnownPolicy, Scope
 from worker.runtime.spec import hostdns
 from worker.standalone import layout
 from worker.standalone.cluster import ClusterNetworks
@@ -137,6 +139,7 @@ class StandaloneNetworks:
         pools: AddressPools = AddressPools(),  # noqa: B008 -- frozen
         instance: Instance = Instance(),  # noqa: B008 -- frozen
         nameservers: tuple[str, ...] = (),
+        policy: KnownPolicy | None = None,
     ) -> None:
         """Read the networks; `adopt` changes the kernel.
 
@@ -145,6 +148,7 @@ class StandaloneNetworks:
             bridge: the network `bridge`.
             others: has the gateway interfaces, and the networks that are no Linux bridges.
             data_path_port: a UDP port that no cluster on this machine uses.
+            policy: the node's, on what the containers of users may reach.
             occupied: returns the networks of the machine's routes and addresses.
             parents: makes the links that macvlan networks stand on.
             directories: those of `bridge` and of `others`, in the daemon's run directory.
@@ -171,7 +175,10 @@ class StandaloneNetworks:
         run = directories[0].parent
         self.bridges = UserBridges(instance.of_user_bridges())
         self.dns = ContainerDns(partial(ResolverProcess, run / "names"))
-        self._connections = Connections(bridge, others, self.bridges, run / "netns", self.subnets)
+        fence = Fence(instance.of_bridge(), policy or KnownPolicy(file.with_name("reach")))
+        self._connections = Connections(
+            bridge, others, self.bridges, run / "netns", self.subnets, fence=fence
+        )
         # Returns the networks of the swarm that this node makes by some settings.
         self.users_in_swarm: Callable[[str], Sequence[str]] = lambda _: ()
 
@@ -666,6 +673,7 @@ class StandaloneNetworks:
         requests: Sequence[PlaceRequest] = (),
         has_ports: bool = False,
         collection: str = ROOT,
+        scope: Scope | None = None,
     ) -> Attachment | None:
         """Connect a container with the networks of its places, and perhaps `bridge`; idempotent.
 
@@ -680,6 +688,7 @@ class StandaloneNetworks:
             requests: what its user has said about each network, in order.
             has_ports: whether it publishes ports.
             collection: its own; on `bridge` it reaches only containers of the same.
+            scope: None unless it has to be kept from the nodes.
 
         Returns:
             Its namespace, with its place on `bridge` or that of its gateway interface if it has
@@ -697,7 +706,12 @@ class StandaloneNetworks:
             await self.detach(container_id)
             return None
         attachment = await self._connections.attach(
-            container_id, wanted, namespace=namespace, has_ports=has_ports, collection=collection
+            container_id,
+            wanted,
+            namespace=namespace,
+            has_ports=has_ports,
+            collection=collection,
+            scope=scope,
         )
         await self._resolve(container_id, wanted(), names)
         return attachment

@@ -22,6 +22,7 @@ from proto.ids import ContainerID, ImageID, NetworkID
 from proto.objects import AttachedContainer, Mount, NodePort, Ownership, StandaloneSpec
 from worker.diskspace import FULL_ERRNOS
 from worker.network.addressing import JoinedNetwork
+from worker.network.reach.policy import Scope
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -60,6 +61,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             such a name may be somebody else's.
         created_network_mode: the mode that it was created with, once it has left a network. That of
             `spec` follows its networks, but clients such as OpenTofu would replace it for a change.
+        keeps_node_ports: whether it reaches the nodes' own ports, as those that 0.4 has created do.
     """
 
     id: ContainerID
@@ -89,6 +91,14 @@ class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     ownership: Ownership = Ownership()
     pinned: Mapping[str, NetworkID] = {}
     created_network_mode: str = ""
+    keeps_node_ports: bool = True
+
+    @property
+    def scope(self) -> Scope | None:
+        """What decides on the addresses that it reaches; None if it may reach all."""
+        if self.ownership.reaches_nodes:
+            return None
+        return Scope(self.collection, keeps_node_ports=self.keeps_node_ports)
 
     @property
     def collection(self) -> str:

@@ -421,6 +421,7 @@ class ContainerRuns:
             requests=all_requests(record.spec),
             has_ports=bool(record.spec.host.port_bindings or record.spec.host.publish_all_ports),
             collection=record.collection,
+            scope=record.scope,
         )
         address = mac = ""
         if attachment is not None and attachment.address:

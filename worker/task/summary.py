@@ -97,6 +97,7 @@ class ContainerSummary(msgspec.Struct, frozen=True, kw_only=True):
         spec: what its user asked for; None for a task's container.
         task_spec: the template of its task; None for a standalone container.
         collection: the one that it, or its task, belongs to.
+        keeps_node_ports: whether it is a user's standalone container that reaches the nodes' ports.
         created_network_mode: what `network_mode` was at first, if it may have changed.
     """
 
@@ -127,6 +128,7 @@ class ContainerSummary(msgspec.Struct, frozen=True, kw_only=True):
     spec: StandaloneSpec | None = None
     task_spec: TaskSpec | None = None
     collection: str = ROOT
+    keeps_node_ports: bool = False
     created_network_mode: str = ""
 
     @property

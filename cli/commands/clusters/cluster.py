@@ -11,7 +11,7 @@ from cli.files.contentfile import STDIN, given_text
 from cli.parsing.flags import Flag, Flags, boolean, signed, unsigned
 from cli.parsing.values import listen_address, subnet
 from cli.program import Console, Spec
-from cli.specs.clusterspec import availability, external_ca, merged
+from cli.specs.clusterspec import availability, external_ca, merged, parse_reach
 from proto.containers.hostaccess import policy_of
 from proto.parsing.address import MANAGER_PORT
 from proto.parsing.units.durations import parse_positive_duration
@@ -374,6 +374,15 @@ UPDATE = Spec(
     (
         *_SETTINGS,
         Flag("autolock", "", "Change manager autolocking setting (true|false)", "", boolean),
+        Flag(
+            "reach",
+            "list",
+            "Set what a service or collection without host.access may also reach "
+            "(NAME=nodes:5432,169.254.169.254 or NAME=none)",
+            "",
+            parse_reach,
+            many=True,
+        ),
         Flag(
             "rebalance-joined",
             "uint",

@@ -60,6 +60,8 @@ async def init(request: web.Request) -> web.StreamResponse:
     wire = decoded(await json_body(request), WireInit)
     refuse_new_root(wire.spec)
     spec = cluster_spec_from(wire.spec, ClusterSpec(refuses_harm=not wire.force_new_cluster))
+    if spec.reach:
+        raise InvalidError("a new cluster cannot have Reach: set it with swarm update --reach")
     pools = wire.default_addr_pool or DEFAULT_ADDRESS_POOLS
     check_address_pool(pools, wire.subnet_size or SUBNET_SIZE)
     if wire.data_path_port:

@@ -30,6 +30,7 @@ from manager.store import View
 from manager.store.services.overlap import has_overlap
 from proto.access.collections import API_ACCOUNT_LABEL, ROOT
 from proto.errors import InvalidError, NotFoundError
+from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     PREDEFINED_NETWORKS,
     Config,
@@ -144,7 +145,7 @@ def _owned(
         # Only a stored spec has an ownership: a stack's rollback creates a pruned service again.
         is_stored = is_rollback or (former is None and spec.task.ownership is not None)
         stored = spec.task if is_stored else None if former is None else former.task
-        ownership = _by_administrator(spec.task, stored, collection)
+        ownership = _by_administrator(view, spec.task, stored, collection)
     else:
         ownership = _by_user(view, rights, spec, collection)
         _check_backup_commands(rights, spec, former, collection)
@@ -302,7 +303,9 @@ def _require_use(
     rights.require(action, row.collection, f"{kind} {quoted(row.spec.name)}")
 
 
-def _by_administrator(task: TaskSpec, stored: TaskSpec | None, collection: str) -> Ownership:
+def _by_administrator(
+    view: View, task: TaskSpec, stored: TaskSpec | None, collection: str
+) -> Ownership:
     """Lift only those restrictions of a user's template whose subject an administrator changes.
 
     Otherwise a forced update would let the template use any node, volume and cached image.
@@ -313,7 +316,8 @@ def _by_administrator(task: TaskSpec, stored: TaskSpec | None, collection: str) 
     if task.placement.constraints != stored.placement.constraints:
         ownership = replace(ownership, nodes=(ROOT,), has_default_nodes=False)
     if task.container.mounts != stored.container.mounts:
-        ownership = replace(ownership, volumes=(ROOT,), has_host_access=True)
+        is_fenced = not ownership.reaches_nodes and view.feature_level == FEATURE_LEVEL
+        ownership = replace(ownership, volumes=(ROOT,), has_host_access=True, is_fenced=is_fenced)
     if task.container.image != stored.container.image:
         ownership = replace(ownership, images=(ROOT,))
     return ownership

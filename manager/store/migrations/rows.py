@@ -35,3 +35,10 @@ def turn_on_refusals(tx: Transaction) -> None:
     if tx.feature_level == FEATURE_LEVEL:
         cluster = tx.require_cluster()
         tx.update(replace(cluster, spec=replace(cluster.spec, refuses_harm=True)))
+
+
+def keep_node_ports(tx: Transaction) -> None:
+    """Let all services go on reaching the nodes' ports, also if a user changes them later."""
+    if tx.feature_level == FEATURE_LEVEL:
+        services = tuple(sorted(service.id for service in tx.services))
+        tx.update(replace(tx.require_cluster(), unfenced_services=services))

@@ -19,6 +19,7 @@ MIGRATIONS: tuple[tuple[int, Callable[[Transaction], None]], ...] = (
     (21, encodings.convert_route_secrets),
     (21, channels.bind_authors),
     (21, rows.turn_on_refusals),
+    (21, rows.keep_node_ports),
 )
 """Each migration, after the first level whose states do not need it."""
 

@@ -17,7 +17,7 @@ from manager.store.levels import types_in
 from proto.levels import ADDITIONS, PREVIOUS_LEVEL
 from proto.objects import FileVersion, Network, Object, ServiceSpec
 
-SAFE_FOR_OLD_WORKERS = set()
+SAFE_FOR_OLD_WORKERS = {"Ownership.is_fenced"}
 """The additions that an older worker may ignore, or of which the scheduler gives it no task."""
 
 

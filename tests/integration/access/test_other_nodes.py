@@ -370,3 +370,45 @@ def test_values_are_hidden_from_those_who_cannot_deploy(cluster, alice, tmp_path
     alice.swarm("stack", "rm", "app")
     for node in ("m1", "w1"):
         cluster.api("m1", "DELETE", f"/containers/lone?node={node}&force=1")
+
+
+@pytest.mark.capability("the reach of users' containers")
+def test_a_users_containers_reach_only_published_ports(cluster, alice, tmp_path):
+    """Tasks, standalone containers and build steps, until an administrator allows more."""
+    serve = ("httpd", "-f", "-p", "9100", "-h", "/www")
+    m1, w1 = (cluster.host(name).address for name in ("m1", "w1"))
+    for host in ("m1", "w1"):
+        cluster.docker(host, "run", "-d", "--name", "own", "--network", "host", IMAGE, *serve)
+    cluster.docker("m1", "run", "-d", "--name", "shown", "-p", "9101:9100", IMAGE, *serve)
+    create = ("service", "create", "--quiet", "--stop-grace-period", "0s", "--name", "app")
+    alice.swarm(*create, "-p", "9102:9100", alice.image, *serve)
+    alice.swarm("container", "run", *ON_WORKER, "--name", "alone", alice.image, *serve)
+    for words in ("create inner", "connect inner alone", "disconnect bridge alone"):
+        cluster.docker("w1", "network", *words.split())
+    private, public = {f"{m1}:9100", f"{w1}:9100"}, {f"{m1}:9101", f"{m1}:9102", f"{w1}:9102"}
+    script = "".join(f"wget -qO/dev/null {to} && echo {to}; " for to in private | public) + "true"
+
+    def reached(*target):
+        return set(cluster.swarm("m1", "exec", *target, "sh", "-c", script).stdout.split())
+
+    for target in (("app",), (*ON_WORKER, "alone")):
+        eventually(lambda target=target: reached(*target) == public)
+    step = f"RUN wget -qO- {m1}:9101 && ! wget -qO- {m1}:9100 && ! wget -qO- {w1}:9100"
+    (tmp_path / "Dockerfile").write_text(f"FROM {alice.image}\n{step}\n")
+    alice.swarm("build", "--quiet", str(tmp_path))
+
+    cluster.swarm("m1", "update", "--reach", f"app={m1}:9100")
+    eventually(lambda: reached("app") == {*public, f"{m1}:9100"})
+    cluster.swarm("m1", "update", "--reach", f"{SHOP}=nodes:9100", "--reach", "app=none")
+    eventually(lambda: reached(*ON_WORKER, "alone") == public | private)
+    cluster.docker("m1", "swarm", "update", "--task-history-limit", "4")
+    assert cluster.api("m1", "GET", "/swarm")["Spec"]["Orchestration"]["Reach"] == {
+        SHOP: ["nodes:9100"]
+    }
+    cluster.swarm("m1", "update", "--reach", f"{SHOP}=none")
+    eventually(lambda: reached("app") == public)
+    alice.swarm("service", "rm", "app")
+    alice.swarm("container", "rm", *ON_WORKER, "--force", "alone")
+    cluster.docker("w1", "network", "rm", "inner")
+    for host, names in (("m1", ("own", "shown")), ("w1", ("own",))):
+        cluster.docker(host, "rm", "-f", *names)

@@ -188,6 +188,9 @@ class _Network(machine.Network):
     def confine(self, _container, _collection):
         """Filter nothing: there are no packets."""
 
+    def fence(self, _container, _scope):
+        """Do the same."""
+
     async def ping_peers(self, peers, seconds):
         await asyncio.sleep(seconds)
         is_open = asyncio.get_running_loop().network.is_open

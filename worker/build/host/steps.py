@@ -16,6 +16,7 @@ from proto.access.imageaccess import FULL_ACCESS, ImageAccess
 from proto.ids import ContainerID
 from worker.build.messages import CreateStep
 from worker.network.networking import NameSettings
+from worker.network.reach.policy import Scope
 from worker.options.config import hosts_of
 from worker.runtime.api import NEW_NAMESPACE, ExitStatus
 from worker.standalone.containers import StandaloneContainers
@@ -47,7 +48,7 @@ class StepContainers:
         users = None if call.network == "host" else await self._runtime.make_namespaces(config.id)
         netns_path, address = "" if call.network == "host" else NEW_NAMESPACE, ""
         if call.network == "default":
-            place = await self._namespace(users.network_path if users else "", access.collection)
+            place = await self._namespace(users.network_path if users else "", access)
             self._containers[config.id] = place
             netns_path, address = place[1].netns_path, place[1].address
         gateway = self._networks.gateway
@@ -63,7 +64,7 @@ class StepContainers:
         await self._runtime.create(config, call.files)
         return self._runtime.directory_of(config.id)
 
-    async def _namespace(self, own: str, collection: str) -> tuple[ContainerID, Attachment]:
+    async def _namespace(self, own: str, access: ImageAccess) -> tuple[ContainerID, Attachment]:
         """Return a namespace on the bridge: `own`, which a user namespace brings, or any."""
         if self._idle and not own:
             return self._idle.pop()
@@ -71,7 +72,12 @@ class StepContainers:
         name = ContainerID(secrets.token_hex(32))
         self._namespaces.add(name)
         attachment = await self._networks.attach(
-            name, NameSettings(), is_on_bridge=True, namespace=own, collection=collection
+            name,
+            NameSettings(),
+            is_on_bridge=True,
+            namespace=own,
+            collection=access.collection,
+            scope=None if access.has_host_access else Scope(access.collection),
         )
         assert attachment is not None
         return name, attachment

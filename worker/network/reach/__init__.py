@@ -1,0 +1,1 @@
+"""Keeps the containers of authors without `host.access` from the nodes."""
