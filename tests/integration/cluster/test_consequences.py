@@ -99,6 +99,7 @@ def test_terminal_is_asked_once_and_dockers_deployment_undoes_nothing(cluster, t
     """A no changes nothing."""
     (tmp_path / "data").mkdir()
     files = write_stack(tmp_path, "ports", ports=["5432:5432"], volumes=["./data:/data"])
+    assert "--accept open-port" in cluster.swarm("m1", "up", *files, check=False).stderr
     code, output = answer(cluster, "n", "up", *files)
     assert code == 1
     assert "ports" not in cluster.swarm("m1", "stack", "ls").stdout
@@ -113,6 +114,36 @@ def test_terminal_is_asked_once_and_dockers_deployment_undoes_nothing(cluster, t
     for client in (cluster.docker, cluster.swarm):
         refusal = client("m1", "stack", "deploy", *files, check=False)
         assert "would not get its data in volume ports_data-" in refusal.stderr
+
+
+def test_dockers_deployment_lifts_no_restriction(cluster, tmp_path):
+    """Its client drops a port's address and `network_mode`."""
+    for name, keys, harm in (
+        ("local", {"ports": ["127.0.0.1:8070:80"]}, "open-port"),
+        ("offline", {"network_mode": "none"}, "drop-restriction"),
+    ):
+        deploy = ("stack", "deploy", *write_stack(tmp_path, name, **keys))
+        cluster.swarm("m1", *deploy, "--wait")
+        assert f"swarm.accept={harm}" in cluster.docker("m1", *deploy, check=False).stderr
+    assert "eth0" not in cluster.swarm("m1", "exec", "offline_app", "ip", "link").stdout
+    cluster.swarm("m1", "stack", "rm", "local", "offline")
+
+
+def test_host_mode_port_follows_its_new_address(cluster, eventually):
+    """No task has to be replaced for that."""
+    create = ("service", "create", "--no-resolve-image", "--init", "--name=edge")
+    options = ("--constraint=node.hostname==m1", "--publish=published=8071,target=80,mode=host")
+    cluster.swarm("m1", *create, *options, "plain:1", "httpd", "-f", "-h", "/www")
+    host = cluster.host("m1")
+
+    def answers(address):
+        return host.exec("curl", "-fsm", "3", f"http://{address}:8071", check=False).returncode == 0
+
+    eventually(lambda: answers(host.address))
+    cluster.swarm("m1", "service", "update", "-d", "--publish-address=127.0.0.1", "edge")
+    eventually(lambda: not answers(host.address))
+    assert answers("127.0.0.1")
+    cluster.swarm("m1", "service", "rm", "edge")
 
 
 def test_up_removes_only_what_its_own_files_have_dropped(cluster, tmp_path):

@@ -371,7 +371,9 @@ def test_every_node_answers_a_published_port(cluster, create, eventually):
     cluster.docker("m1", *choose)
     eventually(lambda: not ask_who(cluster, "m1", address), what="it answers at no other address")
     assert ask_who(cluster, "w2", "127.0.0.1")[:1] == ("w1",)
-    cluster.docker("m1", "service", "update", "-d", "--label-rm", "swarm.publish.address", "web")
+    widen = ("service", "update", "-d", "--label-rm", "swarm.publish.address", "web")
+    assert "swarm.accept=open-port" in cluster.docker("m1", *widen, check=False).stderr
+    cluster.docker("m1", *widen, "--label-add", "swarm.accept=open-port")
     move = ("--publish-rm", "80", "--publish-add", "8090:80", "--publish-add", "8091:80")
     cluster.docker("m1", "service", "update", "-d", *move, "web")
     for port in (8090, 8091):
