@@ -41,7 +41,7 @@ NEWER = [
     "extra_hosts: {a: 10.0.0.1, b: ['10.0.0.2', '::1']}",
     "extra_hosts: ['a=[::1]']",
     "ports: [{name: web, target: '80', published: '8080', app_protocol: http}]",
-    "ports: ['::1:6000:6000']",
+    "ports: ['127.0.0.1:6000:6000', '::1:6000:6000']",
     "devices: [{source: /dev/fuse, target: /dev/f, permissions: rw}]",
     "gpus: all",
     "platform: linux/amd64\n    pull_policy: missing\n    runtime: runc\n    cpu_shares: 512",
