@@ -4,13 +4,16 @@
 `SWARM_GUIDES="first-server git worker"` follows them in another order; `worker` joins a worker.
 """
 
+import contextlib
 import os
 import shutil
+import subprocess
 from types import SimpleNamespace
 
 import pytest
 
 from lab.lab import Lab, known_names
+from lab.processes import run, wait_for
 from lab.switch import CLIENT_ADDRESS
 from tests.docs import hub
 from tests.docs.pages import Step
@@ -21,9 +24,28 @@ from tests.support.alertreceiver import URL, run_receiver
 from tests.support.gitserver import ENVIRONMENT, run_git_server
 from tests.support.labnames import own_name, remove_leftovers
 from tests.support.packages import ROOT
+from tests.support.sshd import create_key
 
 pytestmark = [pytest.mark.integration, pytest.mark.long]
 TOKEN = "sesame"
+
+
+@contextlib.contextmanager
+def serve_target(lab, directory):
+    """Run an SFTP server outside the cluster; provide the arguments that name it as a target."""
+    (directory / "target").mkdir()
+    host_key, key = create_key(directory / "host-key"), create_key(directory / "target-key")
+    command = [
+        *("rclone", "serve", "sftp", str(directory / "target"), "--config=/dev/null", "--quiet"),
+        *(f"--addr={CLIENT_ADDRESS}:2222", f"--key={host_key}", f"--authorized-keys={key}.pub"),
+    ]
+    enter = lab.switch().enter
+    with subprocess.Popen(enter(command)) as server:
+        try:
+            wait_for(lambda: ":2222" in run(enter(["ss", "-Hlnt"])), "rclone did not start")
+            yield f"sftp://backup@{CLIENT_ADDRESS}:2222/prod --ssh-key {key}"
+        finally:
+            server.kill()
 
 
 @pytest.fixture(scope="module")
@@ -32,12 +54,12 @@ def world(tmp_path_factory):
     needs.root()
     remove_leftovers()
     lab, directory = Lab(own_name("guides")), tmp_path_factory.mktemp("guides")
-    (target := directory / "target").mkdir()
     try:
         lab.up(5, 0, is_formed=False, daemon_options=hub.DAEMON_OPTIONS)
         with (
             hub.run_mirror(lab, directory),
             run_receiver(lab) as receiver,
+            serve_target(lab, directory) as target,
             run_git_server(directory / "git", CLIENT_ADDRESS, 8000, lab.switch().enter) as git,
         ):
             repository = git.create("shop", TOKEN)
@@ -48,7 +70,7 @@ def world(tmp_path_factory):
                 + repository.url.replace("//", f"//reader:{TOKEN}@"),
                 "https://git.example.com/acme/shop.git": repository.url,
                 "YOUR_TOKEN": TOKEN,
-                "s3://backups/prod --endpoint https://s3.example.com": str(target),
+                "s3://backups/prod --endpoint https://s3.example.com": target,
                 "https://hooks.slack.com/services/YOUR/WEBHOOK": f"{URL}/hook",
                 "https://monitor.example.com/ping/YOUR-CHECK": f"{URL}/ping",
                 "10G": "256M",
