@@ -112,10 +112,11 @@ def _compile_immutables(machine: str, headers: Path, scratch: Path, package: Pat
 
 
 def _install_wheels(
-    machine: str, version: str, wheel: str, environment: Path, packages: Path
+    machine: str, release: str, wheel: str, environment: Path, packages: Path
 ) -> None:
+    version = release.rpartition(".")[0]
     wheels = (f"{wheel}[top]", _fetch_immutables(machine, version, environment))
-    _run_pip("install", machine, version, "--no-compile", "--target", packages, *wheels)
+    _run_pip("install", machine, release, "--no-compile", "--target", packages, *wheels)
     headers = environment / f"include/python{version}"
     _compile_immutables(machine, headers, environment, packages / "immutables")
     shutil.rmtree(packages / "acme/_internal/tests")  # Scanners would report its private keys.
@@ -169,10 +170,11 @@ def _stage(architecture: str, wheel: str, stage: str) -> None:
     with tempfile.TemporaryDirectory() as scratch:
         environment = Path(scratch, "python")
         records = {r["name"]: r for r in _fetch_python(architecture, environment)}
-        version = records["python"]["version"].rpartition(".")[0]
+        release = records["python"]["version"]
+        version = release.rpartition(".")[0]
         _copy_python(environment, version, prefix)
         packages = prefix / f"lib/python{version}/site-packages"
-        _install_wheels(_PLATFORMS[architecture][1], version, wheel, environment, packages)
+        _install_wheels(_PLATFORMS[architecture][1], release, wheel, environment, packages)
     for name, record in records.items():
         parts.append(_describe_part(name, record["version"], record["license"], "conda-forge"))
         texts = Path(record["extracted_package_dir"], "info/licenses")
