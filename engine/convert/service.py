@@ -13,6 +13,7 @@ from engine.schema.words import word_of
 from engine.schema.write import to_json
 from gotext.timestamps import rfc3339
 from manager.store.services.overlap import starts_first
+from proto.deployments.stacks import IMAGE_LABEL
 from proto.objects import (
     NANOSECONDS,
     ReplicatedJobMode,
@@ -46,7 +47,20 @@ def service_spec_of(value: Any) -> ServiceSpec:
 
 def has_replicas(value: Any) -> bool:
     """Tell whether the JSON of a service's spec names a number of replicas."""
-    for name in ("mode", "replicated", "replicas"):
+    return _has_member(value, "mode", "replicated", "replicas")
+
+
+def is_from_file(value: Any) -> bool:
+    """Tell whether `docker stack deploy` has made the JSON of a service's spec.
+
+    Any other client starts from the service's spec, in which the API always shows the isolation.
+    """
+    isolation = ("tasktemplate", "containerspec", "isolation")
+    return _has_member(value, "labels", IMAGE_LABEL) and not _has_member(value, *isolation)
+
+
+def _has_member(value: Any, *path: str) -> bool:
+    for name in path:
         members = value.items() if isinstance(value, dict) else ()
         value = next((member for key, member in members if key.lower() == name), None)
     return value is not None

@@ -72,11 +72,13 @@ class Consent(NamedTuple):
 
     Attributes:
         asks: whether the client can ask its user.
+        is_from_file: whether a spec is made of a file, so that it may lack a mount by mistake.
     """
 
     accepted: frozenset[Harm] = frozenset()
     asks: bool = False
     client: Client = Client.SWARM
+    is_from_file: bool = False
 
     def add(self, harms: Iterable[Harm]) -> Consent:
         """Return a consent that also accepts some harms."""

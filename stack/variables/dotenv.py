@@ -6,6 +6,7 @@ of `docker service create --env-file` have another syntax, without quotes: `envf
 
 from __future__ import annotations
 
+import errno
 import re
 from collections.abc import Callable, Iterator, Mapping
 from functools import cached_property
@@ -92,6 +93,8 @@ class OptionalDotenv(Mapping[str, str]):
         except FileNotFoundError, IsADirectoryError:
             return {}
         except OSError as error:
+            if error.errno == errno.EILSEQ:  # Its variables would silently get their defaults.
+                raise InvalidError(f"{self._path}: {system_reason(error)}") from None
             self._warn(f"{self._path} is skipped: {system_reason(error)}")
             return {}
         found: dict[str, str] = {}

@@ -9,15 +9,16 @@ from engine.http.requests import backend_of
 from manager.control.services.submission import Creation, Update
 from manager.control.stacks.defaults import hold_database
 from proto.objects import Service, ServiceSpec, ownership_of
+from proto.services.consequences import Consent
 from proto.volumes.hostpaths import list_tied_paths, unpin
 
 
 async def prepare_change(
-    request: web.Request, change: Creation | Update, service: Service | None
+    request: web.Request, change: Creation | Update, service: Service | None, consent: Consent
 ) -> tuple[Creation | Update, list[str]]:
     """Return a change with its database's image and what nodes have at its paths, and notes."""
     spec, note = change.spec, ""
-    if service is not None:
+    if service is not None and consent.is_from_file:
         spec, note = hold_database(backend_of(request).control().view(), spec, service)
     paths = None
     if list_tied_paths(spec) and (service is None or _summarize(spec) != _summarize(service.spec)):

@@ -17,6 +17,7 @@ from engine.convert.consequences import read_consent
 from engine.convert.names import new_name
 from engine.convert.service import (
     has_replicas,
+    is_from_file,
     service_spec_of,
     service_spec_to_json,
     service_status_to_json,
@@ -224,19 +225,21 @@ async def _submit(request: web.Request, change: Submission) -> ServiceResult:
 
         await look_up_volumes(request, [services.get(change.ref)])
 
+    consent = read_consent(request.query, is_dockers_route=True)
+    if isinstance(change, Update):
+        consent = consent._replace(is_from_file=is_from_file(await _body_in(request)))
     notes: list[str] = []
     if not isinstance(change, Rollback) and any(
         row.task.container.mounts for row in (change.spec, *(s.spec for s in changed))
     ):
         from engine.routes.services.service_data import prepare_change  # noqa: PLC0415 -- only then
 
-        change, notes = await prepare_change(request, change, next(iter(changed), None))
+        change, notes = await prepare_change(request, change, next(iter(changed), None), consent)
 
     def read_listeners() -> dict[NodeID, tuple[Listener, ...]]:
         facts = backend.facts()
         return {} if facts.listeners is None else {facts.node_id: facts.listeners()}
 
-    consent = read_consent(request.query, is_dockers_route=True)
     submit = partial(services.submit, change, read_listeners=read_listeners, consent=consent)
     result, _ = await with_review(request, submit)  # The result has the review's warnings too.
     specs = [] if isinstance(change, Rollback) else [change.spec]

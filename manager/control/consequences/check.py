@@ -185,7 +185,8 @@ def admit_service(
     pair = Pair(before.services.get(service_id), tx.services.get(service_id))
     assert pair.new is not None
     consent = consent or Consent()
-    if pair.old is not None and not is_rollback and _only_unmounts(pair.old.spec, pair.new.spec):
+    is_explicit = not (is_rollback or consent.is_from_file)
+    if pair.old is not None and is_explicit and _only_unmounts(pair.old.spec, pair.new.spec):
         consent = consent.add([Harm.LEAVE_DATA])
     change = Change(before, tx, (pair,), consent, is_rollback=is_rollback, found=tuple(found))
     return admit_change(tx, change, f"service {pair.new.spec.name}")[0].warnings

@@ -65,7 +65,7 @@ def find_opened_ports(change: Change) -> Iterator[Consequence]:
                 message = (
                     f"service {new.spec.name}: {text}; services reach each other without a "
                     "published port, so remove it, or publish it on 127.0.0.1"
-                )
+                ) + ", which takes the swarm command" * (change.consent.client is Client.DOCKER)
                 grade = Grade.QUESTION if exposure.bypasses_route or is_project else Grade.NOTICE
                 yield Consequence(Harm.OPEN_PORT, grade, message, new.spec.name)
 

@@ -102,17 +102,9 @@ def hold_image(
 
 
 def hold_database(view: View, spec: ServiceSpec, service: Service) -> tuple[ServiceSpec, str]:
-    """Do the same for an update that `docker stack deploy` has made of a file.
-
-    Any other client starts from the service's spec, in which the API always shows the isolation.
-    """
+    """Do the same for an update that `docker stack deploy` has made of a file."""
     old, new = service.spec.task.container, spec.task.container
-    if (
-        new.isolation
-        or IMAGE_LABEL not in spec.labels
-        or "@" not in old.image
-        or old.image == new.image
-    ):
+    if "@" not in old.image or old.image == new.image:
         return spec, ""
     if old.image.partition("@")[0] != new.image.partition("@")[0]:
         return spec, ""

@@ -41,6 +41,7 @@ CASES = {
         "--mount-add=source=NAME_other,target=/data",
         lambda spec: container_of(spec)["Mounts"][0].update(Source="other"),
     ),
+    "dropped": Case("leave-data", {"volumes": ["rows:/data"]}, {"volumes": []}),
     "replicas": Case(
         "two-writers",
         {"volumes": [f"rows:{DATABASE}"]},

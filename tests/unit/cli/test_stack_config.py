@@ -111,6 +111,7 @@ def test_lines_may_end_in_a_carriage_return(config):
         (b"# gr\xfcn\nCOLOUR=gr\xfcn\nURL=${HOST:?set it}\nTAG=7\n", 0, "from .env: TAG"),
         (b"TAG=7$word\n", 0, "the value of TAG uses a variable that is not set"),
         (b"TAG=gr\xfcn\n", 1, ".env:1: TAG is not valid UTF-8"),
+        ("TAG=7\n".encode("utf-16"), 1, ".env: it is not UTF-8 text"),
         (b'A=1\nTAG="7\n', 1, ".env:2: the value of TAG has an unterminated quote"),
         (b"A=${B:?set it}\nTAG=$A\n", 1, ".env:1: A cannot be expanded"),
     ],

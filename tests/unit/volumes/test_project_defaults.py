@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from engine.convert.service import is_from_file, service_spec_to_json
 from manager.control.deployments.request import Deployment, WantedService
 from manager.control.stacks.defaults import hold_database
 from manager.control.stacks.revisions import Origin
@@ -66,13 +67,11 @@ async def test_outside_a_project_only_a_database_keeps_its_image(world):
         await world.fill("w1", "rows")
         await world.fill("w1", "files")
     assert [world.service(spec.name).spec.task.container.image[-1] for spec in specs] == ["1", "2"]
-    held, note = hold_database(world.view, newer := resolved(specs[0], "2"), world.service("db"))
+    held, note = hold_database(world.view, resolved(specs[0], "2"), world.service("db"))
     assert (held.task.container.image[-1], "service update --image postgres db" in note) == (
         "1",
         True,
     )
-    asked = with_container(isolation="default")(newer)
-    assert hold_database(world.view, asked, world.service("db")) == (asked, "")
 
 
 async def test_existing_service_keeps_its_restart_policy(world):
@@ -104,3 +103,13 @@ def test_ports_that_the_label_does_not_list_have_the_common_address():
     for wrong in ("80=*", "80/tcp=999.1.1.1", ""):
         with pytest.raises(InvalidError, match=ADDRESSES_LABEL):
             check_addresses({ADDRESSES_LABEL: wrong})
+
+
+def test_only_dockers_deployment_is_taken_for_a_file():
+    """`service update` sends back what the API has shown, and may upgrade a database."""
+    spec = replace(service("db"), labels={IMAGE_LABEL: "postgres"})
+    shown = service_spec_to_json(spec)
+    assert not is_from_file(shown)
+    del shown["TaskTemplate"]["ContainerSpec"]["Isolation"]
+    assert is_from_file(shown)
+    assert not is_from_file(shown | {"Labels": {}})
