@@ -169,11 +169,10 @@ def test_removal_leaves_nothing_behind(idle_node, eventually):
     eventually(lambda: not node.footprint().difference(before), what="footprint as before")
     eventually(lambda: processes() == processes_before, what="processes as before")
     eventually(lambda: list((node.host.state / "containers").iterdir()) == [])
-    volumes = node.host.state / "worker/volumes"
 
     def prune_volumes():
         node.docker("volume", "prune", "--all", "--force")
-        return not any(path.is_dir() for path in volumes.iterdir())
+        return not any((node.host.state / "worker/volumes").glob("*/_data"))
 
     eventually(prune_volumes, what="no volume left")  # Volumes outlive their service.
 
