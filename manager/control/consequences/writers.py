@@ -21,6 +21,7 @@ from proto.objects import (
 from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.choices import STOPPED, VOLUME_WRITERS
 from proto.services.consequences import Consequence, Grade, Harm
+from proto.volumes.bindlabels import normalize_path, overlaps
 from proto.volumes.databases import has_single_writer, is_database_mount, name_program
 from scheduler import suits
 
@@ -114,34 +115,63 @@ def _list_writers(view: View, service: Service) -> Iterator[tuple[tuple[str, str
         ) > 1 and spec.task.placement.max_replicas_per_node != 1:
             text = (
                 f"its replicas on one node would all write to the database in {mount.source}, and "
-                "those on others would each have their own: run one replica, or give each its "
-                "own volume with {{.Task.Slot}} in the name"
+                "those on others would each have their own: run one replica, which keeps its data, "
+                "and add a service for each further database; with {{.Task.Slot}} in the name, "
+                f"all replicas start empty, which needs --accept {Harm.LEAVE_DATA} if there is data"
             )
             yield (mount.source, spec.name), text
+        if mount.type == "bind":
+            yield from _list_path_writers(view, service, normalize_path(mount.source))
         for other in list_users(view, mount.source) if mount.type == "volume" else ():
-            if (
-                other.id != service.id
-                and view.shows(other)
-                and _is_twin(view, service, other, mount)
-            ):
+            if view.shows(other) and _is_twin(view, service, other, mount):
                 text = f"service {other.spec.name} runs the same database on volume {mount.source}"
                 yield (mount.source, other.spec.name), f"{text}: give each its own volume"
 
 
+def _list_path_writers(
+    view: View, service: Service, path: str
+) -> Iterator[tuple[tuple[str, str], str]]:
+    """Yield the other databases in, at or around a path, which belongs to no collection."""
+    stack = service.spec.labels.get(NAMESPACE_LABEL)
+    for other in sorted(view.services, key=lambda row: row.spec.name):
+        binds = (m for m in _list_databases(view, other.spec) if m.type == "bind")
+        found = [m.source for m in binds if overlaps(path, normalize_path(m.source))]
+        is_server = _is_alike(service, other) or other.spec.labels.get(NAMESPACE_LABEL) != stack
+        if found and is_server and _may_meet(view, service, other):
+            whose = f"service {other.spec.name}" if view.shows(other) else "another service"
+            where = found[0] if view.shows(other) else path
+            text = (
+                f"its database in {path} would share files with that of {whose} in {where}: give "
+                "each its own path, or constrain them to different nodes"
+            )
+            yield (path, other.spec.name), text
+
+
 def _is_twin(view: View, service: Service, other: Service, mount: Mount) -> bool:
-    """Tell a second server from a sidecar, and from a server that is pinned to another node."""
     first, second = service.spec.task, other.spec.task
-    is_alike = all(
-        read(first.container) == read(second.container)
-        for read in (name_program, lambda c: c.command, lambda c: c.args)
-    )
     return (
-        is_alike
-        and not (service.is_one_off or other.is_one_off or other.run_of)
-        and ReplicatedMode(replicas=0) not in {service.spec.mode, other.spec.mode}
+        _is_alike(service, other)
         and ownership_of(first).collection == ownership_of(second).collection
         and any(found.source == mount.source for found in _list_databases(view, other.spec))
-        and any(suits(first, node) and suits(second, node) for node in view.nodes)
+        and _may_meet(view, service, other)
+    )
+
+
+def _is_alike(service: Service, other: Service) -> bool:
+    """Tell a second server from a sidecar."""
+    return all(
+        read(service.spec.task.container) == read(other.spec.task.container)
+        for read in (name_program, lambda c: c.command, lambda c: c.args)
+    )
+
+
+def _may_meet(view: View, service: Service, other: Service) -> bool:
+    """Tell whether two services may have lasting tasks on one node."""
+    return (
+        other.id != service.id
+        and not (service.is_one_off or other.is_one_off or other.run_of)
+        and ReplicatedMode(replicas=0) not in {service.spec.mode, other.spec.mode}
+        and any(suits(service.spec.task, n) and suits(other.spec.task, n) for n in view.nodes)
     )
 
 

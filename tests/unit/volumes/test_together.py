@@ -1,17 +1,26 @@
 """Services stay on the node with the paths that they write to."""
 
 import pytest
+from msgspec.structs import replace
 
 from engine.convert.service import service_spec_of, service_spec_to_json
 from manager.control.services.submission import Creation
 from manager.control.specs.together import find_untied_node, tie_service
 from proto.objects import Mount, NodeState, Placement, StackProject
+from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.choices import KEEP_VOLUMES
 from proto.services.consequences import Harm
 from proto.volumes.hostpaths import PathReport, PathState
 from tests.unit.access.conftest import with_container
 from tests.unit.volumes.conftest import service
-from tests.unit.volumes.test_consequences import accepting, deploy, refused, world  # noqa: F401 -- a fixture
+from tests.unit.volumes.test_consequences import (
+    PGDATA,
+    accepting,
+    deploy,
+    refused,
+    update,
+    world,  # noqa: F401 -- a fixture
+)
 
 # ruff: noqa: F811 -- the same
 
@@ -171,3 +180,25 @@ async def test_replicas_share_their_volume_unless_they_are_spread(world):
     nodes = world.locate("web")
     assert (len(nodes), len(set(nodes)), nodes[0] in NODES) == (5, 1, True)
     assert sorted(world.locate("cdn")) == list(NODES)
+
+
+def postgres(name, path=PATH, stack="shop", *, args=(), **options):
+    """Return a database with a bind mount."""
+    mounts = (Mount(type="bind", source=path, target=PGDATA),)
+    spec = with_container(mounts=mounts, args=args)(service(name, **options))
+    return replace(spec, labels={NAMESPACE_LABEL: stack})
+
+
+@pytest.mark.parametrize("path", [PATH, "/srv//db/", "/srv", "/srv/db/17"])
+async def test_second_database_on_a_path_is_refused(world, path):
+    """A sidecar, a neighbouring path and another node are not. An accepted pair can be updated."""
+    first = postgres("a", on="w1")
+    assert (await refused(deploy(world, first, postgres("b", path))))[0] == {Harm.TWO_WRITERS}
+    others = postgres("far", on="w2"), postgres("next", "/srv/db2", on="m1")
+    await deploy(world, first, postgres("dump", args=("dump",), on="w1"), *others)
+    second = postgres("b", path, "blog", args=("-c", "fsync=on"), on="w1")
+    harms, text = await refused(world.control.services.submit(Creation(second)))
+    assert (harms, "with that of service a in /srv/db" in text) == ({Harm.TWO_WRITERS}, True)
+    await world.control.services.submit(Creation(second, consent=accepting(Harm.TWO_WRITERS)))
+    await update(world, with_container(env=("A=1",))(second))
+    await update(world, with_container(env=("A=1",))(first))
