@@ -696,6 +696,14 @@ class LeftData(Stored, frozen=True):
     constraints: tuple[str, ...] = ()
 
 
+class LeftPath(Stored, frozen=True):
+    """A path that a service no longer has, with the constraint for the node on which it had it."""
+
+    service_name: str
+    path: str
+    constraint: str
+
+
 class Cluster(Stored, frozen=True):
     """The settings and secrets of the whole cluster. There is one such object."""
 
@@ -729,6 +737,8 @@ class Cluster(Stored, frozen=True):
     image_retention: tuple[RetentionRule, ...] = ()
     # The services that reach the nodes' own ports as in 0.4, until an administrator decides.
     unfenced_services: tuple[ServiceID, ...] = ()
+    # Where the services that come back find their paths; the oldest first.
+    left_paths: tuple[LeftPath, ...] = ()
 
     @override
     def __repr__(self) -> str:

@@ -48,7 +48,7 @@ from manager.store.services.privileges import refuse_disallowed
 from manager.store.services.retiring import end_conflicting
 from manager.store.stacks.revisions import forget_removed_stack
 from manager.store.tasks.spec_versions import find_served_version
-from manager.store.volumes.locations import has_volumes, leave_data
+from manager.store.volumes.locations import has_volumes, leave_data, leave_paths
 from manager.store.volumes.replicated.rows import list_migrations
 from proto.access.collections import ROOT
 from proto.containers.variables import VARIABLES_LABEL
@@ -90,6 +90,7 @@ def write_update(tx: Transaction, service: Service, *, is_deployment: bool = Fal
     warnings = check_disruption(tx, service, former)
     _admit_volumes(tx, service, former, is_deployment=is_deployment)
     end_conflicting(tx, service, former)
+    leave_paths(tx, former.spec, service.spec)
     service = _end_following(tx, _note_versions(tx, service, former), former)
     service = tx.update(service, is_asked_for=True)
     if spec_version_id(service.id, service.spec_version) not in tx.spec_versions:

@@ -13,17 +13,28 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from manager.access.caller import rights_in
 from manager.store import Transaction, View
 from manager.store.tasks.spec_versions import amend_in_place
 from manager.store.volumes.locations import list_data_nodes
+from manager.store.volumes.paths import list_home_nodes
 from manager.store.volumes.replicated.rows import list_data_names, list_mounted
 from manager.store.volumes.rows import list_named
 from manager.store.volumes.slots import has_run
-from proto.errors import InvalidError
 from proto.ids import NodeID, ServiceID
 from proto.monitoring.checks import some_of
-from proto.objects import BackupJob, Node, Service, ServiceSpec, TaskSpec, is_global, is_job
+from proto.objects import (
+    BackupJob,
+    Mount,
+    Node,
+    Service,
+    ServiceSpec,
+    TaskSpec,
+    is_global,
+    is_job,
+)
 from proto.services.choices import VOLUME_STAY
 from proto.services.consequences import Consequence, Grade, Harm
 from proto.states import TaskState
@@ -43,7 +54,6 @@ from proto.volumes.hostpaths import (
     unpin,
 )
 from scheduler import eligible, suits
-from scheduler.constraints import parse_constraint
 
 
 class Request(NamedTuple):
@@ -201,6 +211,30 @@ class _Group:
         self._former = [
             s for s in request.former if s.spec.name in names or self._list_used(s.spec)
         ]
+        self._former += self._recall()
+
+    def _recall(self) -> list[Service]:
+        """Return stand-ins for the services that had paths of the group before, on their nodes."""
+        used = {path for service in self._former for path in self._list_used(service.spec)}
+        specs, rights, found = {s.name: s for s in self._specs}, rights_in(self._view), []
+        for row in self._view.require_cluster().left_paths:
+            if row.service_name not in specs or row.path in used or row.path not in self._paths:
+                continue
+            spec = specs[row.service_name]
+            mounts = (Mount(type="bind", source=row.path, target=row.path),)
+            task = replace(spec.task, container=replace(spec.task.container, mounts=mounts))
+            spec = pin(replace(spec, task=task), row.constraint)
+            nodes = list_home_nodes(self._view, spec)
+            is_cleared = nodes and all(self._lacks(node.id, row.path) for node in nodes)
+            is_filled = any(
+                self._has(node.id, row.path, PathState.DATA) for node in self._view.nodes
+            )
+            if (is_filled or not is_cleared) and all(map(rights.may_schedule, nodes)):
+                found.append(Service(id=ServiceID(""), spec=spec))
+        return found
+
+    def _lacks(self, node_id: NodeID, path: str) -> bool:
+        return self._has(node_id, path, PathState.MISSING, PathState.EMPTY)
 
     def _list_used(self, spec: ServiceSpec) -> set[str]:
         return list_tied_paths(spec) & set(self._paths)
@@ -217,11 +251,7 @@ class _Group:
     def _list_nodes(self, service: Service) -> set[NodeID]:
         """Return where a service is pinned, or else where its tasks have run last."""
         if HOME_LABEL in service.spec.labels:
-            try:
-                constraint = parse_constraint(service.spec.labels[HOME_LABEL])
-            except InvalidError:
-                return set()  # A user has edited the label.
-            return {node.id for node in self._view.nodes if constraint.matches(node)}
+            return {node.id for node in list_home_nodes(self._view, service.spec)}
         return _list_last_nodes(self._view, service)
 
     def place(self, homes: Homes) -> None:
@@ -229,7 +259,8 @@ class _Group:
         users = [service for service in self._former if self._list_used(service.spec)]
         readers = [service for service in self._former if _list_readers([unpin(service.spec)])]
         holding = users or (self._former if readers else [])
-        known = {node_id for service in holding for node_id in self._list_nodes(service)}
+        present = [service for service in holding if service.id] or holding[-1:]
+        known = {node_id for service in present for node_id in self._list_nodes(service)}
         is_apart = len(known) > 1 or not any(map(self._fits, self._view.nodes))
         if len(known) > 1 and self._request.is_project:
             homes.notes.append(
@@ -243,14 +274,23 @@ class _Group:
             return
         home = self._view.nodes.get(next(iter(known), ""))
         is_kept = home is not None and (users or eligible(TaskSpec(), [home]))
-        bound = {path for service in users for path in self._list_used(service.spec)}
+        bound = {
+            path
+            for service in users
+            for path in self._list_used(service.spec)
+            # What a service has left counts as new unless its node may still have it.
+            if service.id
+            or home is None
+            or (home.id in self._list_nodes(service) and not self._lacks(home.id, path))
+        }
         moved = set[str]()
+        is_lost = not known and any(HOME_LABEL in service.spec.labels for service in users)
         if home is None or not is_kept or not self._fits(home):
             home = self._choose() if self._reports is not None or not self._paths else None
             if home is None:
                 self._keep_constraints(homes)
                 return
-            self._check_new_home(homes, home, bound)
+            self._check_new_home(homes, home, bound, is_lost=is_lost)
             moved = bound
         elif absent := [
             path for path in sorted(bound) if self._has(home.id, path, PathState.MISSING)
@@ -303,8 +343,7 @@ class _Group:
 
     def _choose(self) -> Node | None:
         view, rights = self._view, rights_in(self._view)
-        near = {node_id for service in self._former for node_id in self._list_volume_nodes(service)}
-        near |= {row.node_id for name in self._uploads for row in list_named(view, name)}
+        near = self._list_near()
         running = {node_id for service in self._former for node_id in self._list_nodes(service)}
         active = set(eligible(TaskSpec(), view.nodes))
 
@@ -314,6 +353,7 @@ class _Group:
             ]
             return (
                 len(filled),
+                bool(filled) and node.id in near,
                 max((found.changed_at for found in filled if found), default=0.0),
                 node.id in active,
                 node.id in near,
@@ -327,13 +367,21 @@ class _Group:
         answered = (node for node in nodes if not self._paths or node.id in (self._reports or {}))
         return max(answered, key=rank, default=None)
 
+    def _list_near(self) -> set[NodeID]:
+        """Return the nodes with the volumes of the group."""
+        present = (service for service in self._former if service.id)
+        near = {node_id for service in present for node_id in self._list_volume_nodes(service)}
+        return near | {
+            row.node_id for name in self._uploads for row in list_named(self._view, name)
+        }
+
     def _list_volume_nodes(self, service: Service) -> set[NodeID]:
         task = service.spec.task
         local = list_data_nodes(self._view, service) if list_data_names(self._view, task) else set()
         return local | {row.owner for row in list_mounted(self._view, task)}
 
-    def _check_new_home(self, homes: Homes, home: Node, bound: set[str]) -> None:
-        """Refuse to take a group from its node without its data."""
+    def _check_new_home(self, homes: Homes, home: Node, bound: set[str], *, is_lost: bool) -> None:
+        """Refuse to take a group from its node without its data, or to a copy that nobody chose."""
         lost = sorted(path for path in bound if not self._has(home.id, path, PathState.DATA))
         for path in lost[:1]:
             self._refuse(
@@ -341,6 +389,29 @@ class _Group:
                 f"{self._names} would move to node {home.name}, which lacks the data in "
                 f"{printable(path, 300)}: copy it there first",
             )
+        own = {c.replace(" ", "") for s in self._specs for c in s.task.placement.constraints}
+        is_named = not own.isdisjoint({f"node.hostname=={home.name}", f"node.id=={home.id}"})
+        if lost or is_named:
+            return
+        rights = rights_in(self._view)
+        others = [n for n in self._view.nodes if self._fits(n) and rights.may_schedule(n)]
+        for path in self._paths:
+            # Nodes that report the same time of change share the directory.
+            rivals = sorted(
+                node.name
+                for node in others
+                if self._has(node.id, path, PathState.DATA)
+                and self._has(home.id, path, PathState.DATA)
+                if self._read(node.id, path) != self._read(home.id, path)
+            )
+            text = f"{self._names} would use {printable(path, 300)} on node {home.name}"
+            if is_lost and path in bound:
+                text += ", which may be outdated, since the node that had it was removed"
+            elif rivals and home.id not in self._list_near():
+                text += f", but there is other data in it on {some_of(rivals)}"
+            else:
+                continue
+            self._refuse(homes, f"{text}: choose a node with the constraint node.hostname==NAME")
 
     def _check_others(self, homes: Homes, home: Node, bound: set[str]) -> None:
         """Refuse to start a new path empty while another node has it, or may have it."""
@@ -391,7 +462,7 @@ class _Group:
 
     def _pin(self, homes: Homes, home: Node, created: list[str]) -> None:
         constraint = format_constraint(self._view, home)
-        had = {s.spec.name: s.spec.labels.get(HOME_LABEL) for s in self._former}
+        had = {s.spec.name: s.spec.labels.get(HOME_LABEL) for s in self._former if s.id}
         homes.constraints |= dict.fromkeys((spec.name for spec in self._specs), constraint)
         if any(had.get(spec.name) != constraint for spec in self._specs) or created:
             shown = some_of([printable(path, 300) for path in self._paths])

@@ -74,11 +74,20 @@ def list_data_nodes(view: View, service: Service) -> set[NodeID]:
 
 
 def leave_data(tx: Transaction, service: Service) -> None:
-    """Store where the volumes of a service are that is being removed."""
+    """Store where the volumes and paths of a service are that is being removed."""
     if has_volumes(tx, service.spec):
         from manager.store.volumes.bindings import keep_bindings
 
         keep_bindings(tx, service)
+    leave_paths(tx, service.spec, None)
+
+
+def leave_paths(tx: Transaction, spec: ServiceSpec, successor: ServiceSpec | None) -> None:
+    """Store where the paths of a spec are that its successor does not have."""
+    if any(mount.type == "bind" for mount in spec.task.container.mounts):
+        from manager.store.volumes.paths import remember_paths
+
+        remember_paths(tx, spec, successor)
 
 
 def inherit_data(view: View, service: Service) -> Service:

@@ -39,9 +39,9 @@ def up(world, *specs, nodes=NODES, paths=None, **fields):
     return deploy(world, *specs, project=StackProject(), paths=found, is_confirmed=True, **fields)
 
 
-async def test_services_go_to_the_newest_data_and_stay(world):
+async def test_services_go_to_their_data_and_stay(world):
     """Also a reader of a parent, and a renamed writer. The path is never created again."""
-    paths = {"m1": (PathState.EMPTY,), "w1": (PathState.DATA, 1.0), "w2": (PathState.DATA, 2.0)}
+    paths = {"m1": (PathState.EMPTY,), "w2": (PathState.DATA, 2.0)}
     reader = mounting("copy", "/srv", read_only=True)
     outcome = await up(world, mounting("db"), reader, service("web"), paths=paths)
     assert world.locate("db", "copy") == ["w2", "w2"]
@@ -199,6 +199,50 @@ async def test_second_database_on_a_path_is_refused(world, path):
     second = postgres("b", path, "blog", args=("-c", "fsync=on"), on="w1")
     harms, text = await refused(world.control.services.submit(Creation(second)))
     assert (harms, "with that of service a in /srv/db" in text) == ({Harm.TWO_WRITERS}, True)
-    await world.control.services.submit(Creation(second, consent=accepting(Harm.TWO_WRITERS)))
+    await world.control.services.submit(Creation(second), consent=accepting(Harm.TWO_WRITERS))
     await update(world, with_container(env=("A=1",))(second))
     await update(world, with_container(env=("A=1",))(first))
+
+
+COPIES = {"w1": (PathState.DATA, 1.0), "w2": (PathState.DATA, 2.0)}
+
+
+@pytest.mark.parametrize("is_removed", [True, False])
+async def test_service_returns_to_the_node_that_had_its_path(world, is_removed):
+    """Another node's copy is newer by its times. A node that is down is waited for."""
+
+    async def leave():
+        consent = accepting(Harm.LEAVE_DATA)
+        await (world.remove_stack() if is_removed else up(world, service("db"), consent=consent))
+
+    await up(world, mounting("db"), paths={"w1": COPIES["w1"]})
+    await leave()
+    await up(world, mounting("db"), paths=COPIES)
+    assert world.locate("db") == ["w1"]
+    await leave()
+    await world.change_node("w1", NodeState.DOWN)
+    await up(world, mounting("db"), nodes=("m1", "w2"), paths=COPIES)
+    assert "its data in /srv/db is on node w1" in world.locate("db")[0]
+
+
+async def test_copy_of_a_path_is_chosen_by_a_user(world):
+    """A new service has no node, and one whose node was removed has lost it."""
+    harms, text = await refused(up(world, mounting("db"), paths=COPIES))
+    assert (harms, "other data in it on w1" in text) == ({Harm.LEAVE_DATA}, True)
+    await up(world, mounting("db", on="w1"), paths=COPIES)
+    await world.remove_stack()
+    await world.change_node("w1", NodeState.DOWN)
+    await world.control.nodes.remove("w1", force=True)
+    rest = {"nodes": ("m1", "w2"), "paths": COPIES}
+    assert "may be outdated" in (await refused(up(world, mounting("db"), **rest)))[1]
+    await up(world, mounting("db", on="w2"), **rest)
+    assert world.locate("db") == ["w2"]
+
+
+async def test_path_that_was_deleted_with_its_service_begins_anew(world):
+    """Unless another node has data in it."""
+    await up(world, mounting("db"), paths={"w1": COPIES["w1"]})
+    await world.remove_stack()
+    _, text = await refused(up(world, mounting("db"), paths={"w2": COPIES["w2"]}))
+    assert "without the data that node w2 has" in text
+    assert (await up(world, mounting("db"))).missing_paths
