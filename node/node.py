@@ -437,6 +437,11 @@ class SwarmNode:
             await update_anonymous(self.volume_links)
             found = check_local_volumes(manager.store.view(), self._clock.wall())
             checks = [*checks, *await asyncio.to_thread(list, found)]
+        specs = (service.spec for service in manager.store.view().services)
+        if any(mount.type == "bind" for spec in specs for mount in spec.task.container.mounts):
+            from manager.doctor.volumes import check_paths  # noqa: PLC0415 -- only then
+
+            checks = [*checks, *check_paths(manager.store.view())]
         has_leftovers = any(node.description.left_copies for node in manager.store.view().nodes)
         if has_leftovers or len(manager.store.view().table(ReplicatedVolume)):
             from manager.replication.problems import check_volumes  # noqa: PLC0415 -- only then

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from gotext import template
 from gotext.placeholders import task_fields
 from manager.store import View
+from manager.store.volumes.paths import is_pinned_to
 from proto.ids import ServiceID
 from proto.objects import BackupSet, Node, Service, Task, TaskSpec, VolumeUser, ownership_of
 from proto.objects.backups import is_bind_name
@@ -114,7 +115,7 @@ def find_users(state: View, row: BackupSet) -> tuple[VolumeUser, ...]:
         own = [task for task in placed if task.node_id == row.node_id]
         # A monitor that mounts / needs none of the data below it.
         wide = set(map(normalize_path, list_paths(service.spec, only_written=False)))
-        for mount in mounts if own or not placed else ():
+        for mount in mounts if own or not placed or is_pinned_to(service.spec, row) else ():
             source = normalize_path(mount.source)
             paths = {expand_source(source, service, task, node) for task in own if node is not None}
             if row.name in {source, *paths} or (source in wide and overlaps(source, row.name)):

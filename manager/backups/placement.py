@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from manager.backups.binds import find_restore_task, may_follow
 from manager.backups.jobs import AWAITED_RETRY_SECONDS, is_postponed, list_open, queue_job
+from manager.backups.lostpaths import follow_path
 from manager.backups.moments import choose_recovery_backup
 from manager.backups.sets import describe_volume, find_set, list_services
 from manager.control.services.replicated_volumes import convert_restored
@@ -157,6 +158,8 @@ def adopt_volume(tx: Transaction, row: BackupSet, node: Node, facts: VolumeFacts
     """Let a restored volume succeed the one of its name that is gone: it gets the set and tasks."""
     other = find_set(tx, node.id, facts)
     if is_bind_name(facts.name):
+        if not row.is_awaited and row.node_id not in tx.nodes:
+            follow_path(tx, row, node)
         if other is None or other.id != row.id:
             _succeed(tx, replace(row, users=()), other, node, facts)
         return

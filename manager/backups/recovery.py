@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from gotext.timestamps import rfc3339
 from gotext.units import human_size
-from manager.backups.binds import find_restore_task, find_users
+from manager.backups.binds import find_restore_task, find_users, list_service_binds
 from manager.backups.coverage import list_excluded
 from manager.backups.damage import describe_skipped
 from manager.backups.moments import choose_recovery_backup, list_recovery_warnings
@@ -25,6 +25,7 @@ from manager.store import Transaction, View, backup_sets
 from manager.store.backup_sets import get_keys, get_target
 from manager.store.services.trial_isolation import find_way_out
 from manager.store.volumes.affinity import is_excluded
+from manager.store.volumes.paths import is_pinned_to, list_home_nodes
 from manager.store.volumes.replicated.rows import store_volume
 from manager.store.volumes.slots import list_current_users
 from proto.access.collections import SYSTEM, is_within_any
@@ -102,6 +103,7 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
     adopt_recipient(tx, records)
     _merge_records(tx, records)
     follow_records(tx, state, records)
+    _revive_paths(tx, kept)
     binds = [r for r in tx.table(BackupSet) if r.is_bind and r.is_present and r.node_id not in kept]
     for row in (row for row in binds if not row.entries):
         mark_gone(tx, row)
@@ -157,6 +159,20 @@ def plan_recovery(  # noqa: PLR0917 -- all that the plan depends on
         ),
     )
     return Recovery(view, labels, plan)
+
+
+def _revive_paths(tx: Transaction, kept: set[NodeID]) -> None:
+    """Count the paths as present that a service still needs, such as those of a removed node."""
+    sets = [row for row in tx.table(BackupSet) if row.is_bind and row.entries]
+    for service in sorted(tx.services, key=lambda service: service.id):
+        if any(node.id in kept for node in list_home_nodes(tx, service.spec)):
+            continue
+        for mount in (mount for mount in list_service_binds(service) if mount.labels):
+            own = [r for r in sets if r.name == mount.source and is_pinned_to(service.spec, r)]
+            if own and not any(row.is_present for row in own):
+                last = max(own, key=lambda row: (row.entries[-1].taken_at, row.id))
+                if (row := tx.table(BackupSet).get(last.id)) is not None:
+                    tx.update(replace(row, is_present=True))
 
 
 def note_image_damage(view: View, error: str, now: float) -> View:
@@ -264,7 +280,10 @@ def _describe_volumes(
         services = list_services(view, row)
         if not row.entries:
             if services and find_schedule(view, row) is not None:  # `list_excluded` has the others.
-                warnings.append(f"{row.title} has no backup, and starts empty")
+                warnings.append(
+                    f"{row.title} has no backup, so its services wait until you run swarm volume "
+                    f"recover --empty {row.name}"
+                )
             continue
         entry = choose_recovery_backup(view, row)
         where = "on this node"

@@ -20,6 +20,7 @@ from manager.backups.jobs import (
     record_failure,
     require_target,
 )
+from manager.backups.lostpaths import choose_path_node
 from manager.backups.moments import refuse_mixed_restore
 from manager.backups.namesakes import list_existing, list_lost, list_predecessors
 from manager.backups.placement import choose_node
@@ -168,14 +169,10 @@ def plan_restore(
     """Return the backup and the destination of a restore that the user may ask for."""
     require_target(view, RESTORE)
     row, entry = _choose_backup(view, rights, choice, node)
-    if row.is_bind and not choice.to and (home := view.nodes.get(row.destination)) is not None:
-        rights.require("backup.restore", row.collection, f"volume {row.name}")
-        return row, entry, home  # Another backup for the restore of a cluster.
-    if row.is_bind and (not choice.to or choice.force):
-        raise InvalidError(
-            f"the backup of {row.title} is restored into a new volume: name it with --to, and "
-            "omit --force"
-        )
+    if row.is_bind and not choice.to:
+        return row, entry, _choose_for_path(view, rights, row, node)
+    if row.is_bind and choice.force:
+        raise InvalidError(f"the backup of {row.title} is restored into a new volume: omit --force")
     name = choice.to or row.name
     check_volume_name(name)
     rights.require("backup.restore", row.collection, f"volume {row.name}")
@@ -187,10 +184,7 @@ def plan_restore(
         raise ConflictError(f"volume {name} is replicated: restore it on its owner {owner.name}")
     if node.id != row.node_id and not rights.may_schedule(node):
         raise denial(rights.name, SCHEDULE, "that node")
-    if node.status.state is NodeState.DOWN:
-        raise PreconditionError(
-            f"node {node.name} is down: if it is gone for good, name another one with --node"
-        )
+    _require_up(node)
     own = view.nodes.get(row.node_id)
     is_reachable = own is not None and own.status.state is not NodeState.DOWN
     if name == row.name and row.is_present and is_reachable and node.id != row.node_id:
@@ -203,6 +197,27 @@ def plan_restore(
     if is_in_place and not choice.force and view.refuses_harm:
         refuse_mixed_restore(view, row)
     return row, entry, node
+
+
+def _choose_for_path(view: View, rights: Rights, row: BackupSet, named: Node | None) -> Node:
+    """Return the node on which a path itself is restored, which never replaces files."""
+    rights.require("backup.restore", row.collection, f"volume {row.name}")
+    if (home := view.nodes.get(row.destination)) is not None:
+        return home  # Another backup for the restore of a cluster.
+    if row.node_id in view.nodes or row.is_awaited:
+        raise InvalidError(
+            f"the backup of {row.title} is restored into a new volume: name it with --to; the "
+            "path itself comes back only after its node was removed"
+        )
+    return _require_up(choose_path_node(view, rights, row, named))
+
+
+def _require_up(node: Node) -> Node:
+    if node.status.state is NodeState.DOWN:
+        raise PreconditionError(
+            f"node {node.name} is down: if it is gone for good, name another one with --node"
+        )
+    return node
 
 
 def _find_existing(view: View, rights: Rights, row: BackupSet, name: str) -> Node | None:

@@ -8,6 +8,7 @@ from manager.store import View
 from manager.store.volumes import rows
 from manager.store.volumes.first_join import list_sources_on
 from manager.store.volumes.missing import is_awaited
+from manager.store.volumes.paths import describe_lost_paths
 from manager.store.volumes.replicated.rows import list_local_names
 from manager.store.volumes.resolve import ServiceVolumes
 from manager.store.volumes.sharing import list_nodes, list_shared_data
@@ -46,6 +47,14 @@ def check_local_volumes(view: View, now: float | None = None) -> Iterator[Check]
         what = f"This data is not backed up, and is lost with its container: {some_of(anonymous)}."
         remedy = "If it matters, copy it into a named volume, and mount that at exactly this path."
         yield Check("volumes", "warning", what, remedy)
+
+
+def check_paths(view: View) -> Iterator[Check]:
+    """Name the services whose paths were on a node that has been removed."""
+    for service in sorted(view.services, key=lambda service: service.spec.name):
+        if reason := describe_lost_paths(view, service.spec):
+            remedy = "See the backups of its paths with swarm volume backups."
+            yield Check("volumes", "warning", f"Service {service.spec.name} is {reason}.", remedy)
 
 
 def _check_splits(view: View) -> Iterator[Check]:

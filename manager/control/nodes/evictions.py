@@ -28,6 +28,7 @@ from proto.services.choices import DRAIN_ORDER
 from proto.services.consequences import Consequence, Grade, Harm
 from proto.services.restarts import is_moved
 from proto.states import TaskState
+from proto.text import printable
 from scheduler import has_eligible, meets_constraints
 
 _NAMED_MAX = 10
@@ -114,16 +115,46 @@ def warn_of_first_worker(view: View) -> list[str]:
 def warn_of_removal(view: View, node: Node) -> list[str]:
     """Return warnings that name the services which lose data or tasks with a node."""
     others = [other for other in view.nodes if other.id != node.id]
+    tied = _list_tied(view, node)
     evictions = _classify(
         view,
         (
             service
             for service in _services_on(view, node)
-            if not list_data_names(view, service.spec.task)
+            if not list_data_names(view, service.spec.task) and service.id not in tied
         ),
         others,
     )
-    return [*_describe(view, evictions), *_warn_of_owned(view, node), *_warn_of_local(view, node)]
+    return [
+        *_describe(view, evictions),
+        *_warn_of_owned(view, node),
+        *_warn_of_local(view, node),
+        *_warn_of_paths(view, tied),
+    ]
+
+
+def _list_tied(view: View, node: Node) -> dict[str, tuple[Service, set[str]]]:
+    """Return the services that paths of a node tie to it, each with these, by ID."""
+    found: dict[str, tuple[Service, set[str]]] = {}
+    for service in view.services:
+        if any(mount.type == "bind" for mount in service.spec.task.container.mounts):
+            from manager.store.volumes.paths import list_home_nodes  # noqa: PLC0415 -- only then
+            from proto.volumes.hostpaths import list_tied_paths  # noqa: PLC0415 -- only then
+
+            homes = [home.id for home in list_home_nodes(view, service.spec)]
+            if homes == [node.id] and (paths := list_tied_paths(service.spec)):
+                found[service.id] = service, paths
+    return found
+
+
+def _warn_of_paths(view: View, tied: Mapping[str, tuple[Service, set[str]]]) -> Iterator[str]:
+    shown = {printable(p, 300) for s, paths in tied.values() if view.shows(s) for p in paths}
+    if tied:
+        yield (
+            f"tasks of {_name(view, [service for service, _ in tied.values()])} wait for their "
+            f"data in {some_of(sorted(shown)) or 'paths of this node'}: swarm service ps "
+            "--no-trunc shows how to restore it, or to start empty"
+        )
 
 
 def settle_nodes(view: View) -> dict[str, Node]:

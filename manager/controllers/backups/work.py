@@ -331,6 +331,11 @@ class Work:
                 row, entry, options, is_restored=repository.keys.is_restored
             )
             raise RuntimeFailedError(f"{error.message}; {advice}") from error
+        if result.is_skipped and not row.is_awaited:
+            raise ConflictError(
+                f"{job.name} on {node.name} has files, which may be outdated: move them away, or "
+                "name another node with --node"
+            )
         message = self._describe_restore(row, entry, node, result)
 
         def finish(tx: Transaction) -> None:

@@ -126,7 +126,7 @@ def _stop_if_placeable(draft: Draft, task: Task, usage: Usage) -> bool:
         with usage.trial(), discount_predecessors(draft, [task], usage):
             group = _group_of(draft, task.spec_version, [task], usage)
             (decision,) = _decide(draft, group, [task], draft.nodes, usage)
-        wait = _await_node(decision, draft.spec_of(task)) if isinstance(decision, Refusal) else None
+        wait = _await_node(draft, decision, task) if isinstance(decision, Refusal) else None
     if wait is not None:
         draft.is_short = True
         draft.show_wait(task, wait)
@@ -242,7 +242,7 @@ def _place(  # noqa: PLR0917 -- all that a decision depends on
                 given = draft.assign(task, decision.node_id, decision.generic)
                 usage.apply(task, given)
             case Refusal():
-                wait = _await_node(decision, draft.spec_of(task))
+                wait = _await_node(draft, decision, task)
                 draft.is_short = True
                 draft.show_wait(task, wait)
                 give_way(draft, task, group, usage)
@@ -281,12 +281,15 @@ def _place_claiming(draft: Draft, task: Task, nodes: Nodes, usage: Usage) -> int
             return 0
 
 
-def _await_node(refusal: Refusal, spec: ServiceSpec) -> Wait:
-    reason = refusal.reason
+def _await_node(draft: Draft, refusal: Refusal, task: Task) -> Wait:
+    reason, spec = refusal.reason, draft.spec_of(task)
     if any(mount.type == "bind" for mount in spec.task.container.mounts):
+        from manager.store.volumes.paths import describe_lost_paths  # noqa: PLC0415 -- only then
         from proto.volumes.hostpaths import describe_tie  # noqa: PLC0415 -- only then
 
-        reason += describe_tie(spec)
+        view = draft.context.view
+        lost = "" if view is None else describe_lost_paths(view, spec)
+        reason = lost or reason + describe_tie(spec)
     return Wait(refusal.kind, Blocks.PLACE, reason)
 
 

@@ -1,6 +1,8 @@
 """Bind mounts and the volumes of standalone containers are backed up, or named."""
 
 import json
+import re
+import shlex
 import shutil
 from functools import partial
 
@@ -142,3 +144,39 @@ def test_paths_come_back_with_the_cluster_which_resumes_its_backups(tmp_path):
         wait_for(lambda: not status()["IsRestored"], "backups resume")
         cluster.swarm("w1", "backup-target", "run")
         assert len(list_backups(cluster, paths[0], "w1")) == 2
+
+
+def test_path_of_a_removed_node_is_restored_and_its_service_follows(tmp_path):
+    """The wait and the doctor print the command, which leaves an outdated copy alone."""
+    with run_cluster("lostpath", 1, 1) as cluster:
+        (path := tmp_path / "db").mkdir()
+        (path / "note").write_text("rows")
+        set_directory_target(cluster, tmp_path)
+        create = ("m1", "service", "create", "--no-resolve-image", "--init", "--name")
+        mount = f"--mount=type=bind,source={path},target=/var/lib/postgresql/data"
+        cluster.swarm(*create, "db", "--constraint=node.role==worker", mount, "web:1")
+        cluster.swarm("m1", "service", "update", "--constraint-rm=node.role==worker", "db")
+        second = (*create, "other", "--constraint=node.hostname==w1", mount, "web:1")
+        assert "--accept two-writers" in cluster.swarm(*second, check=False).stderr
+        cluster.swarm("m1", "backup-target", "run")
+        cluster.lab.kill("w1")
+        assert str(path) in cluster.swarm("m1", "node", "rm", "--force", "w1").stderr
+        doctor = cluster.swarm("m1", "doctor", check=False).stdout
+        assert "whose node w1 has been removed" in " ".join(doctor.split())
+
+        def find_command():
+            tasks = cluster.swarm("m1", "service", "ps", "--no-trunc", "db").stdout
+            return re.search(r"`swarm (volume restore [^`]+)`", tasks)
+
+        command = shlex.split(wait_for(find_command, "the task names the restore")[1])
+        assert "has files" in cluster.swarm("m1", *command, check=False).stderr
+        assert not list_running(cluster, "db", "m1")
+        shutil.rmtree(path)
+        cluster.swarm("m1", *command)
+        wait_for(lambda: list_running(cluster, "db"), "db runs")
+        assert (
+            cluster.swarm("m1", "exec", "db", "cat", "/var/lib/postgresql/data/note").stdout
+            == "rows"
+        )
+        cluster.swarm("m1", "backup-target", "run")
+        assert len(list_backups(cluster, path)) == 2

@@ -10,14 +10,16 @@ from manager.access.rights import Rights
 from manager.backups import requests
 from manager.backups.binds import collect_binds
 from manager.backups.coverage import find_unlisted, list_excluded, list_expected_nodes
+from manager.backups.drills.schedule import record_restore
 from manager.backups.placement import adopt_volume, group_awaited, queue_awaited
 from manager.backups.recovery import plan_recovery
-from manager.backups.sets import find_schedule, record_volume
+from manager.backups.sets import find_schedule, mark_gone, record_volume
 from manager.orchestrator.waits.dependencies import find_start_wait
 from manager.store.backup_sets import get_keys
 from manager.store.services.trial_isolation import find_way_out, isolate_spec
+from manager.store.volumes.paths import describe_lost_paths
 from proto.errors import InvalidError, NotFoundError
-from proto.objects import BackupJob, BackupSet, Driver, Mount, Service
+from proto.objects import BackupJob, BackupSet, Driver, Mount, Node, Service
 from proto.states import TaskState
 from proto.volumes.bindlabels import check_bind_labels
 from proto.volumes.hostpaths import pin
@@ -173,6 +175,44 @@ def test_restored_cluster_brings_its_paths_back_and_their_service_follows(story)
         story.run(partial(adopt_volume, row=row, node=story.view.nodes.get("new"), facts=facts))
         assert find_schedule(story.view, story.get(row.id))
     assert find_start_wait(story.view, "db", story.now) is None
+
+
+def _remove_node(story, *paths):
+    """Remove w1, which has backups of some paths."""
+    labels = {"swarm.backup.method": "pause"}
+    set_ids = [story.report_volume(path, "w1", labels=labels) for path in paths]
+    story.run(lambda tx: tx.delete(Node, "w1"))
+    for set_id in set_ids:
+        story.add_backup(set_id)
+        story.run(lambda tx, set_id=set_id: mark_gone(tx, story.get(set_id)))
+    return set_ids
+
+
+def test_restored_cluster_brings_back_the_path_of_a_node_that_was_removed(story):
+    """A path that no service needs stays away."""
+    _deploy(story, pin(_spec({}), "node.hostname==w1"))
+    _remove_node(story, "/srv/db", "/srv/old")
+    assert "restore path /srv/db of w1" in _lose_cluster(story).steps[-1]
+    assert _queue_restores(story) == ["/srv/db"]
+    constraints = story.view.services.get("db").spec.task.placement.constraints
+    assert constraints == ("node.hostname==new",)
+
+
+def test_service_follows_once_all_its_lost_paths_are_restored(story):
+    """Its wait names one command after the other, and the second path joins the first."""
+    mounts = tuple(Mount(type="bind", source=f"/srv/{n}", target=f"/{n}") for n in "ab")
+    _deploy(story, pin(spec_of("db", mounts=mounts), "node.hostname==w1"))
+    nodes = set()
+    for set_id in _remove_node(story, "/srv/a", "/srv/b"):
+        row = story.get(set_id)
+        command = f"`swarm volume restore --id {row.entries[0].id[:12]} {row.name}`"
+        assert command in describe_lost_paths(story.view, story.view.services.get("db").spec)
+        node = story.view.nodes.get(restore(story, name=row.name).node_id)
+        facts = VolumeFacts(name=row.name, created_at=0.0, collection="/", labels=row.labels)
+        story.run(partial(adopt_volume, row=row, node=node, facts=facts))
+        story.run(partial(record_restore, set_id=set_id))
+        nodes.add(f"node.hostname=={node.name}")
+    assert story.view.services.get("db").spec.task.placement.constraints == tuple(nodes)
 
 
 def test_service_stays_pinned_if_one_of_its_paths_has_no_backup(story):

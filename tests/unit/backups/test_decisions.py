@@ -225,7 +225,8 @@ def test_restored_cluster_holds_services_until_their_volumes_have_a_node(story):
     plan = recover(story, state, keep=["w2"])
     story.set_node("w2", NodeState.DOWN)
     story.now += placement.ARRIVAL_SECONDS_MAX
-    assert plan.warnings == ("volume young on w1 has no backup, and starts empty",)
+    wait = "so its services wait until you run swarm volume recover --empty young"
+    assert plan.warnings == (f"volume young on w1 has no backup, {wait}",)
     held = [s.id for s in story.view.services if find_start_wait(story.view, s.id, story.now)]
     assert sorted(held) == ["db", "pinned"]
     assert place_awaited(story) == [

@@ -4,8 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from engine.convert.service import service_spec_of, service_spec_to_json
+from manager.control.nodes.evictions import warn_of_removal
 from manager.control.services.submission import Creation
 from manager.control.specs.together import find_untied_node, tie_service
+from manager.doctor.volumes import check_paths
 from proto.objects import Mount, NodeState, Placement, StackProject
 from proto.parsing.names import NAMESPACE_LABEL
 from proto.services.choices import KEEP_VOLUMES
@@ -246,3 +248,18 @@ async def test_path_that_was_deleted_with_its_service_begins_anew(world):
     _, text = await refused(up(world, mounting("db"), paths={"w2": COPIES["w2"]}))
     assert "without the data that node w2 has" in text
     assert (await up(world, mounting("db"))).missing_paths
+
+
+async def test_removal_of_a_node_names_its_paths_and_the_remedies(world):
+    """So do the waiting task and the doctor."""
+    await up(world, mounting("db"), paths={"w1": COPIES["w1"]})
+    (warning,) = warn_of_removal(world.view, world.view.nodes.get("w1"))
+    assert "tasks of service db wait for their data in /srv/db" in warning
+    await world.change_node("w1", NodeState.DOWN)
+    await world.settle()
+    assert not list(check_paths(world.view))
+    await world.control.nodes.remove("w1", force=True)
+    await world.settle()
+    (reason,), (check,) = world.locate("db"), check_paths(world.view)
+    assert "/srv/db, whose node w1 has been removed: no backup is known" in reason
+    assert reason in check.what
