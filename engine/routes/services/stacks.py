@@ -48,7 +48,7 @@ from proto.deployments.projects import WireStoredProject
 from proto.deployments.stacks import DEPLOYMENT_BYTES_MAX, check_stack_name
 from proto.errors import InvalidError
 from proto.ids import NodeID
-from proto.objects import ServiceSpec, StackRevision
+from proto.objects import ServiceSpec, StackRevision, TrashedVolume
 from proto.parsing.names import NAMESPACE_LABEL
 from proto.text import printable, whole_number
 
@@ -266,7 +266,10 @@ async def _inspect_project(request: web.Request) -> web.StreamResponse:
     stacks = backend_of(request).control().stacks
     found = stacks.inspect_project(_name(request))
     remembered = {mount.volume for mount in found.mounts if mount.volume}
-    if names := remembered if found.meaning else set(found.volumes):
+    # A volume may just have come back from the trash.
+    trashed = (row.name for row in backend_of(request).control().view().table(TrashedVolume))
+    returning = {name for name in trashed if name.startswith(f"{_name(request)}_")}
+    if names := (remembered if found.meaning else set(found.volumes)) | returning:
         from engine.nodes.resources.copies import describe_copies
         from engine.nodes.resources.inventory import refresh_names
 
