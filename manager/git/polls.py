@@ -11,7 +11,7 @@ import msgspec
 from manager.git import previews
 from manager.git.deployments import start_if_due
 from manager.git.specs import BRANCHES, format_ref
-from manager.store import Transaction
+from manager.store import Transaction, View
 from manager.store.backup_sets import awaits_takeover
 from manager.store.git_sources import get_source
 from proto.deployments.gitwire import FORCE, REDEPLOY
@@ -79,3 +79,9 @@ def record_poll(tx: Transaction, polled: StackSource, poll: Poll, rng: random.Ra
             if name.startswith(BRANCHES)
         }
         previews.follow_branches(tx, source.id, branches, rng)
+
+
+def find_collection(view: View, stack: str) -> str:
+    """Return whose share the requests to a stack's server use."""
+    source = get_source(view, stack)
+    return "" if source is None else source.collection

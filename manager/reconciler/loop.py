@@ -164,6 +164,7 @@ class WorkQueue[K: Hashable](_Loop[K]):
         *,
         runs_max: float = math.inf,
         urgent_runs: int = 0,
+        find_holder: Callable[[K], str] | None = None,
         on_finish: Callable[[], None] | None = None,
     ) -> None:
         """Declare the queue.
@@ -173,9 +174,13 @@ class WorkQueue[K: Hashable](_Loop[K]):
             retry: what follows a failure.
             runs_max: how many keys run at once; without it, the caller bounds the keys.
             urgent_runs: by how many runs urgent keys may exceed that.
+            find_holder: names whose share of `runs_max` a key uses; one gets at most half.
             on_finish: is called after each run, usually to have the keys listed again.
         """
-        super().__init__(Schedule(*retry.limits, runs_max=runs_max, urgent_runs=urgent_runs), retry)
+        schedule = Schedule(
+            *retry.limits, runs_max=runs_max, urgent_runs=urgent_runs, find_holder=find_holder
+        )
+        super().__init__(schedule, retry)
         self._reconcile = reconcile
         self._on_finish = on_finish
         self._tasks: dict[K, asyncio.Task[Result]] = {}

@@ -11,10 +11,11 @@ from __future__ import annotations
 
 import enum
 import math
-from collections.abc import Collection, Hashable, Mapping
+from collections.abc import Callable, Collection, Hashable, Mapping
 from typing import Final, Literal
 
 from proto.system.backoff import grow_pause
+from proto.system.shares import Shares
 
 
 class Signal(enum.Enum):
@@ -38,12 +39,13 @@ _DROPPED = object()
 
 
 class _Entry:
-    __slots__ = ("backoff_seconds", "due_at", "held_until", "is_replaced", "version")
+    __slots__ = ("backoff_seconds", "due_at", "held_until", "holder", "is_replaced", "version")
 
     def __init__(self) -> None:
         self.version: object = None
         self.due_at = math.inf
         self.held_until = -math.inf
+        self.holder = ""  # Whose share its last run has used.
         self.backoff_seconds = 0.0
         self.is_replaced = False  # The version has changed since the last run started.
 
@@ -63,6 +65,7 @@ class Schedule[K: Hashable]:
         runs_max: float = math.inf,
         urgent_runs: int = 0,
         pause_seconds: float = 0.0,
+        find_holder: Callable[[K], str] | None = None,
     ) -> None:
         """Start without keys.
 
@@ -72,11 +75,14 @@ class Schedule[K: Hashable]:
             runs_max: how many keys run at once.
             urgent_runs: by how many runs urgent keys may exceed that.
             pause_seconds: the least time between two runs of a key with one version.
+            find_holder: names whose share of `runs_max` a key uses; one gets at most half.
         """
         self._retry_seconds = retry_seconds_first, retry_seconds_max
         self._runs_max = runs_max
         self._urgent_runs = urgent_runs
         self._pause_seconds = pause_seconds
+        self._find_holder = find_holder
+        self._shares = Shares(int(runs_max) if find_holder else 0)
         self._entries: dict[K, _Entry] = {}
         self._running: dict[K, _Entry] = {}
         self._urgent: Collection[K] = ()
@@ -124,12 +130,17 @@ class Schedule[K: Hashable]:
         for key in filter(self._can_start, due):
             entry = self._running[key] = self._entries[key]
             entry.due_at, entry.is_replaced = math.inf, False
+            if self._find_holder is not None:
+                entry.holder = self._find_holder(key)
+                self._shares.take(entry.holder)
             started.append(key)
         return started
 
     def finish(self, key: K, result: Result, now: float) -> None:
         """Record the end of a run."""
         entry = self._running.pop(key)
+        if self._find_holder is not None:
+            self._shares.release(entry.holder)
         if entry.version is _DROPPED or (result is DONE and entry.due_at == math.inf):
             del self._entries[key]
             return
@@ -154,7 +165,9 @@ class Schedule[K: Hashable]:
 
     def _can_start(self, key: K) -> bool:
         limit = self._runs_max + (self._urgent_runs if key in self._urgent else 0)
-        return key not in self._running and len(self._running) < limit
+        if key in self._running or len(self._running) >= limit:
+            return False
+        return self._find_holder is None or self._shares.has_room(self._find_holder(key))
 
     def check(self) -> None:
         """Assert the invariants of the state."""

@@ -21,9 +21,13 @@ class Shares:
         self.held: Counter[str] = Counter()
         self._free = places
 
+    def has_room(self, holder: str, count: int = 1) -> bool:
+        """Tell whether a holder could take some more places."""
+        return self.held[holder] + count - 1 < self._free - count + 1
+
     def take(self, holder: str, count: int = 1) -> bool:
         """Take all of some places or none, and tell which."""
-        if self.held[holder] + count - 1 >= self._free - count + 1:
+        if not self.has_room(holder, count):
             return False
         self.held[holder] += count
         self._free -= count

@@ -83,3 +83,15 @@ def test_keys_take_turns_in_their_order(keys, results):
         schedule.wake(key, now)
         schedule.finish(key, result, now + 1)
     assert starts == keys * 3
+
+
+def test_hanging_runs_of_one_holder_leave_places_for_others():
+    """Its further keys set no deadline, and start when one of its runs ends."""
+    schedule = Schedule(1, 1, runs_max=4, find_holder=lambda key: key[0])
+    schedule.set_keys(dict.fromkeys(["a1", "a2", "a3", "a4", "a5"]), 0)
+    assert (schedule.start_due(0), schedule.find_deadline()) == (["a1", "a2"], None)
+    schedule.wake("b1", 1)
+    assert schedule.start_due(1) == ["b1"]
+    for key in ("a1", "b1"):
+        schedule.finish(key, 60, 2)
+    assert schedule.start_due(2) == ["a3"]

@@ -7,6 +7,7 @@ import asyncio
 from manager.controllers.context import Context
 from manager.controllers.git import work
 from manager.git.deployments import choose_turns
+from manager.git.polls import find_collection
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import DONE, IDLE, Result
 from manager.store.backup_sets import awaits_takeover
@@ -15,7 +16,8 @@ from proto.objects import BackupKeys, GitDeployment, StackSource
 from proto.system.waiting import until_first
 from worker.files import tree
 
-POLLS_MAX = 16
+POLLS_MAX = 32
+"""How many repositories are polled at once; half for one collection."""
 DEPLOYMENTS_MAX = 4
 """How many deployments run at once; the others wait, previews last."""
 REMOVALS_MAX = 2
@@ -35,7 +37,12 @@ class _Follower:
         self._context = context
         self._store = context.manager.store
         self._loop = Reconciler(self._reconcile, _RETRY)
-        self._polls = WorkQueue(self._poll, _RETRY, runs_max=POLLS_MAX)
+        self._polls = WorkQueue(
+            self._poll,
+            _RETRY,
+            runs_max=POLLS_MAX,
+            find_holder=lambda stack: find_collection(self._store.view(), stack),
+        )
         self._deployments = WorkQueue(
             self._deploy, _RETRY, runs_max=DEPLOYMENTS_MAX, on_finish=self._loop.wake
         )

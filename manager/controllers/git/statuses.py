@@ -7,6 +7,7 @@ from manager.controllers.git.forge import Attempt, send_status
 from manager.git import statuses
 from manager.git.forges import Endpoint
 from manager.git.jobs import find_remote
+from manager.git.polls import find_collection
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import IDLE, Result
 from manager.store.backup_sets import awaits_takeover
@@ -15,8 +16,8 @@ from proto.errors import SwarmError, UnavailableError
 from proto.objects import BackupKeys, GitDeployment, StackSource
 from proto.system.waiting import until_first
 
-REPORTS_MAX = 8
-"""How many stacks report at once."""
+REPORTS_MAX = 16
+"""How many stacks report at once; half for one collection."""
 _PAUSE_SECONDS = 0.5
 _RETRY = Retry("status_not_reported", 5.0, 600.0, "info")
 
@@ -33,7 +34,12 @@ class _Reporter:
         self._clock = context.clock
         self._store = context.manager.store
         self._loop = Reconciler(self._reconcile, _RETRY, pause_seconds=_PAUSE_SECONDS)
-        self._queue = WorkQueue(self._report, _RETRY, runs_max=REPORTS_MAX)
+        self._queue = WorkQueue(
+            self._report,
+            _RETRY,
+            runs_max=REPORTS_MAX,
+            find_holder=lambda stack: find_collection(self._store.view(), stack),
+        )
         self._endpoints: dict[str, Endpoint | None] = {}
 
     async def run(self) -> None:

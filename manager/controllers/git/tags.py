@@ -6,6 +6,7 @@ import asyncio
 
 import structlog
 
+from manager.access.places import collection_of_service
 from manager.controllers.context import Context
 from manager.controllers.registry.updates import update_image
 from manager.git import tags
@@ -20,7 +21,8 @@ from worker.images.transfer import sources
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-POLLS_MAX = 8
+POLLS_MAX = 16
+"""How many tags are polled at once; half for one collection."""
 CONNECT_SECONDS_MAX = 10.0
 POLL_SECONDS_MAX = 60.0
 ROUND_SECONDS_MIN = 0.5
@@ -44,8 +46,12 @@ async def keep_polling(context: Context) -> None:
             await _forget_obsolete(store)
         return IDLE
 
+    def find_collection(service_id: str) -> str:
+        service = store.view().services.get(service_id)
+        return "" if service is None else collection_of_service(service)
+
     retry = Retry("work_not_recorded", tags.POLL_SECONDS_MIN, POLL_SECONDS_MAX, "info")
-    polls = WorkQueue(poll, retry, runs_max=POLLS_MAX)
+    polls = WorkQueue(poll, retry, runs_max=POLLS_MAX, find_holder=find_collection)
     loop = Reconciler(reconcile, retry, pause_seconds=ROUND_SECONDS_MIN)
     await until_first(loop.run(store.watch(Service, BackupKeys, Cluster)), polls.run())
 

@@ -31,8 +31,8 @@ RETENTION_ROUNDS = 5
 """Retention rules are applied in every so many rounds."""
 REMOVALS_MAX = 500
 """How many tags one transaction removes."""
-CALLS_MAX = 16
-"""How many deliveries are in progress at once."""
+CALLS_MAX = 32
+"""How many deliveries are in progress at once; half for one collection."""
 _RETRY_SECONDS_MAX = 30.0
 
 
@@ -91,10 +91,21 @@ class _Deliverer:
         self._due: dict[str, Delivery] = {}  # By the ID of the webhook or service.
         retry = Retry("delivery_not_recorded", ROUND_SECONDS / 4, _RETRY_SECONDS_MAX, "info")
         self._loop = Reconciler(self._reconcile, retry)
-        self._calls = WorkQueue(self._attempt, retry, runs_max=CALLS_MAX, on_finish=self._loop.wake)
+        self._calls = WorkQueue(
+            self._attempt,
+            retry,
+            runs_max=CALLS_MAX,
+            find_holder=self._find_collection,
+            on_finish=self._loop.wake,
+        )
 
     async def run(self) -> None:
         await until_first(self._loop.run(self._manager.store.watch(Delivery)), self._calls.run())
+
+    def _find_collection(self, target: str) -> str:
+        row = self._due.get(target)
+        repository = row and self._manager.store.view().repositories.get(row.repository)
+        return repository.collection if repository else ""
 
     async def _reconcile(self) -> Result:
         view = self._manager.store.view()
