@@ -30,6 +30,8 @@ ADDITIONS = frozenset(
         "Service.hostnames",
         "StackVariables.accepted",
         "VolumeBinding.hostnames",
+        "Webhook.author",
+        "Webhook.author_id",
     }
 )
 """What `FEATURE_LEVEL` adds to the stored objects, as `Struct.field`, `Enumeration.VALUE`, or the

@@ -24,11 +24,18 @@ class RetentionRule(Stored, frozen=True):
 
 
 class Webhook(Stored, frozen=True):
-    """A URL that is told of a repository's changes; `secret` signs the requests."""
+    """A URL that is told of a repository's changes.
+
+    Attributes:
+        secret: signs the requests.
+        author, author_id: the account that added it; "" for an administrator without one.
+    """
 
     id: str
     url: str = ""
     secret: str = ""
+    author: str = ""
+    author_id: str = ""
 
     @override
     def __repr__(self) -> str:

@@ -17,6 +17,7 @@ from engine.http.requests import RNG, attempt_of, backend_of, body_decoder, flag
 from engine.imagestore.registry.context import view_in
 from engine.listing.lists import list_response
 from gotext.timestamps import rfc3339
+from manager.access.channels import explain_webhook_suspension
 from manager.access.places import collection_of_service
 from manager.control.registry import repositories
 from manager.control.registry.access import (
@@ -202,13 +203,14 @@ async def list_webhooks(request: web.Request) -> web.StreamResponse:
 
     def described(webhook: Webhook) -> wire.WireWebhook:
         own = [row for row in deliveries if row.webhook_id == webhook.id]
+        suspension = explain_webhook_suspension(view_in(request), repository, webhook)
         return wire.WireWebhook(
             i_d=webhook.id,
             u_r_l=webhook.url,
             is_signed=bool(webhook.secret),
             pending=sum(bool(row.due_at) for row in own),
             failed=sum(not row.due_at for row in own),
-            last_error=next((row.error for row in reversed(own) if row.error), ""),
+            last_error=suspension or next((row.error for row in reversed(own) if row.error), ""),
         )
 
     return json_response(list(map(described, repository.webhooks)))

@@ -9,6 +9,7 @@ import math
 
 import msgspec
 
+from manager.access.channels import explain_webhook_suspension
 from manager.store import Transaction, View
 from manager.store.images.repositories import split_name, subject_of_tag
 from proto.images.imagestore import stored_digest
@@ -34,6 +35,8 @@ def announce(
 ) -> None:
     """Queue a change of a repository for its webhooks, and for the services that follow the tag."""
     for webhook in repository.webhooks:
+        if explain_webhook_suspension(tx, repository, webhook):
+            continue
         _make_room(tx, repository.id)
         tx.create(
             Delivery(

@@ -134,7 +134,8 @@ def remove_repository(tx: Transaction, name: str, *, is_forced: bool) -> None:
 
 def add_webhook(tx: Transaction, name: str, webhook: Webhook) -> None:
     """Add a webhook, unless an earlier attempt with its ID has."""
-    repository = find_repository(tx, rights_in(tx), name, UPDATE)
+    rights = rights_in(tx)
+    repository = find_repository(tx, rights, name, UPDATE)
     if any(present.id == webhook.id for present in repository.webhooks):
         return
     check_allowed(webhook.url, tx.registry_settings.webhook_targets)
@@ -142,6 +143,8 @@ def add_webhook(tx: Transaction, name: str, webhook: Webhook) -> None:
         raise InvalidError(f"a webhook's secret has at most {SECRET_CHARACTERS_MAX} characters")
     if len(repository.webhooks) >= WEBHOOKS_MAX:
         raise InvalidError(f"repository {name} has {WEBHOOKS_MAX} webhooks, which is the limit")
+    if rights.account_id:
+        webhook = replace(webhook, author=rights.name, author_id=rights.account_id)
     tx.update(replace(repository, webhooks=(*repository.webhooks, webhook)))
 
 
