@@ -6,6 +6,7 @@ from manager.access.explain import explain
 from manager.control.access import collections, grants, subjects
 from manager.control.access.lookup import find_account, find_group
 from manager.control.images.access import image_access
+from manager.control.signin.providers import remove_provider
 from manager.store.backup_file import Backup, open_backup, seal_backup
 from proto.access.collections import parse_collection
 from proto.errors import (
@@ -16,7 +17,7 @@ from proto.errors import (
     NotFoundError,
     PreconditionError,
 )
-from proto.objects import ApiToken, ClientCertificate
+from proto.objects import Account, ApiToken, ClientCertificate, IdentityProvider
 from tests.unit.access.conftest import BANK, SHOP, spec_of
 from tests.unit.access.test_services import collection_of
 
@@ -203,3 +204,20 @@ async def test_a_backup_has_all_of_it(world):
     for before, after in zip(world.view.tables, restored.tables, strict=True):
         assert {row.id: row for row in after} == {row.id: row for row in before}
     assert len(restored.memberships) == len(restored.roles) == 1
+
+
+@pytest.mark.parametrize("way_out", ["second administrator", "socket"])
+async def test_last_administrators_cannot_remove_their_identity_provider(world, way_out):
+    """Its other administrators would lose their access too, so they do not count."""
+    external = {"is_admin": True, "provider_id": "sso", "verified_until": 1.0}
+    rows = [Account(id=name, name=name, **external) for name in ("root", "other")]
+    rows.append(IdentityProvider(id="sso", name="sso"))
+    await world.store.update(lambda tx: [tx.create(row) for row in rows])
+    with pytest.raises(PreconditionError, match="is the last administrator"):
+        await world.as_("root").transact(lambda tx: remove_provider(tx, "sso"))
+    assert not find_account(world.view, "root").is_withdrawn
+    if way_out != "socket":
+        await world.user("local", is_admin=True, password_hash="hash")
+    caller = world.as_("" if way_out == "socket" else "root")
+    await caller.transact(lambda tx: remove_provider(tx, "sso"))
+    assert "sso" not in world.view.providers
