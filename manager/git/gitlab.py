@@ -14,6 +14,7 @@ import msgspec
 
 EXTERNAL = "external"
 """The source of a pipeline that GitLab has created for a status."""
+RUNNING = "running"
 UNSUCCESSFUL = frozenset({"failed", "canceled", "skipped"})
 _MERGE_REQUEST = "merge_request_event"
 # Pipelines of other sources, such as child pipelines, neither count for a commit nor take statuses.
@@ -68,6 +69,21 @@ def choose_pipeline(pipelines: Iterable[Pipeline], ref: str) -> Pipeline | None:
         key=lambda row: (row.is_for_merge_request, row.ref == ref, row.id),
         default=None,
     )
+
+
+def list_superseded(pipelines: Iterable[Pipeline], current: Pipeline) -> list[Pipeline]:
+    """Return the older pipelines in which a status may still be running, and can be ended.
+
+    A status makes its pipeline the one of the merge requests from its ref. Only with the same ref
+    does a status for the current pipeline then undo that.
+    """
+    return [
+        row
+        for row in pipelines
+        if (row.sha, row.ref, row.status) == (current.sha, current.ref, RUNNING)
+        and row.id < current.id
+        and (row.source or "unknown") in _SOURCES
+    ]
 
 
 def list_own_jobs(pipeline: Pipeline, jobs: Iterable[Job]) -> list[Job]:

@@ -22,6 +22,8 @@ REPORT_SECONDS_MAX = 30.0
 REPLY_BYTES_MAX = 1 << 20
 MERGE_REQUESTS_MAX = 5
 """How many open merge requests of one branch are looked at."""
+SUPERSEDED_MAX = 5
+"""How many older pipelines of one commit are looked at."""
 _PAGE = 100
 
 
@@ -118,6 +120,22 @@ async def _find_pipeline(api: _Api, status: Status) -> Pipeline | None:
     return own
 
 
+async def _list_jobs(api: _Api, pipeline: Pipeline) -> list[gitlab.Job]:
+    path = f"/repository/commits/{quote(pipeline.sha, safe='')}/statuses"
+    listed = await api.get(path, list[gitlab.Job], ref=pipeline.ref, pipeline_id=pipeline.id)
+    return gitlab.list_own_jobs(pipeline, listed)
+
+
+async def _cancel_superseded(api: _Api, status: Status, current: Pipeline) -> None:
+    """End the status in older pipelines. A success there could hide the current one's failure."""
+    pipelines = await api.get("/pipelines", list[Pipeline], sha=current.sha)
+    ended = status._replace(state=State.CANCELLED, description=f"See pipeline {current.id}")
+    for older in gitlab.list_superseded(pipelines, current)[:SUPERSEDED_MAX]:
+        jobs = await _list_jobs(api, older)
+        if any((job.name, job.status) == (status.context, gitlab.RUNNING) for job in jobs):
+            await api.post(ended, older)
+
+
 async def _post_to_gitlab(api: _Api, status: Status) -> None:
     """Add a status to the commit's pipeline, unless it would cover that pipeline's result."""
     pipeline, is_pending = await _find_pipeline(api, status), status.state is State.PENDING
@@ -127,9 +145,7 @@ async def _post_to_gitlab(api: _Api, status: Status) -> None:
         if any(row.source != gitlab.EXTERNAL for row in others):
             return
     elif pipeline is not None and pipeline.status in gitlab.UNSUCCESSFUL:
-        path = f"/repository/commits/{quote(pipeline.sha, safe='')}/statuses"
-        listed = await api.get(path, list[gitlab.Job], ref=pipeline.ref, pipeline_id=pipeline.id)
-        jobs = gitlab.list_own_jobs(pipeline, listed)
+        jobs = await _list_jobs(api, pipeline)
         if not any(job.name == status.context for job in jobs):
             if is_pending:
                 return
@@ -137,6 +153,8 @@ async def _post_to_gitlab(api: _Api, status: Status) -> None:
                 raise UnavailableError(
                     f"it would hide the result of pipeline {pipeline.id} ({pipeline.status})"
                 )
+    if pipeline is not None and not is_pending:
+        await _cancel_superseded(api, status, pipeline)
     await api.post(status, pipeline)
 
 

@@ -194,6 +194,22 @@ async def test_pending_status_does_not_precede_the_pipeline():
         assert forge.statuses == []
 
 
+@pytest.mark.parametrize(
+    ("ref", "source", "result"),
+    [("main", "web", "canceled"), (f"{REQUEST}/head", MERGE_REQUEST, "running")],
+)
+async def test_status_ends_in_a_pipeline_that_a_newer_one_has_replaced(ref, source, result):
+    """Not if the merge request would then take the branch's pipeline for its own."""
+    async with run_forge("gitlab") as forge:
+        older = forge.add_pipeline("abc", "main", "success")
+        await send_status(reach(forge), STATUS)
+        newer = forge.add_pipeline("abc", ref, "failed", source)
+        assert (await send_status(reach(forge), SUCCESS)).error == ""
+        assert (older["status"], newer["status"]) == (result, "failed")
+        last = forge.statuses[-1]
+        assert (last["pipeline_id"], last["state"]) == (newer["id"], "success")
+
+
 async def test_success_replaces_the_own_failure():
     """The commit was deployed again."""
     async with run_forge("gitlab") as forge:
