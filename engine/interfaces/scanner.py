@@ -33,12 +33,12 @@ class Scanner(Protocol):
         """The updates of the database."""
 
     def scan(
-        self, source: Source, subject: Subject, platform: str = ""
+        self, source: Source, collection: str, subject: Subject, platform: str = ""
     ) -> AbstractAsyncContextManager[Path]:
-        """Provide the `ImageScan` of an image."""
+        """Provide the `ImageScan` of an image; a new scan uses the share of `collection`."""
 
     def sbom(
-        self, source: Source, name: str, platform: str = "", digest: str = ""
+        self, source: Source, collection: str, name: str, platform: str = "", digest: str = ""
     ) -> AbstractAsyncContextManager[Path]:
         """Provide the CycloneDX document of an image; `digest` is as in `Subject`."""
 

@@ -24,6 +24,7 @@ from manager.scanning.sources import LocalImage, RemoteImage, Source, StoredImag
 from manager.scanning.subjects import Selection, Subject
 from manager.store import View
 from manager.store.images.repositories import split_name
+from proto.access.collections import ROOT
 from proto.errors import InvalidError, NotFoundError, SwarmError, with_message
 from proto.images.references import has_host
 from proto.images.scanning import SEVERITIES, UNKNOWN
@@ -78,6 +79,13 @@ def _source(request: web.Request, view: View, name: str) -> tuple[Source, set[st
     return RemoteImage(name, registry_auth(request), access.has_host_access), {access.collection}
 
 
+def _choose_share(request: web.Request, paths: set[str]) -> str:
+    """Return the collection whose share of the scanner a caller uses for an image."""
+    rights = rights_of(request)
+    own = (path for path in paths if rights.allows(_SCAN, path))
+    return ROOT if rights.is_admin else min(own, default="")
+
+
 def _known_digest(request: web.Request, source: Source) -> str:
     """Return the digest or ID of an image on a node, which is scanned under a manifest of ours."""
     if isinstance(source, TaskImage):
@@ -113,7 +121,8 @@ async def scan(request: web.Request) -> web.StreamResponse:
             source=_SOURCES[type(source)],
             digest=_known_digest(request, source),
         )
-        report = backend.scanner.scan(source, subject, request.query.get("platform", ""))
+        platform = request.query.get("platform", "")
+        report = backend.scanner.scan(source, _choose_share(request, paths), subject, platform)
         return await _send(request, report, "application/json")
 
 
@@ -122,9 +131,10 @@ async def sbom(request: web.Request) -> web.StreamResponse:
     backend, name = image_backend_of(request), request.query.get("name", "")
     view = backend.control().cluster.state()
     with _naming(name):
-        source, _ = _source(request, view, name)
+        source, paths = _source(request, view, name)
         platform = request.query.get("platform", "")
-        document = backend.scanner.sbom(source, name, platform, _known_digest(request, source))
+        share, digest = _choose_share(request, paths), _known_digest(request, source)
+        document = backend.scanner.sbom(source, share, name, platform, digest)
         return await _send(request, document, "application/vnd.cyclonedx+json")
 
 

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from manager.controllers.scanning.inventories import Inventories
+from manager.controllers.scanning.inventories import BACKLOG, Inventories
 from manager.scanning.running import Running
 from manager.scanning.sources import StoredImage
 from manager.store import View
@@ -87,7 +87,7 @@ class Backlog:
                 by_node.setdefault(task.task.node_id, []).append(task)
         for digest in due:
             with self.noting_failure([digest]):
-                await self._inventories.of(StoredImage(digest))
+                await self._inventories.of(StoredImage(digest), BACKLOG)
         for node_id, waiting in by_node.items():
             # Tasks on several nodes share the key of a pinned image.
             if left := [task for task in waiting if task.key not in known]:
@@ -104,5 +104,7 @@ class Backlog:
         for image_id, users in by_image.items():
             keys = [task.key for task in users]
             with self.noting_failure(keys):
-                found |= dict.fromkeys(keys, await self._inventories.of_tasks(image_id, users))
+                found |= dict.fromkeys(
+                    keys, await self._inventories.of_tasks(image_id, users, BACKLOG)
+                )
         return found

@@ -20,6 +20,7 @@ from manager.scanning.running import Running, node_platforms
 from manager.scanning.sources import LocalImage, RemoteImage, Source, StoredImage, TaskImage
 from manager.scanning.state import UNUSED_REPORT_SECONDS
 from manager.store import View
+from proto.access.collections import ROOT
 from proto.clock import Clock
 from proto.errors import (
     InvalidError,
@@ -33,6 +34,8 @@ from proto.images.references import parse_tagged
 from proto.images.scanchanges import RecordScan, ScanChange
 from proto.objects import ScanReport
 from proto.parsing.json_text import JsonError, decode_json
+from proto.system.fairslots import FairSlots
+from proto.system.shares import Shares
 from worker.images.blobs.exchange import export
 from worker.images.blobs.transfer import read_all, request
 from worker.images.formats.config import digest_of
@@ -42,9 +45,11 @@ from worker.task.summary import ContainerSummary
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 SCANS_MAX = 2
-"""How many images a manager reads at once."""
+"""How many images a manager reads at once. A collection other than the root gets half."""
 
 WAITING_SCANS_MAX = 64
+BACKLOG = "backlog"
+"""Stands for the collection of the scans that nobody has asked for by name."""
 
 Containers = Callable[[], Sequence[ContainerSummary]]
 
@@ -67,7 +72,8 @@ class Inventories:
         self._root = root
         self._clock = clock
         self._scans: dict[str, asyncio.Task[ScanReport | SwarmError]] = {}
-        self._places = asyncio.Semaphore(SCANS_MAX)
+        self._places = FairSlots(SCANS_MAX)
+        self._waiting = Shares(WAITING_SCANS_MAX)
         self._lost: set[str] = set()
 
     async def close(self) -> None:
@@ -101,8 +107,8 @@ class Inventories:
             self._lost.add(row.id)
             return None
 
-    async def of(self, source: Source) -> ScanReport:
-        """Return the report of an image; scan it if there is none.
+    async def of(self, source: Source, collection: str) -> ScanReport:
+        """Return the report of an image; scan it in a collection's share if there is none.
 
         A scan goes on if its caller is cancelled, and the next caller joins it.
         """
@@ -110,17 +116,19 @@ class Inventories:
         match source:
             case StoredImage(digest=digest):
                 find = partial(fetching.from_store, self._files, view, digest)
-                return await self._report(ScanReport(id=digest), find)
+                return await self._report(ScanReport(id=digest), find, collection)
             case LocalImage(name=name, access=access):
                 content = self._images.content
                 image = self._images.within(access, for_use=False).resolve(name)
                 exported = await export(content, image)
                 wanted = ScanReport(id=exported.image.id, kept_until=kept_until)
-                return await self._report(wanted, partial(fetching.from_node, content, exported))
+                return await self._report(
+                    wanted, partial(fetching.from_node, content, exported), collection
+                )
             case TaskImage(running=running):
                 images = await self.images_on(running.task.node_id)
                 return await self.of_tasks(
-                    images.get(running.task.status.container_id, ""), [running]
+                    images.get(running.task.status.container_id, ""), [running], collection
                 )
             case RemoteImage():
                 reference = parse_tagged(source.name)
@@ -133,7 +141,7 @@ class Inventories:
                     id=" ".join((reference.full(), *platforms)), kept_until=kept_until
                 )
                 find = partial(fetching.from_registry, source, reference, data, platforms)
-                return await self._report(wanted, find)
+                return await self._report(wanted, find, collection)
 
     async def images_on(self, node_id: NodeID) -> dict[str, str]:
         """Ask a node for the ID of the image of each of its containers."""
@@ -145,7 +153,9 @@ class Inventories:
         except JsonError as error:
             raise InvalidError(f"the response of {peer.name} {error}") from error
 
-    async def of_tasks(self, image_id: str, tasks: Sequence[Running]) -> ScanReport:
+    async def of_tasks(
+        self, image_id: str, tasks: Sequence[Running], collection: str
+    ) -> ScanReport:
         """Scan an image from the node of some tasks, and record that they run it."""
         if not image_id:
             raise UnavailableError("the node no longer has the task's container")
@@ -158,33 +168,35 @@ class Inventories:
             exported = await export_of(peer, image_id)
             find = partial(fetching.from_node, peer, exported)
         keys = tuple(sorted({task.key for task in tasks}))
-        report = await self._report(ScanReport(id=exported.image.id, tasks=keys), find)
+        report = await self._report(ScanReport(id=exported.image.id, tasks=keys), find, collection)
         if not set(keys) <= set(report.tasks):
             report = replace(report, tasks=keys)
             await self._files.tell_leader(ScanChange(RecordScan(report)))
         return report
 
-    async def _report(self, wanted: ScanReport, find: fetching.Find) -> ScanReport:
+    async def _report(self, wanted: ScanReport, find: fetching.Find, collection: str) -> ScanReport:
         known = self._view().table(ScanReport).get(wanted.id)
         async with contextlib.AsyncExitStack() as stack:
             if known is not None and await self.open(known, stack) is not None:
                 return known
         scan = self._scans.get(wanted.id)
         if scan is None:
-            if len(self._scans) >= WAITING_SCANS_MAX:
-                raise TooManyRequestsError(
-                    f"{WAITING_SCANS_MAX} scans are waiting: try again later"
-                )
-            scan = self._scans[wanted.id] = asyncio.create_task(self._attempt(wanted, find))
+            holder = wanted.id if collection == ROOT else collection
+            if not self._waiting.take(holder):
+                raise TooManyRequestsError(f"{len(self._scans)} scans are waiting: try again later")
+            scan = self._scans[wanted.id] = asyncio.create_task(self._attempt(wanted, find, holder))
             scan.add_done_callback(lambda _: self._scans.pop(wanted.id))
+            scan.add_done_callback(lambda _: self._waiting.release(holder))
         outcome = await asyncio.shield(scan)
         if isinstance(outcome, SwarmError):
             raise copy_error(outcome)
         return outcome
 
-    async def _attempt(self, wanted: ScanReport, find: fetching.Find) -> ScanReport | SwarmError:
+    async def _attempt(
+        self, wanted: ScanReport, find: fetching.Find, holder: str
+    ) -> ScanReport | SwarmError:
         try:
-            async with self._places, scratch_in(self._root) as scratch:
+            async with self._places.hold(holder), scratch_in(self._root) as scratch:
                 async with contextlib.AsyncExitStack() as stack:
                     work = fetching.Work(scratch, stack)
                     job = await self._job(wanted.id, await find(work), work)

@@ -89,9 +89,11 @@ class Scanner:
                 ) from error
         return ""
 
-    async def _inventory(self, source: Source, stack: AsyncExitStack) -> tuple[str, str]:
+    async def _inventory(
+        self, source: Source, collection: str, stack: AsyncExitStack
+    ) -> tuple[str, str]:
         """Return the ID of an image's report, and the path of its inventory."""
-        report = await self._inventories.of(source)
+        report = await self._inventories.of(source, collection)
         path = await self._inventories.open(report, stack)
         if path is None:
             raise UnavailableError("its inventory was removed meanwhile: try again")
@@ -99,11 +101,11 @@ class Scanner:
 
     @contextlib.asynccontextmanager
     async def scan(
-        self, source: Source, subject: Subject, platform: str = ""
+        self, source: Source, collection: str, subject: Subject, platform: str = ""
     ) -> AsyncIterator[Path]:
         """Provide a file with the `ImageScan` of an image."""
         async with AsyncExitStack() as stack:
-            report_id, inventory = await self._inventory(source, stack)
+            report_id, inventory = await self._inventory(source, collection, stack)
             view = self._view()
             database, status = (
                 await self._database(view, stack),
@@ -116,11 +118,11 @@ class Scanner:
 
     @contextlib.asynccontextmanager
     async def sbom(
-        self, source: Source, name: str, platform: str = "", digest: str = ""
+        self, source: Source, collection: str, name: str, platform: str = "", digest: str = ""
     ) -> AsyncIterator[Path]:
         """Provide a file with the CycloneDX document of an image."""
         async with AsyncExitStack() as stack:
-            _, inventory = await self._inventory(source, stack)
+            _, inventory = await self._inventory(source, collection, stack)
             job = ExportSbom(name, inventory, platform, rfc3339(int(self._clock.wall())), digest)
             yield await self._run(job, stack)
 
@@ -135,7 +137,8 @@ class Scanner:
             dismissals = dismissals_for(
                 view, [collection], repository_of(view, name), self._clock.wall(), authority
             )
-            async with self.scan(source, Subject(image=name, dismissals=dismissals)) as path:
+            subject = Subject(image=name, dismissals=dismissals)
+            async with self.scan(source, collection, subject) as path:
                 data = await asyncio.to_thread(path.read_bytes)
         except SwarmError as error:
             return Verdict(error=error.message)
