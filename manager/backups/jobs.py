@@ -15,8 +15,10 @@ from manager.backups.sets import find_schedule, read_policy
 from manager.store import Transaction, View
 from manager.store.backup_sets import get_target, is_read_only
 from manager.store.interruptions.lifecycle import is_awaited
+from proto.access.collections import ROOT
 from proto.errors import PreconditionError, ResourceExhaustedError
 from proto.ids import new_id
+from proto.levels import FEATURE_LEVEL
 from proto.objects import BackupJob, BackupSet
 from proto.objects.backups import (
     BACKUP,
@@ -25,6 +27,7 @@ from proto.objects.backups import (
     DRILL,
     FAILED,
     PRUNE,
+    QUEUED,
     RESTORE,
     VERIFY,
 )
@@ -139,12 +142,20 @@ def _choose_kind(row: BackupSet, due_at: float | None, now: float) -> str:
 
 
 def choose_runnable(view: View, running: Collection[BackupJob]) -> list[BackupJob]:
-    """Return the jobs that may start: one for each set and volume, and one backup on each node."""
+    """Return the jobs that may start: one for each set and volume, and one backup on each node.
+
+    A team's command can hang. So collections take turns, none but the root takes the last place,
+    and a dump runs beside the backups of other collections.
+    """
     started, taken = list(running), {key for job in running for key in _list_claims(view, job)}
     ready = (job for job in list_open(view) if not awaits_tasks(view, job))
-    for job in sorted(ready, key=_rank_job):
+    begun = sorted(
+        (j for j in view.table(BackupJob) if j.state != QUEUED), key=lambda j: j.updated_at
+    )
+    turns = {job.collection: job.updated_at for job in begun}
+    for job in sorted(ready, key=lambda job: _rank_job(job, turns.get(job.collection, 0.0))):
         claims = _list_claims(view, job)
-        if _count_alike(view, started, job) < RUNNING_MAX and taken.isdisjoint(claims):
+        if has_place(view, started, job) and taken.isdisjoint(claims):
             claims = list_needs(view, job)
             if taken.isdisjoint(claims):
                 started.append(job)
@@ -163,8 +174,14 @@ def awaits_tasks(view: View, job: BackupJob) -> bool:
     return any(is_awaited(other.interruption, other.state) for other in earlier)
 
 
-def _rank_job(job: BackupJob) -> tuple[bool, ...]:
-    return job.kind != RESTORE, job.kind == DRILL, not job.is_manual, job.kind == PRUNE
+def _rank_job(job: BackupJob, last_turn_at: float) -> tuple[float, ...]:
+    return (
+        job.kind != RESTORE,
+        job.kind == DRILL,
+        last_turn_at,
+        not job.is_manual,
+        job.kind == PRUNE,
+    )
 
 
 def list_needs(view: View, job: BackupJob, *, is_running: bool = False) -> set[tuple[str, ...]]:
@@ -179,14 +196,15 @@ def list_joint(view: View, job: BackupJob) -> list[BackupJob]:
     return [job, *filter(None, (_find_open_backup(view, set_id) for set_id in others))]
 
 
-def _count_alike(view: View, started: Collection[BackupJob], job: BackupJob) -> int:
-    """Count the restores, or the other jobs. The backups that a node makes together are one."""
-    found = set[str]()
+def has_place(view: View, started: Collection[BackupJob], job: BackupJob) -> bool:
+    """Tell whether another restore, or other job, may run. Backups made together count as one."""
+    found = set[tuple[str, str]]()
     for other in started:
         if (other.kind == RESTORE) == (job.kind == RESTORE):
             row = view.table(BackupSet).get(other.set_id) if other.kind == BACKUP else None
-            found.add(other.id if row is None else row.node_id)
-    return len(found)
+            found.add((other.id if row is None else row.node_id, other.collection))
+    has_one = job.collection != ROOT and any(path == job.collection for _, path in found)
+    return len(found) < RUNNING_MAX - has_one
 
 
 def _find_open_backup(view: View, set_id: str) -> BackupJob | None:
@@ -234,12 +252,20 @@ def is_wanted(view: View, job: BackupJob, now: float) -> bool:
     return _choose_kind(row, schedule.latest(now) or 0.0, now) == BACKUP
 
 
+def _runs_beside_others(view: View, row: BackupSet) -> bool:
+    """A dump interrupts no task. An older node would still let other backups wait for it."""
+    node = view.nodes.get(row.node_id)
+    is_current = node is not None and node.description.engine.feature_level >= FEATURE_LEVEL
+    return is_current and read_policy(row).method == DUMP
+
+
 def _list_claims(view: View, job: BackupJob) -> set[tuple[str, ...]]:
     row = view.table(BackupSet).get(job.set_id)
     if job.kind == RESTORE:
         return {(job.set_id,), (job.node_id, job.name)}
     if job.kind == BACKUP and row is not None:
-        return {(job.set_id,), (row.node_id, row.name), (row.node_id, "")}
+        own = {(job.set_id,), (row.node_id, row.name), (row.node_id, "", row.collection)}
+        return own if _runs_beside_others(view, row) else own | {(row.node_id, "")}
     if job.kind == DRILL and row is not None:
         return {(DRILL,), (job.set_id,), *((other.id,) for other in list_companions(view, row))}
     return {(job.set_id,)}

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection
 from msgspec.structs import replace
 
 from gotext.durations import format_duration
-from manager.backups.jobs import RUNNING_MAX, awaits_tasks, choose_runnable, list_needs, list_open
+from manager.backups.jobs import awaits_tasks, choose_runnable, has_place, list_needs, list_open
 from manager.store import Transaction, View
 from manager.store.backup_sets import get_target
 from proto.access.collections import is_within_any
@@ -98,8 +98,8 @@ def explain_waits(view: View, is_visible: Callable[[BackupJob], bool]) -> dict[s
             kind = {"verify": "verification", REMOVE: "removal of backups"}.get(other.kind)
             named = f"the {kind or other.kind} of {other.title}"
             what = named if is_visible(other) else "a job of another collection"
-        elif sum((j.kind == RESTORE) == (job.kind == RESTORE) for j in running) >= RUNNING_MAX:
-            what = f"one of {RUNNING_MAX} running {'restores' if job.kind == RESTORE else 'jobs'}"
+        elif not has_place(view, running, job):
+            what = f"one of the running {'restores' if job.kind == RESTORE else 'jobs'}"
         elif awaits_tasks(view, job):
             what = "the volume's tasks to run again"
         else:

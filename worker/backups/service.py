@@ -24,6 +24,7 @@ from proto.objects import VolumeUser
 from proto.objects.backups import is_bind_name
 from proto.services.choices import BACKUP_LABEL
 from proto.system.waiting import until_first
+from proto.volumes.backuplabels import DUMP
 from proto.volumes.copies import COPY_LABEL
 from worker.agent import Agent
 from worker.backups import messages as m
@@ -118,7 +119,9 @@ class VolumeBackups:
             case m.ReadMarker():
                 return Text(await jobthread.begin(Path(order.path, MARKER_NAME).read_text))
             case m.TakeBackup():
-                async with self._lock(""), self._lock(order.name):
+                # A dump interrupts no task, and its command must not hold up other teams.
+                turn = contextlib.nullcontext() if order.method == DUMP else self._lock("")
+                async with turn, self._lock(order.name):
                     return await take_backup(session, order)
             case m.TakeBackups():
                 async with contextlib.AsyncExitStack() as locks:

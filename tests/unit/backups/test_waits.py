@@ -13,10 +13,11 @@ from manager.controllers.backups import orders
 from manager.controllers.backups.backends import rest
 from proto.channel.messages import Progress, Text
 from proto.errors import DeniedError, InvalidError, NotFoundError
-from proto.objects import BackupJob, BackupSet
+from proto.levels import PREVIOUS_LEVEL
+from proto.objects import BackupJob, BackupSet, Node
 from proto.objects.backups import Interruption
 from proto.volumes.backupwire import VolumeChoice
-from tests.unit.access.conftest import BANK, SHOP
+from tests.unit.access.conftest import BANK, SHOP, node_of
 from tests.unit.backups.conftest import DAY, HOUR
 from tests.unit.backups.test_decisions import list_due, restore, rights_on
 from worker.backups.activity import Activity, limit_stall, note_progress
@@ -40,6 +41,40 @@ def test_dump_waits_for_the_task_that_a_restore_has_stopped(story):
     assert "tasks to run again" in waits.explain_waits(story.view, bool)[job.id]
     story.put(replace(ended, interruption=Interruption(is_over=True)))
     assert [found.id for found in jobs.choose_runnable(story.view, [])] == [job.id]
+
+
+@pytest.mark.parametrize(("collection", "count"), [(SHOP, 3), ("/", 4)])
+def test_team_leaves_the_last_place_to_others(story, collection, count):
+    """A cluster without teams uses all."""
+    for name in "abcde":
+        queue(story, story.deploy_volume(name, collection=collection), "verify")
+    running = jobs.choose_runnable(story.view, [])
+    assert len(running) == count
+    other = queue(story, story.deploy_volume("ledger", collection=BANK))
+    assert jobs.choose_runnable(story.view, running) == [other] * (jobs.RUNNING_MAX - count)
+
+
+@pytest.mark.parametrize("kind", ["backup", "drill"])
+def test_collections_take_turns(story, kind):
+    """A team's older and manual jobs do not keep a node or the drills from another."""
+    for name in "ab":
+        queue(story, story.deploy_volume(name, collection=SHOP), kind, is_manual=True)
+    story.now += 1
+    other = queue(story, story.deploy_volume("ledger", collection=BANK), kind)
+    (first,) = jobs.choose_runnable(story.view, [])
+    story.run(lambda tx: jobs.record_error(tx, first.id, "no progress"))
+    assert (first.collection, jobs.choose_runnable(story.view, [])) == (SHOP, [other])
+
+
+def test_hanging_dump_holds_up_only_its_collections_backups(story):
+    """On a node of the last release, the other would wait there and time out."""
+    labels = {"swarm.backup.dump": "dump", "swarm.backup.restore": "load"}
+    dump = queue(story, story.deploy_volume("db", collection=SHOP, labels=labels), state="running")
+    queue(story, story.deploy_volume("files", collection=SHOP))
+    other = queue(story, story.deploy_volume("ledger", collection=BANK))
+    assert jobs.choose_runnable(story.view, [dump]) == [other]
+    story.change(Node, "w1", description=node_of("w1", level=PREVIOUS_LEVEL).description)
+    assert jobs.choose_runnable(story.view, [dump]) == []
 
 
 @pytest.mark.parametrize("kind", ["backup", "verify", "prune", "drill"])
