@@ -4,6 +4,7 @@ import contextlib
 import json
 import os
 import pty
+import re
 import subprocess
 import sys
 import termios
@@ -194,6 +195,18 @@ def test_down_keeps_data_and_with_volumes_starts_afresh(cluster, tmp_path):
     blog("down", "-y")
     said = blog("down", "-vy")
     assert ("Removing volume blog_named" in said, "outer is kept" in said) == (True, True)
+
+
+def test_plan_knows_a_volume_that_has_just_left_the_trash(cluster, tmp_path):
+    """The dry run tells the cluster of the removal, and the node reports the return only later."""
+    wiki = _Folder(cluster, tmp_path / "wiki", {"web": {"volumes": ["./data:/data"]}})
+    name = re.search(r"new volume (\S+), empty", wiki("up", "--resolve-image=never"))[1]
+    wiki.sh("web", "echo kept > /data/row")
+    wiki("down", "-vy")
+    assert "new volume" in wiki("up", "--dry-run", "--resolve-image=never", code=2)
+    wiki("volume", "trash", "restore", name)
+    assert "new volume" not in wiki("up", "--resolve-image=never")
+    assert wiki.sh("web", "cat /data/row") == "kept\n"
 
 
 def _list_runs(cluster):
