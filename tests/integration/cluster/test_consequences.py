@@ -130,7 +130,7 @@ def test_dockers_deployment_lifts_no_restriction(cluster, tmp_path):
 
 
 def test_host_mode_port_follows_its_new_address(cluster, eventually):
-    """No task has to be replaced for that."""
+    """It answers on no address while its task is being replaced."""
     create = ("service", "create", "--no-resolve-image", "--init", "--name=edge")
     options = ("--constraint=node.hostname==m1", "--publish=published=8071,target=80,mode=host")
     cluster.swarm("m1", *create, *options, "plain:1", "httpd", "-f", "-h", "/www")
@@ -142,7 +142,7 @@ def test_host_mode_port_follows_its_new_address(cluster, eventually):
     eventually(lambda: answers(host.address))
     cluster.swarm("m1", "service", "update", "-d", "--publish-address=127.0.0.1", "edge")
     eventually(lambda: not answers(host.address))
-    assert answers("127.0.0.1")
+    eventually(lambda: answers("127.0.0.1"))
     cluster.swarm("m1", "service", "rm", "edge")
 
 

@@ -199,7 +199,7 @@ def test_down_keeps_data_and_with_volumes_starts_afresh(cluster, tmp_path):
 
 def test_plan_knows_a_volume_that_has_just_left_the_trash(cluster, tmp_path):
     """The dry run tells the cluster of the removal, and the node reports the return only later."""
-    wiki = _Folder(cluster, tmp_path / "wiki", {"web": {"volumes": ["./data:/data"]}})
+    wiki = _Folder(cluster, tmp_path / "returned", {"web": {"volumes": ["./data:/data"]}})
     name = re.search(r"new volume (\S+), empty", wiki("up", "--resolve-image=never"))[1]
     wiki.sh("web", "echo kept > /data/row")
     wiki("down", "-vy")
@@ -207,6 +207,7 @@ def test_plan_knows_a_volume_that_has_just_left_the_trash(cluster, tmp_path):
     wiki("volume", "trash", "restore", name)
     assert "new volume" not in wiki("up", "--resolve-image=never")
     assert wiki.sh("web", "cat /data/row") == "kept\n"
+    wiki("down", "--yes")
 
 
 def _list_runs(cluster):
