@@ -94,7 +94,7 @@ def list_own_jobs(pipeline: Pipeline, jobs: Iterable[Job]) -> list[Job]:
 def keeps_its_result(pipeline: Pipeline, jobs: Iterable[Job]) -> bool:
     """Tell whether an unsuccessful pipeline stays so with another job that has succeeded.
 
-    GitLab computes the result anew from the jobs. A pipeline that was skipped, or whose file is
+    GitLab recomputes the result from the jobs. A pipeline that was skipped, or whose file is
     invalid, has none, and would succeed.
     """
     return pipeline.status != "skipped" and any(

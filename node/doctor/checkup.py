@@ -165,7 +165,7 @@ def _read(
         reserve_gaps=tuple(find_gaps(config)),
         open_files_max=resource.getrlimit(resource.RLIMIT_NOFILE)[0],
         stopped=sum(one.state == "exited" and not one.task_id for one in containers),
-        unfenced=tuple(sorted(one.name for one in containers if one.keeps_node_ports)),
+        unfenced=tuple(sorted(row.name for row in containers if row.keeps_node_ports)),
         modes={
             str(path): path.stat().st_mode
             for path in (config.socket, config.state_dir)

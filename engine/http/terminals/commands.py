@@ -197,7 +197,7 @@ class Commands:
         Raises:
             ResourceExhaustedError: too many commands are running.
         """
-        own = [one for one in self._records.values() if one.account_id == record.account_id]
+        own = [row for row in self._records.values() if row.account_id == record.account_id]
         if record.account_id and len(own) >= ACCOUNT_COMMANDS_MAX:
             self._forget_oldest(own)
         elif len(self._records) >= COMMANDS_MAX:
@@ -205,7 +205,7 @@ class Commands:
         self._records[record.id] = record
 
     def _forget_oldest(self, records: Collection[CommandRecord]) -> None:
-        oldest = next((one.id for one in records if not one.is_running), None)
+        oldest = next((row.id for row in records if not row.is_running), None)
         if oldest is None:
             raise ResourceExhaustedError(f"{len(records)} exec commands are already running")
         del self._records[oldest]

@@ -280,7 +280,7 @@ class FileControl[F: (Secret, Config)]:
             )
             row = msgspec.structs.replace(row, superseded_digest="" if is_deployment else digest)
         row = set_content(tx, row, data)
-        users = [one for one in tx.services if file_id in contents_of(one.spec)]
+        users = [row for row in tx.services if file_id in contents_of(row.spec)]
         for user in users:  # Here, since some get the content only in a later transaction.
             check_urls(tx, user, {file_id: data})
         before = tx.savepoint()
