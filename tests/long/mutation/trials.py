@@ -47,8 +47,6 @@ _HITS = "_statements_reached"
 ARGUMENTS = (
     *("-q", "--tb=no", "-p", "no:cacheprovider"),
     *("-W", "ignore::pytest.PytestAssertRewriteWarning"),
-    # After `gc.freeze` in Python 3.14, Hypothesis does not find its own reference to its generator.
-    *("-W", "ignore:It looks like `register_random`"),
 )
 
 
