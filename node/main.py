@@ -395,7 +395,7 @@ async def compose(config: DaemonConfig, clock: Clock) -> SwarmNode:
         config,
         msgspec.structs.replace(
             read_machine(),
-            tunnel_keys=lambda: tunnel.keys,
+            tunnel_report=lambda: tunnel.report,
             labels=config.labels,
             generic=config.generic,
         ),

@@ -143,7 +143,11 @@ class Steps:
                 await self._link.stop(is_goodbye=is_goodbye)
             case on.AskToJoin(request=request, machine=machine):
                 return await ask_to_join(
-                    request, machine, hostname=self._machine.hostname, now=self._clock.wall()
+                    request,
+                    machine,
+                    hostname=self._machine.hostname,
+                    can_encrypt=bool(self._machine.tunnel_report().key),
+                    now=self._clock.wall(),
                 )
             case on.ReachManagers(peers=peers):
                 await reach(peers)

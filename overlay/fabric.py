@@ -17,36 +17,33 @@ import structlog
 
 from overlay import names
 from overlay.api import Attachment, Outlook
+from overlay.gwbridge.links import read_link_mtu
 from overlay.instance import Instance
-from overlay.kernel.neighbours import OVERHEAD_BYTES
 from overlay.kernel.nft import Nft
 from overlay.kernel.rtnetlink import IPAddress
 from overlay.loadbalancer.backends import NOTHING, Offer, offer_of, seen_by
 from overlay.loadbalancer.stale_connections import Tracker, deserted
 from overlay.macvlan.devices import ParentLinks, disconnect, is_connected
 from overlay.macvlan.records import PlaceRecords
+from overlay.peering import Peering
 from overlay.ports.mesh import Mesh
 from overlay.proxy.path import ProxyPath
 from overlay.rulewatch import RuleWatch
 from overlay.state import NetworkState, StateChanges
-from overlay.vxlan import forwarding, masquerading, segment
+from overlay.vxlan import forwarding, masquerading, paths, segment
 from overlay.vxlan.members import ConnectedContainer, KernelNetwork, NetworkMembers, client_of
 from overlay.vxlan.removal import Removals
 from overlay.vxlan.underlay import Underlay
 from overlay.wireguard.tunnel import Tunnel
-from overlay.wireguard.tunnel_config import OVERHEAD_BYTES as TUNNEL_BYTES
-from overlay.wireguard.tunnel_config import tunnel_peers
 from proto.errors import SwarmError, UnavailableError, reason_of
 from proto.ids import ContainerID, NetworkID, NodeID
-from proto.networking.networks import NetworkUpdate, OverlayNetwork, tunnel_ends
+from proto.networking.encryption import leaves_room_for_tunnels
+from proto.networking.networks import NetworkUpdate, OverlayPeer
 
 if TYPE_CHECKING:
     from overlay.vxlan.inspection import NetworkInspection
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
-
-_ANY = ipaddress.IPv4Address(0)
-_OF_ROUTE = "of a routed service"
 
 
 class Fabric:
@@ -58,7 +55,7 @@ class Fabric:
         run: directory of the namespaces' files.
         nft: for the rules in the node's own namespace.
         home: descriptor of that namespace.
-        tunnel: for encrypted networks; None if there are none.
+        tunnel: encrypts the traffic to other nodes; None if the node has none.
     """
 
     def __init__(
@@ -78,19 +75,19 @@ class Fabric:
         self._run = run
         self._nft = nft
         self._home = home
-        self._tunnel = tunnel
+        self._peering = Peering(node_id, self.state, home, tunnel)
         self._segments: dict[NetworkID, KernelNetwork] = {}
-        # The smallest MTU of all nodes' links to the others; 0 if not known.
-        self._underlay_mtu = 0
+        # What the MTUs of the networks were last computed from.
+        self._sizes = (0, False)
         self._rules = RuleWatch(instance, nft, home)
-        self._underlay = Underlay(instance, nft, home)
+        self._underlay = Underlay(instance, node_id, nft, home)
         self._removals = Removals()
         self._parents = ParentLinks(instance, home)
         self._members = NetworkMembers(self.state, self._segments, self._parents, home)
         self._records = PlaceRecords(run)
         self._mesh = Mesh(instance, node_id, nft, home)
         self.proxy = ProxyPath(
-            instance, node_id, nft, home, state=self.state, use_tunnel=self._use_tunnel_of_routes
+            instance, node_id, nft, home, state=self.state, use_tunnel=self._peering.connect
         )
         self._repairs = 0
 
@@ -165,40 +162,49 @@ class Fabric:
             self._confine()
         if changes.peers:
             self._underlay.admit_nodes(self.state)
-            self._follow_mtu()
-            encrypted = self._encrypted_here()
-            if encrypted and self._node_id in self.state.peers:
-                self._update_tunnel(encrypted)  # The key of a node that was removed goes.
             self._warn_of_other_version(changes.peers)
-        try:
-            self._each(lambda network_id: self._follow_one(network_id, changes))
-        finally:
-            try:
-                self._mesh.follow(self.state, changes)  # It needs none of these networks.
-            finally:
-                self.proxy.follow(
-                    have_targets_changed=update.is_complete or update.proxy_access is not None,
-                    have_peers_changed=bool(changes.peers),
-                )
+            changes.peers |= self._peering.follow()
+            self._follow_mtu()
+        have_targets_changed = update.is_complete or update.proxy_access is not None
+        self._apply(changes, have_targets_changed=have_targets_changed)
         clients = {
             network_id: [self.members[name].attachment.netns_path for name in one.containers]
             for network_id, one in self._segments.items()
         }
         return deserted(self.state, changes, clients, self._home)
 
+    def _apply(self, changes: StateChanges, *, have_targets_changed: bool = False) -> None:
+        """Change the networks, the mesh and the proxy's links; each also if another one fails."""
+        try:
+            self._each(lambda network_id: self._follow_one(network_id, changes))
+        finally:
+            try:
+                self._mesh.follow(self.state, changes)
+            finally:
+                self.proxy.follow(
+                    have_targets_changed=have_targets_changed,
+                    have_peers_changed=bool(changes.peers),
+                )
+        if changes.peers:
+            self._peering.report()
+
     def _follow_mtu(self) -> None:
-        """Fit the packets of all networks to the node whose link takes the smallest ones."""
-        mtus = [peer.mtu for peer in self.state.peers.values() if peer.mtu]
-        least = min(mtus, default=0)
-        if least != self._underlay_mtu:
-            self._underlay_mtu = least
+        """Fit the packets of all networks to the tunnels, and to the smallest link of any node."""
+        peers = self.state.peers.values()
+        sizes = (paths.compute_underlay_mtu(self.state, 0), leaves_room_for_tunnels(peers))
+        if sizes != self._sizes:
+            self._sizes = sizes
             for one in self._segments.values():
                 one.is_known = False
 
     def _warn_of_other_version(self, changed: set[NodeID]) -> None:
         """Log which of the changed nodes cannot be reached, because of their IP version."""
-        reached = {peer.node_id for peer in forwarding.reachable(self.state.peers, self._node_id)}
-        others = (changed & self.state.peers.keys()) - reached - {self._node_id}
+        peers, own = self.state.peers, self.state.peers.get(self._node_id)
+        others = [
+            node_id
+            for node_id in changed & peers.keys()
+            if own is not None and (":" in peers[node_id].address) is not (":" in own.address)
+        ]
         if others:
             log.warning(
                 "nodes_not_reachable",
@@ -262,10 +268,8 @@ class Fabric:
             self._restate_rules()
         self._mesh.check(self.state)
         self._parents.follow(self.state.networks.values())
-        encrypted = self._encrypted_here()
-        if encrypted and self._tunnel is not None and not self._tunnel.is_up(self._home):
-            for network in encrypted:
-                self._segments[network.id].is_known = False
+        if rerouted := self._peering.check():
+            self._apply(StateChanges(peers=rerouted))
         self._each(self._check_one)
         for member in list(self.members.values()):
             if self._members.is_known(member):
@@ -273,15 +277,10 @@ class Fabric:
                 if is_changed or member.was_changed:
                     self._members.equip(member)
                 member.was_changed = is_changed
-        self.proxy.check(have_rules_changed=have_rules_changed, is_tunnel_up=self._is_tunnel_up)
+        self.proxy.check(have_rules_changed=have_rules_changed, is_tunnel_up=self._peering.is_up)
         if have_rules_changed and self.state.version:
             self._rules.note_repair()
-        # Last, as it may fail: it runs a program.
-        own = self.state.peers.get(self._node_id)
-        if (encrypted or self.proxy.has_tunnel) and own is not None and self._tunnel is not None:
-            known = (own.tunnel_key, own.spare_tunnel_key)
-            if self._tunnel.renew(self._home, known):
-                self._use_tunnel(encrypted[0].name if encrypted else _OF_ROUTE)
+        self._peering.report()
 
     def destroy(self) -> None:
         """Remove everything of ours."""
@@ -291,8 +290,7 @@ class Fabric:
         self.proxy.remove()
         self._parents.remove()
         self._records.adopt(())
-        if self._tunnel is not None:
-            self._tunnel.remove(self._home)
+        self._peering.remove()
         self._underlay.remove()
         self._segments.clear()
         self.members.clear()
@@ -420,14 +418,13 @@ class Fabric:
             self._restore_links(one.containers)
             return
         self._use_port()
-        local, mtu = self._own_address(), network.mtu
+        own = self._own()
         if network.is_encrypted:
-            # The kernel takes the address of the device that it sends through.
-            local = _ANY
-            largest = self._use_tunnel(network.name)
-            if self._underlay_mtu:
-                largest = min(largest, self._underlay_mtu - TUNNEL_BYTES)
-            mtu = mtu or largest - OVERHEAD_BYTES[local.version]
+            self._peering.connect()
+        local = paths.ANY_IPV4 if network.is_encrypted else paths.choose_source(self.state, own)
+        link_mtu = read_link_mtu(self._home, ipaddress.ip_address(own.address))
+        overhead = paths.compute_overhead(self.state, own, is_encrypted=network.is_encrypted)
+        mtu = network.mtu or paths.compute_underlay_mtu(self.state, link_mtu) - overhead
         one.vni = network.vni
         self._removals.wait_for(one.vni)
         one.mtu = segment.ensure_segment(
@@ -436,7 +433,6 @@ class Fabric:
                 namespace=one.namespace,
                 vni=network.vni,
                 mtu=mtu,
-                underlay_mtu=self._underlay_mtu,
                 local=local,
                 port=self.state.data_path_port,
                 has_ipv6=any(":" in subnet.cidr for subnet in network.subnets),
@@ -563,46 +559,6 @@ class Fabric:
         self._underlay.confine(confined)
         self._underlay.hide_clients(hidden)
 
-    def _use_tunnel(self, name: str) -> int:
-        """Connect the node with all others by encrypted tunnels; return the largest packet there.
-
-        Raises:
-            UnavailableError: this node cannot have any.
-        """
-        own = self.state.peers[self._node_id]
-        port = self.state.data_path_port
-        if self._tunnel is None:
-            raise UnavailableError(f"network {name} is encrypted, which this node does not support")
-        self._tunnel.check()
-        if not tunnel_ends(own, port):
-            raise UnavailableError("the managers have not received this node's WireGuard key yet")
-        return self._tunnel.ensure(
-            self._home,
-            mesh_address=own.mesh_address,
-            data_path_port=port,
-            underlay=self._own_address(),
-            peers=tunnel_peers(self.state.peers, self._node_id, port),
-        )
-
-    def _use_tunnel_of_routes(self) -> None:
-        self._use_tunnel(_OF_ROUTE)
-
-    def _is_tunnel_up(self) -> bool:
-        return self._tunnel is not None and self._tunnel.is_up(self._home)
-
-    def _update_tunnel(self, encrypted: Sequence[OverlayNetwork]) -> None:
-        """Tell the tunnels of changed nodes; a failure concerns the encrypted networks only."""
-        try:
-            self._use_tunnel(encrypted[0].name)
-        except (OSError, SwarmError) as error:
-            log.warning("tunnels_not_updated", reason=reason_of(error))
-            for network in encrypted:
-                self._segments[network.id].is_known = False
-
-    def _encrypted_here(self) -> list[OverlayNetwork]:
-        known = (self.state.networks.get(network_id) for network_id in self._segments)
-        return [one for one in known if one is not None and one.is_encrypted]
-
     def _use_port(self) -> None:
         """Set the node's rules for the cluster's data-path port."""
         if self._underlay.use_port(self.state):
@@ -623,10 +579,10 @@ class Fabric:
         found = sorted(self._run.iterdir()) if self._run.is_dir() else []
         return [path for path in found if names.is_network_namespace(path.name)]
 
-    def _own_address(self) -> IPAddress:
+    def _own(self) -> OverlayPeer:
         own = self.state.peers.get(self._node_id)
         if own is None:
             raise UnavailableError(
                 "this node has not received its data path address from the managers yet"
             )
-        return ipaddress.ip_address(own.address)
+        return own

@@ -53,13 +53,19 @@ class StateChanges(msgspec.Struct):
 
 
 class NetworkState:
-    """Networks, peers, endpoints, services and published ports, each under its key."""
+    """Networks, peers, endpoints, services and published ports, each under its key.
+
+    Attributes:
+        tunneled: the peers to which this node sends everything through its tunnels. It is no part
+            of the updates; `overlay.peering` keeps it.
+    """
 
     def __init__(self) -> None:
         """Begin without networks."""
         self.version = 0
         self.networks: dict[NetworkID, OverlayNetwork] = {}
         self.peers: dict[NodeID, OverlayPeer] = {}
+        self.tunneled: set[NodeID] = set()
         self.ports: dict[PortKey, MeshPort] = {}
         self.data_path_port = DATA_PATH_PORT
         self.proxy_access: ProxyAccess | None = None

@@ -23,6 +23,7 @@ _FIELDS: Mapping[str, tuple[str, str]] = {
     "allow": ("Orchestration", "Allowed"),
     "refuse-harm": ("Orchestration", "RefuseHarm"),
     "autolock": ("EncryptionConfig", "AutoLockManagers"),
+    "encrypt-traffic": ("EncryptionConfig", "EncryptTraffic"),
 }
 
 

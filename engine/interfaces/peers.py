@@ -118,6 +118,7 @@ class Peers(Protocol):
         availability: NodeAvailability,
         address: str,
         data_path: str | None = None,
+        can_encrypt: bool,
     ) -> Joined:
         """Admit a node to the cluster and issue its certificate; only the leader can do it.
 

@@ -60,6 +60,7 @@ async def fetch_certificate(
     address: str,
     now: float,
     data_path: str = "",
+    can_encrypt: bool = True,
 ) -> Joined:
     """Ask one manager for a certificate.
 
@@ -72,6 +73,7 @@ async def fetch_certificate(
         address: the address at which other nodes reach this machine.
         now: seconds since the epoch.
         data_path: its address for the traffic of containers, if the user chose one.
+        can_encrypt: whether it has WireGuard.
 
     Raises:
         InvalidError: the token is malformed, or this machine's clock is wrong.
@@ -98,6 +100,7 @@ async def fetch_certificate(
                         "Availability": availability.name.lower(),
                         "Address": address,
                         "DataPathAddr": data_path,
+                        "CanEncrypt": can_encrypt,
                     },
                     now,
                 )
@@ -197,7 +200,7 @@ async def _ask(
     session: aiohttp.ClientSession,
     remote_addr: str,
     context: ssl.SSLContext,
-    body: dict[str, str],
+    body: dict[str, str | bool],
     now: float,
 ) -> Joined:
     async with session.post(

@@ -30,6 +30,7 @@ from manager.authority.issue import (
     tls_info_of,
 )
 from manager.store import Store, Transaction, View
+from manager.store.peers import check_joining, switch_with_new_node
 from nodeport.access.validation import checked_hostname, node_address
 from pki.chain import check_chain
 from pki.clocks import refuse_slow_clock
@@ -111,6 +112,7 @@ class CertificateAuthority:
         availability: NodeAvailability,
         address: str,
         data_path: str | None = None,
+        can_encrypt: bool = True,
     ) -> Issued:
         """Admit a node to the cluster: store it with the token's role, and issue its certificate.
 
@@ -121,10 +123,11 @@ class CertificateAuthority:
             availability: whether it is to be given tasks, as the user who joins it asked for.
             address: where the node is reached, with or without a port.
             data_path: its `--data-path-addr`; None if it does not tell.
+            can_encrypt: whether it can send all container traffic through WireGuard.
 
         Raises:
             NotLeaderError: another manager leads.
-            InvalidError: the token or the request is malformed.
+            InvalidError: the token or the request is malformed, or the node does not fit.
             DeniedError: the token is not, or no longer, one of this cluster.
             UnavailableError: an authority outside the cluster did not sign.
         """
@@ -135,6 +138,7 @@ class CertificateAuthority:
             check_family(view.nodes, role, node_address(address, ""), node_address(data_path, ""))
         load_csr(csr_pem)
         checked_hostname(hostname)
+        check_joining(view, can_encrypt=can_encrypt)
         node_id = NodeID(new_id(self._rng))
 
         def write(tx: Transaction, certificate_pem: bytes) -> Issued:
@@ -142,11 +146,12 @@ class CertificateAuthority:
             if role_by_token(now_cluster, token) is not role:
                 raise DeniedError(_not_valid(now_cluster))
             roots_pem = root_certificates_pem(now_cluster).encode()
+            clear_peers = switch_with_new_node(tx) if can_encrypt else None
             tx.create(
                 Node(
                     id=node_id,
                     spec=NodeSpec(role=role, availability=availability),
-                    description=NodeDescription(hostname=hostname),
+                    description=NodeDescription(hostname=hostname, clear_peers=clear_peers),
                     status=NodeStatus(state=NodeState.UNKNOWN, addr=node_address(address, "")),
                     role=role,
                     tls_info=tls_info_of(certificate_pem, roots_pem),

@@ -6,11 +6,13 @@ from collections.abc import Callable
 
 import msgspec
 
+from manager.store.peers import is_encrypting
 from manager.store.transaction import Transaction
 from nodeport.access.validation import checked_description
 from proto.errors import InvalidError, RemovedError
 from proto.ids import NodeID
 from proto.levels import FEATURE_LEVEL, check_node_level
+from proto.networking.encryption import narrow_clear_peers
 from proto.objects import Node, NodeDescription, NodeState, NodeStatus
 
 DESCRIPTION_BYTES_MAX = 64 * 1024
@@ -29,24 +31,25 @@ def accepted(node_id: NodeID, description: NodeDescription) -> NodeDescription:
     return checked_description(description)
 
 
-def _make_storable(
-    tx: Transaction, node_id: NodeID, description: NodeDescription
-) -> NodeDescription:
+def _make_storable(tx: Transaction, node: Node, description: NodeDescription) -> NodeDescription:
     """Leave out what the cluster's level lacks, and a tunnel's key that another node has.
 
-    Packets for that node would go elsewhere.
+    Packets for that node would go elsewhere. A node cannot go back to clear text by its report.
     """
+    clear_peers = narrow_clear_peers(node.description.clear_peers, description.clear_peers)
     listeners = description.listeners
     if tx.feature_level < FEATURE_LEVEL:
         listeners = tuple(msgspec.structs.replace(row, is_container=False) for row in listeners)
 
     def own(key: str) -> str:
-        is_own = all(other == node_id for other in tx.nodes.find_ids("tunnel_key", key))
+        is_own = all(other == node.id for other in tx.nodes.find_ids("tunnel_key", key))
         return key if key and is_own else ""
 
     return msgspec.structs.replace(
         description,
         listeners=listeners,
+        is_tunnel_slow=description.is_tunnel_slow and tx.feature_level == FEATURE_LEVEL,
+        clear_peers=clear_peers if is_encrypting(tx) else None,
         tunnel_key=own(description.tunnel_key),
         spare_tunnel_key=own(description.spare_tunnel_key),
     )
@@ -67,7 +70,7 @@ def registration(
             raise RemovedError(node_id)
         if asked.engine.is_outdated:
             check_node_level(asked.hostname, asked.engine.feature_level)
-        description = _make_storable(tx, node_id, asked)
+        description = _make_storable(tx, node, asked)
         status = NodeStatus(
             state=NodeState.READY,
             message=description.trouble,
@@ -94,7 +97,7 @@ def redescription(node_id: NodeID, asked: NodeDescription) -> Callable[[Transact
         node = tx.nodes.get(node_id)
         if node is None:
             return
-        description = _make_storable(tx, node_id, asked)
+        description = _make_storable(tx, node, asked)
         status = node.status
         if status.state is NodeState.READY:
             message = description.trouble

@@ -126,8 +126,11 @@ class _Local:
                 log.warning("description_not_stored", error=error.message)
 
     async def _pause(self, told: NodeDescription) -> None:
-        """Wait for the next comparison: briefly only while programs could keep published ports."""
-        if not (told.listeners and self._session.has_published_ports()):
+        """Wait for the next comparison: briefly only while others depend on a change.
+
+        That is so while programs could keep published ports, and while tunnels are awaited.
+        """
+        if not (told.clear_peers or (told.listeners and self._session.has_published_ports())):
             self._next_message = asyncio.get_running_loop().create_future()
             await asyncio.wait([self._next_message], timeout=DESCRIBE_ITSELF_SECONDS)
             if not self._next_message.done():

@@ -11,6 +11,7 @@ from manager.allocator.kept_ports import port_checks
 from manager.doctor import cluster
 from manager.doctor.alerting import check_alerting
 from manager.doctor.consequences import check_exposure, check_reach
+from manager.doctor.encryption import check_encryption
 from manager.doctor.images import image_checks
 from manager.doctor.lapses import check_lapses
 from manager.doctor.logshippers import log_shipper_checks
@@ -106,6 +107,7 @@ async def check_cluster(
         *cluster.slowness_checks(nodes, clock.wall()),
         *cluster.root_checks(view.require_cluster(), clock.wall()),
         *cluster.security_checks(view),
+        *check_encryption(view),
         *check_exposure(view),
         *check_reach(view),
         *check_workers(view),

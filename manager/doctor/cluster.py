@@ -189,11 +189,11 @@ def security_checks(view: View) -> list[Check]:
                 ),
             ),
             (
-                bool(plain),
+                bool(plain) and spec.encrypts_traffic is False,
                 f"These networks are not encrypted between nodes: {some_of(plain)}",
                 (
-                    "Recreate them with --opt encrypted, unless you trust the network between the "
-                    "nodes."
+                    "Run swarm update --encrypt-traffic=true, unless you trust the network between "
+                    "the nodes."
                 ),
             ),
             (
@@ -205,8 +205,5 @@ def security_checks(view: View) -> list[Check]:
         if applies
     )
     # Only what was checked here: the nodes add their own security findings.
-    passed = (
-        "Autolock is on, no user-defined overlay network is unencrypted, and node certificates "
-        "are valid for no longer than the default."
-    )
+    passed = "Autolock is on, and node certificates are valid for no longer than the default."
     return or_else_ok("security", found, passed)

@@ -28,7 +28,12 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 
 async def ask_to_join(
-    request: JoinRequest, machine: Sequence[InterfaceAddress], *, hostname: str, now: float
+    request: JoinRequest,
+    machine: Sequence[InterfaceAddress],
+    *,
+    hostname: str,
+    can_encrypt: bool,
+    now: float,
 ) -> on.LetIn:
     """Ask each remote address in turn for a certificate. If all refuse, the last error is raised.
 
@@ -36,6 +41,7 @@ async def ask_to_join(
         request: the user's request.
         machine: the machine's addresses.
         hostname: the machine's name.
+        can_encrypt: whether it has WireGuard.
         now: seconds since the epoch.
 
     Raises:
@@ -62,6 +68,7 @@ async def ask_to_join(
                 address=split_port(advertise_addr, "advertise address")[0],
                 now=now,
                 data_path=data_path_addr,
+                can_encrypt=can_encrypt,
             )
         except UnavailableError as error:
             failure = error

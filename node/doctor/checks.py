@@ -310,7 +310,7 @@ def _kernel(node: NodeReadings) -> Iterator[Check]:
         yield Check("kernel", "failure", *node.mesh_problem)
     if not node.has_wireguard:
         remedy = "Install wireguard-tools, and wireguard-go if the kernel lacks WireGuard."
-        yield Check("kernel", "advice", "The node does not support encrypted networks.", remedy)
+        yield Check("kernel", "advice", "The node cannot encrypt traffic to other nodes.", remedy)
     if node.tracked_share > TRACKED_SHARE_MAX:
         yield Check(
             "kernel",

@@ -33,6 +33,7 @@ from overlay.hostfirewall.host import Obstacles, list_denied, obstacles
 from overlay.instance import is_node_link
 from overlay.kernel.nft import open_nft
 from overlay.ports.other_daemons import list_published
+from overlay.wireguard.tunnel import find_wireguard
 from pki.clocks import BACKDATE_SECONDS, explain_slow_clock
 from pki.credentials import NodeCredentials
 from proto.errors import SwarmError
@@ -145,8 +146,7 @@ def _read(
         disks=() if is_one_disk else (_room(config.run_dir),),
         controllers=cgroups.controllers(cgroups.detect()),
         missing_modules=tuple(name for name in KERNEL_MODULES if not _has_module(name)),
-        has_wireguard=bool(shutil.which("wg"))
-        and (bool(shutil.which("wireguard-go")) or has_link_kind("wireguard")),
+        has_wireguard=find_wireguard() is not None,
         has_apparmor=apparmor.is_enabled() and bool(shutil.which(apparmor.PARSER)),
         tracked_share=tracked_max and _setting("net/netfilter/nf_conntrack_count") / tracked_max,
         mesh_problem=None if mesh is None else (_sentence(mesh.what), _sentence(mesh.remedy)),

@@ -21,7 +21,7 @@ from overlay.kernel import rtnetlink
 from overlay.kernel.netlink import NetlinkSocket
 from overlay.macvlan.devices import supported_drivers
 from overlay.ports.listeners import LastingListeners
-from overlay.wireguard.tunnel_config import TunnelKeys
+from overlay.wireguard.tunnel_config import TunnelReport
 from proto.levels import FEATURE_LEVEL
 from proto.objects import (
     LINK_MTU_MAX,
@@ -53,8 +53,8 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
     """Properties that do not change while the daemon runs.
 
     `id` identifies the installation, `labels` are the engine's own, `generic` are the resources
-    that a user has defined, and `tunnel_keys` returns the
-    present public keys of encrypted tunnels. `occupied` returns the networks to
+    that a user has defined, and `tunnel_report` returns the
+    present state of the encrypted tunnels. `occupied` returns the networks to
     which the machine has an address or a route at present, and `addresses` its own addresses.
     `listeners` returns the ports on which its programs listen.
     """
@@ -72,7 +72,7 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
     commit: str = ""
     labels: Mapping[str, str] = {}
     generic: tuple[GenericResource, ...] = ()
-    tunnel_keys: Callable[[], TunnelKeys] = TunnelKeys
+    tunnel_report: Callable[[], TunnelReport] = TunnelReport
     occupied: Callable[[], tuple[str, ...]] = tuple
     addresses: Callable[[], tuple[InterfaceAddress, ...]] = tuple
     network_drivers: tuple[str, ...] = NETWORK_DRIVERS
@@ -150,7 +150,7 @@ def with_container_ports(machine: Machine, published: Callable[[], Iterable[Node
 
 def describe(machine: Machine, trouble: str = "", data_path: str = "") -> NodeDescription:
     """Describe the node to the managers, with its problems and its address for VXLAN packets."""
-    keys, addresses = machine.tunnel_keys(), machine.addresses()
+    tunnels, addresses = machine.tunnel_report(), machine.addresses()
     return NodeDescription(
         hostname=machine.hostname,
         platform=Platform(os="linux", architecture=machine.architecture),
@@ -171,9 +171,11 @@ def describe(machine: Machine, trouble: str = "", data_path: str = "") -> NodeDe
         ),
         trouble=trouble,
         data_path_address=data_path,
-        tunnel_key=keys.key,
-        tunnel_slot=keys.slot,
-        spare_tunnel_key=keys.spare,
+        tunnel_key=tunnels.key,
+        tunnel_slot=tunnels.slot,
+        spare_tunnel_key=tunnels.spare,
+        is_tunnel_slow=tunnels.is_slow,
+        clear_peers=tunnels.clear_peers,
         occupied=machine.occupied(),
         listeners=machine.listeners(),
         addresses=tuple(one.address for one in addresses),

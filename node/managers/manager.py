@@ -444,6 +444,7 @@ class Manager:
         availability: NodeAvailability,
         address: str,
         data_path: str | None = None,
+        can_encrypt: bool,
     ) -> Issued:
         """Admit a node with a join token; see `CertificateAuthority.issue_for_join`."""
         joined = await self.authority.issue_for_join(
@@ -453,6 +454,7 @@ class Manager:
             availability=availability,
             address=address,
             data_path=data_path,
+            can_encrypt=can_encrypt,
         )
         if self._transport is None:
             # On a slow machine this takes seconds, in which the manager has to go on.

@@ -86,6 +86,7 @@ class OtherManagers:
         availability: NodeAvailability,
         address: str,
         data_path: str | None = None,
+        can_encrypt: bool,
     ) -> Joined:
         """Admit a node with a join token."""
         manager = self._working()
@@ -96,6 +97,7 @@ class OtherManagers:
             availability=availability,
             address=address,
             data_path=data_path,
+            can_encrypt=can_encrypt,
         )
         return Joined(
             node_id=issued.node_id,

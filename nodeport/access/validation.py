@@ -34,6 +34,7 @@ from proto.objects import (
     NodeDescription,
     TaskStatus,
 )
+from proto.objects.cluster import CLEAR_PEERS_MAX
 from proto.parsing.address import HOSTNAME_CHARACTERS_MAX, PORT_MAX, ip_of, split_port
 from proto.sessions.logs import LogRecord
 from proto.text import printable
@@ -126,6 +127,8 @@ def checked_description(description: NodeDescription) -> NodeDescription:
             f"the node's description has more than {LISTENERS_MAX} listening ports, or one that "
             "cannot be read"
         )
+    if len(description.clear_peers or ()) > CLEAR_PEERS_MAX:
+        raise InvalidError(f"the node's description names more than {CLEAR_PEERS_MAX} other nodes")
     keys = (description.tunnel_key, description.spare_tunnel_key)
     is_twice = bool(keys[0]) and keys[0] == keys[1]
     if (

@@ -47,7 +47,6 @@ _DIRECTORY_MODE = 0o700
 # Half a second in all; after that the attachment counts nevertheless.
 _CARRIER_ATTEMPTS_MAX = 500
 _CARRIER_PAUSE_SECONDS = 0.001
-_MTU_DEFAULT = 1500
 
 
 class Wiring(msgspec.Struct, frozen=True, kw_only=True):
@@ -502,16 +501,31 @@ def accept_detours(name: str) -> None:
     (_IPV4 / name / "rp_filter").write_text("2" if is_checked else "0")
 
 
-def underlay_mtu(route: NetlinkSocket, local: rt.IPAddress) -> int:
-    """Give the MTU of the link that has the node's data-path address."""
-    addresses: list[rt.Address | rt.Address6]
-    if rt.family_of(local) == socket.AF_INET6:
-        addresses = [rt.parse_address6(body) for body in route.dump(rt.list_addresses6())]
-    else:
-        addresses = [rt.parse_address(body) for body in route.dump(rt.list_addresses())]
-    indexes = {address.index for address in addresses if address.interface.ip == local}
-    links = route.request(*(rt.get_link(index) for index in sorted(indexes)))
-    return min((rt.parse_link(body).mtu for body in links), default=_MTU_DEFAULT)
+def read_link_mtu(home: int, local: rt.IPAddress) -> int:
+    """Return the MTU of the link that has an address in a namespace; 0 if none has it."""
+    netns.enter_namespace(home)
+    with NetlinkSocket() as route:
+        found = list_addresses(route, local.version)
+        indexes = {address.index for address in found if address.interface.ip == local}
+        links = route.request(*(rt.get_link(index) for index in sorted(indexes)))
+    return min((rt.parse_link(body).mtu for body in links), default=0)
+
+
+def list_addresses(route: NetlinkSocket, version: int) -> list[rt.Address | rt.Address6]:
+    """Return the addresses of all links in one IP version."""
+    if version == ipaddress.IPv6Address.version:
+        return [rt.parse_address6(body) for body in route.dump(rt.list_addresses6())]
+    return [rt.parse_address(body) for body in route.dump(rt.list_addresses())]
+
+
+def move_source(route: NetlinkSocket, link: rt.Link, local: rt.IPAddress) -> bool:
+    """Have a VXLAN device send from an address; False if it has the other IP version."""
+    if neighbours.is_sending_from(link, local):
+        return True
+    errors = route.attempt([neighbours.move_vxlan(link.index, local)])
+    if errors and errors[0].errno not in {errno.EOPNOTSUPP, errno.EINVAL}:
+        raise errors[0]
+    return not errors
 
 
 def read_entries(route: NetlinkSocket, index: int) -> neighbours.Entries:

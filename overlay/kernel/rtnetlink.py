@@ -456,7 +456,7 @@ def add_neighbour_route(address: IPAddress, index: int) -> Message:
     return Message(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, body)
 
 
-def add_route(network: ipaddress.IPv4Network, index: int) -> Message:
+def add_route(network: ipaddress.IPv4Network | ipaddress.IPv6Network, index: int) -> Message:
     """Say that a network is directly on a link, instead of what was said of it."""
     return Message(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_REPLACE, _route(network, index))
 
@@ -469,15 +469,16 @@ def append_route(network: ipaddress.IPv4Network, index: int) -> Message:
     return Message(RTM_NEWROUTE, NLM_F_CREATE | NLM_F_APPEND, _route(network, index))
 
 
-def delete_route(network: ipaddress.IPv4Network, index: int) -> Message:
+def delete_route(network: ipaddress.IPv4Network | ipaddress.IPv6Network, index: int) -> Message:
     """Take such a route away."""
     return Message(RTM_DELROUTE, 0, _route(network, index))
 
 
-def _route(network: ipaddress.IPv4Network, index: int) -> bytes:
+def _route(network: ipaddress.IPv4Network | ipaddress.IPv6Network, index: int) -> bytes:
+    family = family_of(network.network_address)
     return (
         _RTMSG.pack(
-            *(socket.AF_INET, network.prefixlen, 0, 0, _RT_TABLE_MAIN, _RTPROT_STATIC),
+            *(family, network.prefixlen, 0, 0, _RT_TABLE_MAIN, _RTPROT_STATIC),
             *(_RT_SCOPE_LINK, _RTN_UNICAST, 0),
         )
         + attribute(_RTA_DST, network.network_address.packed)

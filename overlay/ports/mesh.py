@@ -23,8 +23,9 @@ from overlay.gwbridge.links import (
     forget_mesh_flows,
     forget_untranslated,
     has_ipv6,
+    move_source,
     read_entries,
-    underlay_mtu,
+    read_link_mtu,
     wait_for_ipv6,
 )
 from overlay.instance import Instance
@@ -39,7 +40,7 @@ from overlay.ports.other_daemons import ports_of_others
 from overlay.ports.range_rules import MeshRanges
 from overlay.ports.ranges import numbers_of, runs_of, written
 from overlay.state import NetworkState, StateChanges
-from overlay.vxlan import drift, forwarding
+from overlay.vxlan import drift, forwarding, paths
 from proto.ids import NodeID
 from proto.networking.examination import KernelDifference
 from proto.networking.networks import OverlayPeer, mesh_network
@@ -91,7 +92,7 @@ class Mesh:
             return
         if not self._is_in(state):
             self.remove()
-        elif self._is_known and is_same_port and self._peers == state.peers:
+        elif self._is_known and is_same_port and self._peers and not changes.peers:
             self._change_ports(*self._routes_of(state))
         else:
             self.repair(state)
@@ -103,13 +104,13 @@ class Mesh:
         own = state.peers[self._node_id]
         self._is_known = False
         self._port = state.data_path_port
+        link_mtu, mtu = self._compute_mtus(state)
         netns.enter_namespace(self._home)
         with NetlinkSocket() as route:
-            mtu = _tunnel_mtu(route, own, state.peers)
-            is_new = self._ensure_link(route, own, max(mtu, IPV6_MTU_MIN))
+            is_new = self._ensure_link(route, own, paths.choose_source(state, own), link_mtu)
             (body,) = route.request(rt.get_link(self._instance.mesh_link))
             index = rt.parse_link(body).index
-            desired = self._entries(state.peers)
+            desired = self._entries(state)
             entries = forwarding.changes(read_entries(route, index), desired, index)
             for error in route.attempt(entries):
                 if error.errno != errno.ENOENT:
@@ -120,7 +121,7 @@ class Mesh:
             self._nft.run(mesh_rules.delete_text(self._instance))
         wanted, ranges = self._routes_of(state)
         self._nft.run(
-            mesh_rules.table_text(self._instance, mtu)
+            mesh_rules.table_text(self._instance, mtu if mtu < link_mtu else 0)
             + mesh_rules.peers_text(self._instance, state.peers.values())
         )
         chains = mesh_rules.port_chains(self._instance, self._nft.list_json("list chains ip"))
@@ -189,13 +190,9 @@ class Mesh:
             if not link.is_up:
                 return None, [KernelDifference(kind="device", subject=name)]
             present = read_entries(route, link.index)
-            mtu = min(link.mtu, _tunnel_mtu(route, state.peers[self._node_id], state.peers))
-        found = drift.of_entries(present, self._entries(state.peers))
-        peers = {
-            peer.node_id: ipaddress.ip_address(peer.address).packed
-            for peer in forwarding.reachable(state.peers, self._node_id)
-            if peer.mesh_address
-        }
+        mtu = min(link.mtu, self._compute_mtus(state)[1])
+        found = drift.of_entries(present, self._entries(state))
+        peers = self._map_destinations(state)
         return Way(namespace=None, device=name, mtu=mtu, peers=peers), found
 
     def _routes_of(self, state: NetworkState) -> tuple[dict[Key, PortRoute], MeshRanges]:
@@ -300,9 +297,10 @@ class Mesh:
         if begun:
             forget_untranslated(begun)
 
-    def _ensure_link(self, route: NetlinkSocket, own: OverlayPeer, mtu: int) -> bool:
+    def _ensure_link(
+        self, route: NetlinkSocket, own: OverlayPeer, local: rt.IPAddress, mtu: int
+    ) -> bool:
         """Create the link unless a right one exists; tell whether it was created."""
-        local = ipaddress.ip_address(own.address)
         interface = ipaddress.IPv4Interface((own.mesh_address, mesh_network(self._port).prefixlen))
         alias = f"swarm mesh {interface} {mtu}"
         try:
@@ -318,7 +316,7 @@ class Mesh:
                 and link.mtu >= IPV6_MTU_MIN
                 and neighbours.is_using_port(link, self._port)
             )
-            if is_right and neighbours.is_sending_from(link, local):
+            if is_right and move_source(route, link, local):
                 if link.mtu != mtu:
                     route.request(rt.set_mtu(link.index, mtu), rt.set_alias(link.name, alias))
                 return False
@@ -343,22 +341,30 @@ class Mesh:
         route.request(rt.set_alias(self._instance.mesh_link, alias))
         return True
 
-    def _entries(self, peers: Mapping[NodeID, OverlayPeer]) -> neighbours.Entries:
+    def _entries(self, state: NetworkState) -> neighbours.Entries:
         entries = dict.fromkeys(_keys(_any_node(self._port)), _ANY_MAC)
-        for peer in forwarding.reachable(peers, self._node_id):
-            if peer.mesh_address:
-                address = ipaddress.IPv4Interface(peer.mesh_address)
-                mac = names.packed_mac(address.ip.packed)
-                entries |= dict.fromkeys(_keys(address), mac)
-                entries[mac] = ipaddress.ip_address(peer.address).packed
+        for node_id, destination in self._map_destinations(state).items():
+            address = ipaddress.IPv4Interface(state.peers[node_id].mesh_address)
+            mac = names.packed_mac(address.ip.packed)
+            entries |= dict.fromkeys(_keys(address), mac)
+            entries[mac] = destination
         return entries
 
+    def _map_destinations(self, state: NetworkState) -> dict[NodeID, bytes]:
+        members = (peer.node_id for peer in state.peers.values() if peer.mesh_address)
+        return paths.map_destinations(state, self._node_id, members)
 
-def _tunnel_mtu(route: NetlinkSocket, own: OverlayPeer, peers: Mapping[NodeID, OverlayPeer]) -> int:
-    """Return the largest packet that reaches every node without being fragmented."""
-    local = ipaddress.ip_address(own.address)
-    mtus = [underlay_mtu(route, local), *(peer.mtu for peer in peers.values() if peer.mtu)]
-    return min(mtus) - OVERHEAD_BYTES[local.version]
+    def _compute_mtus(self, state: NetworkState) -> tuple[int, int]:
+        """Return the link's MTU, and the largest packet that reaches every node in one piece.
+
+        The link leaves no room for the tunnels. An outside client may never hear that its packets
+        have become too large, so the kernel fragments them, and new connections get a smaller MSS.
+        """
+        own = state.peers[self._node_id]
+        address = ipaddress.ip_address(own.address)
+        underlay = paths.compute_underlay_mtu(state, read_link_mtu(self._home, address))
+        link_mtu = max(underlay - OVERHEAD_BYTES[address.version], IPV6_MTU_MIN)
+        return link_mtu, underlay - paths.compute_overhead(state, own)
 
 
 def _configure(name: str) -> bool:

@@ -28,7 +28,6 @@ import msgspec
 
 from overlay.gwbridge.rules import IS_KEPT, MASQUERADE_MARK, TO_THE_NODE
 from overlay.instance import Instance
-from overlay.kernel.neighbours import IPV6_MTU_MIN
 from overlay.kernel.rtnetlink import IPAddress
 from overlay.names import ipv6_of, mac_of
 from proto.ids import NodeID
@@ -317,8 +316,7 @@ def _chains(instance: Instance, family: str, mtu: int) -> dict[str, tuple[str, t
         (f'iifname "{link}" meta mark set 0', mark_reply),
     )
     kept = f"{IS_KEPT} accept"
-    # The link's own MTU is never below what IPv6 needs, although the tunnel's may be.
-    sizes = ("rt mtu", *([str(mtu - _TCP_HEADER_BYTES[family])] if 0 < mtu < IPV6_MTU_MIN else []))
+    sizes = ("rt mtu", *([str(mtu - _TCP_HEADER_BYTES[family])] if mtu else []))
     return {
         **({"sw_routing": routing} if is_ipv6 else {}),
         # No hook of its own: each one costs every packet, and this concerns first ones only.

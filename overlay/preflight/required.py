@@ -63,7 +63,7 @@ def list_required(instance: Instance, *, has_mesh: bool) -> Iterator[RuleTrial]:
     yield from_text(
         "overlay networks",
         underlay_rules.table_text(instance, instance.data_path_port),
-        underlay_rules.nodes_text(instance, [ipaddress.ip_address(PEER.address)]),
+        underlay_rules.nodes_text(instance, [PEER.address], [PEER.address]),
         underlay_rules.encrypted_text(instance, [4096, 4097]),
         underlay_rules.confined_text(instance, BACKENDS),
     )

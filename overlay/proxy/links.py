@@ -13,7 +13,7 @@ import msgspec
 import structlog
 
 from overlay import names
-from overlay.gwbridge.links import delete_links, read_entries, underlay_mtu
+from overlay.gwbridge.links import delete_links, move_source, read_entries, read_link_mtu
 from overlay.instance import Instance
 from overlay.kernel import neighbours, netns
 from overlay.kernel import rtnetlink as rt
@@ -22,14 +22,11 @@ from overlay.kernel.nft import Nft
 from overlay.kernel.tables import table_names
 from overlay.proxy import rules
 from overlay.state import NetworkState
-from overlay.vxlan import forwarding
-from overlay.wireguard import tunnel_config
+from overlay.vxlan import forwarding, paths
 from proto.ids import ContainerID, NodeID
-from proto.networking.networks import OverlayPeer, proxy_address, proxy_network, tunnel_ends
+from proto.networking.networks import OverlayPeer, proxy_address, proxy_network
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
-
-_ANY = ipaddress.IPv4Address(0)
 
 
 class _Link(msgspec.Struct, frozen=True, kw_only=True):
@@ -129,10 +126,9 @@ class ProxyLinks:
         if own is None or access is None:
             return False
         plain, encrypted = self._instance.proxy_links
-        netns.enter_namespace(self._home)
+        link_mtu = read_link_mtu(self._home, ipaddress.ip_address(own.address))
+        mtu = paths.compute_underlay_mtu(state, link_mtu)
         with NetlinkSocket() as route:
-            mtus = [underlay_mtu(route, ipaddress.ip_address(own.address))]
-            mtu = min(mtus + [peer.mtu for peer in state.peers.values() if peer.mtu])
             port = state.data_path_port
             is_changed = _ensure(route, plain, port, _wanted(state, own, mtu, is_encrypted=False))
             if access.needs_encryption:
@@ -159,26 +155,22 @@ class ProxyLinks:
 def _wanted(state: NetworkState, own: OverlayPeer, mtu: int, *, is_encrypted: bool) -> _Link:
     port = state.data_path_port
     entries: neighbours.Entries = {}
-    others = forwarding.reachable(state.peers, own.node_id)
-    for peer in (peer for peer in others if own.is_proxy or peer.is_proxy):
-        remote = peer.address
-        if is_encrypted:
-            remote = next((end.address for end in tunnel_ends(peer, port)), "")
-        address = proxy_address(peer.mesh_address, port, is_encrypted=is_encrypted)
-        if address and remote:
+    others = (peer.node_id for peer in state.peers.values() if own.is_proxy or peer.is_proxy)
+    remotes = paths.map_destinations(state, own.node_id, others, is_encrypted=is_encrypted)
+    for node_id, remote in remotes.items():
+        address = proxy_address(state.peers[node_id].mesh_address, port, is_encrypted=is_encrypted)
+        if address:
             packed = ipaddress.IPv4Address(address).packed
             entries[packed] = names.packed_mac(packed)
-            entries[entries[packed]] = ipaddress.ip_address(remote).packed
-    # In the tunnels, the kernel takes the address of the device that it sends through.
-    local = _ANY if is_encrypted else ipaddress.ip_address(own.address)
+            entries[entries[packed]] = remote
+    local = paths.ANY_IPV4 if is_encrypted else paths.choose_source(state, own)
     address = proxy_address(own.mesh_address, port, is_encrypted=is_encrypted)
     length = proxy_network(port, is_encrypted=is_encrypted).prefixlen
-    overhead = neighbours.OVERHEAD_BYTES[local.version]
     return _Link(
         vni=rules.ENCRYPTED_VNI if is_encrypted else rules.PLAIN_VNI,
         local=local,
         interface=ipaddress.IPv4Interface((address, length)),
-        mtu=mtu - overhead - (tunnel_config.OVERHEAD_BYTES if is_encrypted else 0),
+        mtu=mtu - paths.compute_overhead(state, own, is_encrypted=is_encrypted),
         entries=entries,
     )
 
@@ -192,7 +184,7 @@ def _ensure(route: NetlinkSocket, name: str, port: int, wanted: _Link) -> bool:
         and link.alias == alias
         and link.is_up
         and neighbours.is_using_port(link, port)
-        and neighbours.is_sending_from(link, wanted.local)
+        and move_source(route, link, wanted.local)
     ):
         delete_links(route, [] if link is None else [name])
         mac = names.mac_of(wanted.interface.ip)

@@ -8,28 +8,15 @@ node is replaced, never absent in between.
 
 from __future__ import annotations
 
-import socket
 from collections.abc import Collection, Iterable, Mapping
 
 from overlay.kernel.neighbours import Entries, delete_entry, set_entry
 from overlay.kernel.rtnetlink import Message
 from overlay.names import packed_mac
 from overlay.state import EndpointChange, NetworkState
+from overlay.vxlan.paths import map_destinations, pack_address
 from proto.ids import NetworkID, NodeID
-from proto.networking.networks import Endpoint, OverlayPeer, tunnel_ends
-
-
-def reachable(peers: Mapping[NodeID, OverlayPeer], own: NodeID) -> list[OverlayPeer]:
-    """Return the other nodes with a data-path address of the same IP version as this node's.
-
-    A VXLAN device sends to one version only, and refuses entries with the other. A single node that
-    reports such an address must not keep the entries of all others from being applied.
-    """
-    me = peers.get(own)
-    others = (peer for peer in peers.values() if peer.node_id != own)
-    if me is None:
-        return list(others)
-    return [peer for peer in others if (":" in peer.address) is (":" in me.address)]
+from proto.networking.networks import Endpoint
 
 
 def wanted(state: NetworkState, network_id: NetworkID, own: NodeID) -> Entries:
@@ -82,14 +69,9 @@ def node_addresses(
         own: this node.
         concerned: the nodes that are asked for; None for all, of which there may be thousands.
     """
-    peers: Mapping[NodeID, OverlayPeer] = state.peers
-    if concerned is not None:
-        peers = {one: peers[one] for one in {own, *concerned} if one in peers}
     network = state.networks.get(network_id)
-    if network is None or not network.is_encrypted:
-        return {peer.node_id: _packed(peer.address) for peer in reachable(peers, own)}
-    inside = {key: tunnel_ends(one, state.data_path_port) for key, one in peers.items()}
-    return {key: _packed(ends[0].address) for key, ends in inside.items() if ends and key != own}
+    is_encrypted = network is not None and network.is_encrypted
+    return map_destinations(state, own, concerned, is_encrypted=is_encrypted)
 
 
 def _entries(endpoints: Iterable[Endpoint], nodes: Mapping[NodeID, bytes]) -> Entries:
@@ -98,7 +80,7 @@ def _entries(endpoints: Iterable[Endpoint], nodes: Mapping[NodeID, bytes]) -> En
         node = nodes.get(endpoint.node_id)
         if node is None or not endpoint.addresses:
             continue
-        addresses = [_packed(address) for address in endpoint.addresses]
+        addresses = [pack_address(address) for address in endpoint.addresses]
         mac = packed_mac(min(addresses, key=len))
         if endpoint.mac:
             mac = bytes.fromhex(endpoint.mac.replace(":", ""))
@@ -106,8 +88,3 @@ def _entries(endpoints: Iterable[Endpoint], nodes: Mapping[NodeID, bytes]) -> En
         for address in addresses:
             entries[address] = mac
     return entries
-
-
-def _packed(address: str) -> bytes:
-    # `ipaddress` takes ten times as long, and there may be 10,000.
-    return socket.inet_pton(socket.AF_INET6 if ":" in address else socket.AF_INET, address)

@@ -14,15 +14,12 @@ import msgspec
 
 from overlay import names
 from overlay.connectivity.probing import Way
-from overlay.gwbridge.links import underlay_mtu
+from overlay.gwbridge.links import read_link_mtu
 from overlay.instance import Instance
-from overlay.kernel import netns
-from overlay.kernel.neighbours import IPV6_MTU_MIN, OVERHEAD_BYTES
-from overlay.kernel.netlink import NetlinkSocket
+from overlay.kernel.neighbours import IPV6_MTU_MIN
 from overlay.kernel.nft import Nft
 from overlay.state import NetworkState
-from overlay.vxlan import drift, forwarding, segment, underlay_rules
-from overlay.wireguard.tunnel_config import OVERHEAD_BYTES as TUNNEL_BYTES
+from overlay.vxlan import drift, forwarding, paths, segment, underlay_rules
 from proto.errors import UnavailableError
 from proto.ids import ContainerID, NodeID
 from proto.networking.examination import DIFFERENCES_MAX, KernelDifference, NetworkReport, Reception
@@ -50,13 +47,14 @@ class NetworkInspection(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         way: the network's tunnels; None if the network has no device.
         underlay_mtu: the largest packet of the link that has the node's data-path address.
-        version: the IP version between the nodes.
+        overhead, encrypted_overhead: how much smaller a network's packets are.
         differences: everything that is not as it ought to be.
     """
 
     way: Way | None = None
     underlay_mtu: int
-    version: int
+    overhead: int
+    encrypted_overhead: int
     differences: tuple[KernelDifference, ...]
 
     def extended(self, way: Way | None, found: Iterable[KernelDifference]) -> NetworkInspection:
@@ -68,14 +66,12 @@ class NetworkInspection(msgspec.Struct, frozen=True, kw_only=True):
         has_ipv6 = any(":" in subnet.cidr for subnet in network.subnets)
         if self.way is None or self.way.mtu != IPV6_MTU_MIN or not has_ipv6:
             return self
-        overhead = self._compute_overhead(network)
+        overhead = self._choose_overhead(network)
         way = msgspec.structs.replace(self.way, mtu=min(IPV6_MTU_MIN, self.underlay_mtu - overhead))
         return msgspec.structs.replace(self, way=way)
 
-    def _compute_overhead(self, network: OverlayNetwork) -> int:
-        if network.is_encrypted:  # Inside a tunnel, VXLAN always uses IPv4.
-            return OVERHEAD_BYTES[4] + TUNNEL_BYTES
-        return OVERHEAD_BYTES[self.version]
+    def _choose_overhead(self, network: OverlayNetwork) -> int:
+        return self.encrypted_overhead if network.is_encrypted else self.overhead
 
     def report(self, network: OverlayNetwork, receptions: tuple[Reception, ...]) -> NetworkReport:
         """Put the result together with what the node has received."""
@@ -83,7 +79,7 @@ class NetworkInspection(msgspec.Struct, frozen=True, kw_only=True):
             network_id=network.id,
             mtu=0 if self.way is None else self.way.mtu,
             underlay_mtu=self.underlay_mtu,
-            overhead=self._compute_overhead(network),
+            overhead=self._choose_overhead(network),
             peers=len(receptions),
             faults=tuple(one for one in receptions if not one.is_faultless),
             differences=self.differences[:DIFFERENCES_MAX],
@@ -104,15 +100,14 @@ def inspect_node(
         raise UnavailableError(
             "this node has not received its data path address from the managers yet"
         )
-    address = ipaddress.ip_address(state.peers[own].address)
-    netns.enter_namespace(home)
-    with NetlinkSocket() as route:
-        underlay = underlay_mtu(route, address)
+    me = state.peers[own]
+    link_mtu = read_link_mtu(home, ipaddress.ip_address(me.address))
     allowed = underlay_rules.listed_nodes(instance, nft.list_json("list sets inet"))
-    nodes = {str(ipaddress.ip_address(peer.address)) for peer in state.peers.values()}
+    nodes = {str(ipaddress.ip_address(text)) for text in paths.list_clear_addresses(state, own)}
     return NetworkInspection(
-        underlay_mtu=underlay,
-        version=address.version,
+        underlay_mtu=link_mtu or paths.compute_underlay_mtu(state, 0),
+        overhead=paths.compute_overhead(state, me),
+        encrypted_overhead=paths.compute_overhead(state, me, is_encrypted=True),
         differences=tuple(
             KernelDifference(
                 kind="node",

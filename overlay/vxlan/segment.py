@@ -30,7 +30,6 @@ from overlay.gwbridge.links import (
     links_by_name,
     read_entries,
     rules_generation,
-    underlay_mtu,
     wait_for_carrier,
     wait_for_ipv6,
 )
@@ -62,10 +61,8 @@ class Segment(msgspec.Struct, frozen=True, kw_only=True):
     """A network's part on this node.
 
     Attributes:
-        mtu: 0 for the underlay's less what VXLAN adds.
-        underlay_mtu: that of the node with the smallest one, which also counts then; 0 if unknown.
-        local: the node's address towards the others; 0.0.0.0 if their routes decide, and then `mtu`
-            is not 0.
+        mtu: the largest packet of its links.
+        local: the node's address towards the others; 0.0.0.0 or :: if their routes decide.
         port: UDP port of VXLAN.
         has_ipv6: whether its links need IPv6's minimum MTU, even if VXLAN packets are then
             fragmented.
@@ -75,7 +72,6 @@ class Segment(msgspec.Struct, frozen=True, kw_only=True):
     namespace: Path
     vni: int
     mtu: int
-    underlay_mtu: int = 0
     local: rt.IPAddress
     port: int
     has_ipv6: bool = False
@@ -129,10 +125,6 @@ def ensure_segment(segment: Segment, home: int) -> int:
     netns.enter_namespace(home)
     with NetlinkSocket() as host:
         mtu = segment.mtu
-        if not mtu:
-            own = underlay_mtu(host, segment.local)
-            mtu = min(own, segment.underlay_mtu or own)
-            mtu -= neighbours.OVERHEAD_BYTES[segment.local.version]
         if segment.has_ipv6:
             mtu = max(mtu, neighbours.IPV6_MTU_MIN)
         if netns.is_pinned(segment.namespace):

@@ -7,8 +7,6 @@ are sent. Like `fabric`, which calls it, everything here blocks.
 
 from __future__ import annotations
 
-import ipaddress
-
 import structlog
 
 from overlay.gwbridge.links import owner_of
@@ -18,8 +16,9 @@ from overlay.kernel.conntrack import NETLINK_NETFILTER
 from overlay.kernel.netlink import NetlinkError, NetlinkSocket
 from overlay.kernel.nft import Nft, NftError, closing_soon
 from overlay.state import NetworkState
-from overlay.vxlan import masquerading, underlay_rules
+from overlay.vxlan import masquerading, paths, underlay_rules
 from proto.errors import ConflictError, reason_of
+from proto.ids import NodeID
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
@@ -29,13 +28,15 @@ class Underlay:
 
     Args:
         instance: the daemon's.
+        node_id: this node.
         nft: for the node's own namespace.
         home: descriptor of that namespace.
     """
 
-    def __init__(self, instance: Instance, nft: Nft, home: int) -> None:
+    def __init__(self, instance: Instance, node_id: NodeID, nft: Nft, home: int) -> None:
         """Begin without rules."""
         self._instance = instance
+        self._node_id = node_id
         self._nft = nft
         self._home = home
         # The UDP port of VXLAN that the rules are for.
@@ -51,7 +52,14 @@ class Underlay:
         """Take over the rules of a former daemon."""
         self._port = underlay_rules.port_of(self._instance, self._nft.list_json("list chains inet"))
         if self._port is not None:
-            self._nft.run(underlay_rules.table_text(self._instance, self._port))
+            # The rules of 0.4 have only one set of nodes.
+            known = underlay_rules.listed_nodes(
+                self._instance, self._nft.list_json("list sets inet")
+            )
+            self._nft.run(
+                underlay_rules.table_text(self._instance, self._port)
+                + underlay_rules.add_members_text(self._instance, known)
+            )
 
     def use_port(self, state: NetworkState) -> bool:
         """Set the rules for the cluster's data-path port; tell whether they were for another.
@@ -86,7 +94,7 @@ class Underlay:
         self._nft.run(self._table_text(state))
 
     def admit_nodes(self, state: NetworkState) -> None:
-        """Take VXLAN packets from the cluster's nodes only."""
+        """Take packets from the cluster's nodes only, and clear ones only from unswitched pairs."""
         self._nft.run(self._nodes_text(state))
 
     def guard_encrypted(self, state: NetworkState) -> None:
@@ -142,5 +150,5 @@ class Underlay:
         return table + self._nodes_text(state)
 
     def _nodes_text(self, state: NetworkState) -> str:
-        nodes = [ipaddress.ip_address(peer.address) for peer in state.peers.values()]
-        return underlay_rules.nodes_text(self._instance, nodes)
+        clear = paths.list_clear_addresses(state, self._node_id)
+        return underlay_rules.nodes_text(self._instance, clear, paths.list_node_addresses(state))

@@ -1,8 +1,9 @@
 """The node's own rules for overlay networks, as nftables text. Pure.
 
-VXLAN believes every frame that reaches its port. So `table inet swarm_overlay` lets only packets
-between data-path addresses of the cluster's nodes in, frames of encrypted networks only from the
-nodes' tunnels, and no container sends any to a node's port:
+VXLAN believes every frame that reaches its port. So `table inet swarm_overlay` lets it in only from
+the tunnels, and between the addresses of nodes that have not switched to theirs (`sw_nodes`).
+Frames of encrypted networks come from the tunnels only. WireGuard is accepted between all addresses
+of all nodes (`sw_members`), and no container sends anything to these ports of a node:
 neither to its own node nor, forwarded, to another one, for which masquerading would make it this
 node's. Containers may use the port with the rest of the world.
 
@@ -20,12 +21,11 @@ from collections.abc import Collection, Iterable, Mapping
 import msgspec
 
 from overlay.instance import Instance, others_of
-from overlay.kernel.rtnetlink import IPAddress
 from overlay.names import ipv6_of
 from overlay.vxlan import masquerading
-from proto.networking.networks import tunnel_ports
+from proto.networking.networks import tunnel_networks, tunnel_ports
 
-_CONFINED = "sw_confined"
+_CONFINED, _NODES, _MEMBERS = "sw_confined", "sw_nodes", "sw_members"
 # An empty chain whose name ends in the port says which one the table is for.
 _PORT = "sw_port-"
 _FAMILIES = (("ip", "4", "ipv4_addr"), ("ip6", "6", "ipv6_addr"))
@@ -53,14 +53,12 @@ def table_text(instance: Instance, port: int) -> str:
     ]
     lines.append(f"add set inet {instance.overlay_table} {_CONFINED}6 {{ type ipv6_addr; }}")
     lines += [
-        f"add set inet {instance.overlay_table} sw_nodes{suffix} {{ type {kind}; }}"
+        f"add set inet {instance.overlay_table} {name}{suffix} {{ type {kind}; }}"
+        for name in (_NODES, _MEMBERS)
         for _, suffix, kind in _FAMILIES
     ]
     lines += masquerading.sets(instance)
-    between_nodes = [
-        f"{family} daddr @sw_nodes{suffix} {family} saddr @sw_nodes{suffix}"
-        for family, suffix, _ in _FAMILIES
-    ]
+    inside = ipaddress.IPv4Interface(tunnel_networks(port)[0].supernet().with_prefixlen)
     ports = f"{{ {', '.join(map(str, (port, *tunnel_ports(port))))} }}"
     tunnels = _tunnels(instance)
     from_containers = f'iifname "{instance.any_bridge}"'
@@ -71,12 +69,13 @@ def table_text(instance: Instance, port: int) -> str:
         "sw_tunnel": [
             *(f"{match} drop" for match in instance.from_containers),
             f"iifname {tunnels} accept",
-            *(f"{one} accept" for one in between_nodes),
+            *(f"{match} accept" for match in _match_between(_NODES)),
+            *(f"udp dport != {port} {match} accept" for match in _match_between(_MEMBERS)),
             "drop",
         ],
         # Each connection of a container has a source port of its own around it: the kernel would
         # track that as a connection too, and drop it when its table is full.
-        "sw_untracked": [f"{one} notrack" for one in between_nodes],
+        "sw_untracked": [f"{match} notrack" for match in _match_between(_MEMBERS)],
         "sw_arriving": [
             f"udp dport {ports} jump sw_untracked",
             f"iifname {tunnels} notrack",
@@ -84,6 +83,9 @@ def table_text(instance: Instance, port: int) -> str:
         "sw_leaving": [
             f"udp dport {ports} jump sw_untracked",
             f"oifname {tunnels} notrack",
+            # While a tunnel's device is missing, the default route would take its packets.
+            f"udp dport {port} ip daddr {inside.network} oifname != {tunnels} drop",
+            f"udp dport {port} ip6 daddr {ipv6_of(inside).network} oifname != {tunnels} drop",
         ],
         "sw_raw": [
             f"{from_containers} ip saddr @{_CONFINED} ct state new drop",
@@ -91,8 +93,9 @@ def table_text(instance: Instance, port: int) -> str:
         ],
         "sw_input": [f"udp dport {port} jump sw_encrypted", f"udp dport {ports} jump sw_tunnel"],
         "sw_forward": [
+            f"oifname {tunnels} drop",
             *(
-                f"{match} udp dport {ports} {family} daddr @sw_nodes{suffix} drop"
+                f"{match} udp dport {ports} {family} daddr @{_MEMBERS}{suffix} drop"
                 for match in instance.from_containers
                 for family, suffix, _ in _FAMILIES
             ),
@@ -114,6 +117,14 @@ def table_text(instance: Instance, port: int) -> str:
         lines += [f"add rule inet {instance.overlay_table} {chain} {text}" for text in rules[chain]]
     lines.append(f"add chain inet {instance.overlay_table} {_PORT}{port}")
     return "\n".join(lines) + "\n"
+
+
+def _match_between(name: str) -> list[str]:
+    """Write the matches of packets whose two addresses are in a set."""
+    return [
+        f"{family} daddr @{name}{suffix} {family} saddr @{name}{suffix}"
+        for family, suffix, _ in _FAMILIES
+    ]
 
 
 def _tunnels(instance: Instance) -> str:
@@ -158,22 +169,36 @@ def _ports(listing: str) -> list[tuple[str, int]]:
     ]
 
 
-def nodes_text(instance: Instance, nodes: Collection[IPAddress]) -> str:
-    """Write the transaction that makes exactly these the nodes' data-path addresses."""
+def nodes_text(instance: Instance, clear: Collection[str], members: Collection[str]) -> str:
+    """Write the transaction that sets the addresses for clear packets, and those of all nodes."""
     lines: list[str] = []
-    for _, suffix, kind in _FAMILIES:
-        is_ipv4 = kind == "ipv4_addr"
-        chosen = {node for node in nodes if isinstance(node, ipaddress.IPv4Address) is is_ipv4}
-        lines += _restated(
-            instance, f"sw_nodes{suffix}", (str(node) for node in sorted(chosen, key=int))
-        )
+    for name, addresses in ((_NODES, clear), (_MEMBERS, members)):
+        for suffix, chosen in _split_by_version(addresses).items():
+            lines += _restated(instance, f"{name}{suffix}", chosen)
     return "\n".join(lines) + "\n"
 
 
+def add_members_text(instance: Instance, addresses: Collection[str]) -> str:
+    """Write the commands that add addresses to those of all nodes."""
+    return "".join(
+        f"add element inet {instance.overlay_table} {_MEMBERS}{suffix} {{ {', '.join(chosen)} }}\n"
+        for suffix, chosen in _split_by_version(addresses).items()
+        if chosen
+    )
+
+
+def _split_by_version(addresses: Iterable[str]) -> dict[str, list[str]]:
+    found = sorted(set(map(ipaddress.ip_address, addresses)), key=int)
+    return {
+        suffix: [str(address) for address in found if str(address.version) == suffix]
+        for _, suffix, _ in _FAMILIES
+    }
+
+
 def listed_nodes(instance: Instance, listing: str) -> frozenset[str]:
-    """Read the nodes whose packets are let in from the JSON of `list sets inet`."""
+    """Read the nodes whose clear packets are let in from the JSON of `list sets inet`."""
     sets = [item.get("set", {}) for item in msgspec.json.decode(listing)["nftables"]]
-    names = {f"sw_nodes{suffix}" for _, suffix, _ in _FAMILIES}
+    names = {f"{_NODES}{suffix}" for _, suffix, _ in _FAMILIES}
     return frozenset(
         element
         for one in sets

@@ -1,6 +1,6 @@
 """The node's end of the encrypted tunnels to the other nodes, which is a WireGuard device.
 
-The VXLAN packets of encrypted networks go through it. Kernels without WireGuard get the device from
+The VXLAN packets between nodes go through it. Kernels without WireGuard get the device from
 the program `wireguard-go`. The device outlives the daemon, and holds the node's private key, which
 is nowhere else: a new device after a reboot has a new one. The managers tell all nodes the public
 keys. WireGuard itself agrees on other session keys every two minutes, and twice a day the node
@@ -18,7 +18,7 @@ import os
 import re
 import shutil
 import subprocess
-from typing import override
+from typing import Literal, override
 
 import msgspec
 import structlog
@@ -30,30 +30,48 @@ from cryptography.hazmat.primitives.serialization import (
     PublicFormat,
 )
 
-from overlay.gwbridge.links import accept_detours, delete_links, links_by_name, underlay_mtu
+from overlay.gwbridge.links import (
+    accept_detours,
+    allow_ipv6,
+    delete_links,
+    has_link_kind,
+    links_by_name,
+    list_addresses,
+)
 from overlay.instance import Instance
 from overlay.kernel import netns
 from overlay.kernel import rtnetlink as rt
-from overlay.kernel.netlink import NetlinkError, NetlinkSocket
+from overlay.kernel.neighbours import IPV6_MTU_MIN
+from overlay.kernel.netlink import NetlinkSocket
+from overlay.names import ipv6_of
 from overlay.wireguard import rekeying
 from overlay.wireguard.rekeying import KeyStep
 from overlay.wireguard.tunnel_config import (
-    OVERHEAD_BYTES,
-    TunnelKeys,
     TunnelPeer,
+    TunnelReport,
+    ask_peers,
     config_text,
     handshakes_of,
     list_changes,
 )
 from proto.clock import Clock, SystemClock
 from proto.errors import RuntimeFailedError, UnavailableError
-from proto.networking.networks import mesh_network, tunnel_address, tunnel_networks, tunnel_ports
+from proto.networking.encryption import WIREGUARD_REMEDY, ClearPeers
+from proto.networking.networks import (
+    OverlayPeer,
+    mesh_network,
+    tunnel_address,
+    tunnel_networks,
+    tunnel_ports,
+)
 from proto.system.linux import memfd_create
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 TOOL, PROGRAM = "wg", "wireguard-go"
 _SECONDS_MAX = 30.0
+# Source: wireguard.com, "Whitepaper", sec. 6.1, Reject-After-Time.
+_SESSION_SECONDS = 180.0
 # How often is looked whether it is time for another key, when that asks a program.
 _RENEW_SECONDS = 5.0
 # What a device's alias says of it: when it was made, in seconds since boot, and whether the node
@@ -87,7 +105,7 @@ class Tunnel:
     """The WireGuard devices of one node: mostly one, and two while it changes its key.
 
     Attributes:
-        keys: the node's public keys; "" if it cannot have a device.
+        report: what the managers are to know; without a key if the node cannot have a device.
     """
 
     def __init__(self, instance: Instance, clock: Clock | None = None) -> None:
@@ -98,8 +116,9 @@ class Tunnel:
         self._renewed_at = -_RENEW_SECONDS
         # Whether `ensure` has yet to carry out a step of a change of the key.
         self._has_begun = False
-        self.keys = TunnelKeys()
-        if shutil.which(TOOL) is None:
+        kind = find_wireguard()
+        self.report = TunnelReport(is_slow=kind == "program")
+        if kind is None:
             return
         # Not from /sys, which may be that of another network namespace.
         with NetlinkSocket() as route:
@@ -132,11 +151,17 @@ class Tunnel:
     def _note_keys(self) -> None:
         current = self._current
         spare = self._ends.get(1 - current)
-        self.keys = TunnelKeys(
+        self.report = msgspec.structs.replace(
+            self.report,
             key=_public_key(self._ends[current].private_key),
             slot=current,
             spare="" if spare is None else _public_key(spare.private_key),
         )
+
+    def note_clear_peers(self, clear_peers: ClearPeers) -> None:
+        """Add to the report to whom the node sends clear text, if it can have tunnels at all."""
+        if self.report.key:
+            self.report = msgspec.structs.replace(self.report, clear_peers=clear_peers)
 
     def check(self) -> None:
         """Refuse if this node can have no tunnels.
@@ -144,10 +169,9 @@ class Tunnel:
         Raises:
             UnavailableError: the machine lacks a program; the message names the remedy.
         """
-        if not self.keys.key:
+        if not self.report.key:
             raise UnavailableError(
-                "this node does not support encrypted networks: install the package "
-                "wireguard-tools, and restart swarmd"
+                f"this node does not support encrypted networks: {WIREGUARD_REMEDY}"
             )
 
     def is_up(self, home: int) -> bool:
@@ -180,7 +204,7 @@ class Tunnel:
         if (len(self._ends) == 1 and is_young) or now - self._renewed_at < _RENEW_SECONDS:
             return False
         self._renewed_at = now
-        if (self.keys.key, self.keys.spare) != known:
+        if (self.report.key, self.report.spare) != known:
             return False
         netns.enter_namespace(home)
         ends, wall = self._described(has_handshakes=True), self._clock.wall()
@@ -213,34 +237,42 @@ class Tunnel:
             log.info("tunnel_key_awaits_peers", link=self._names[slot], peers=len(peers))
         return True
 
+    def list_sessions(self, home: int) -> set[str]:
+        """Return the keys of the peers with which the device in use has a session.
+
+        Raises:
+            RuntimeFailedError: a program failed.
+        """
+        netns.enter_namespace(home)
+        handshakes = handshakes_of(_run([TOOL, "show", self._names[self._current], "dump"]))
+        now = self._clock.wall()
+        return {key for key, at in handshakes.items() if at and now - at < _SESSION_SECONDS}
+
     def ensure(
         self,
         home: int,
+        own: OverlayPeer,
         *,
-        mesh_address: str,
         data_path_port: int,
-        underlay: rt.IPAddress,
+        mtu: int,
         peers: tuple[TunnelPeer, ...],
-    ) -> int:
+    ) -> None:
         """Make the devices that are missing, and give them exactly these peers.
 
         Args:
             home: descriptor of the node's own network namespace.
-            mesh_address: the node's address on the mesh, from which those in the tunnels follow.
+            own: this node, from whose address on the mesh those in the tunnels follow.
             data_path_port: the cluster's.
-            underlay: the node's data-path address.
+            mtu: the largest packet that fits into the tunnels.
             peers: the other nodes.
 
-        Returns:
-            The size of the largest packet in the tunnels.
-
         Raises:
-            UnavailableError: the machine lacks a program.
             OSError, RuntimeFailedError: the kernel or a program refused.
         """
+        is_ipv6 = ":" in own.address
+        mtu = max(mtu, IPV6_MTU_MIN) if is_ipv6 else mtu
         netns.enter_namespace(home)
         with NetlinkSocket() as route:
-            mtu = underlay_mtu(route, underlay) - OVERHEAD_BYTES
             links = links_by_name(route)
             # A daemon was killed while it made them, and wireguard-go does not come back well.
             gone = [
@@ -256,53 +288,54 @@ class Tunnel:
                     end.config = ""
             links = links_by_name(route)
             for slot in self._ends:
-                inside = tunnel_address(mesh_address, data_path_port, slot)
-                length = _lengths(data_path_port)[slot]
-                interface = ipaddress.IPv4Interface(f"{inside}/{length}")
-                self._complete(route, links[self._names[slot]], slot, interface, mtu)
-            self._lead(route, links, data_path_port)
+                inside = tunnel_address(own.mesh_address, data_path_port, slot)
+                text = f"{inside}/{_lengths(data_path_port)[slot]}"
+                interfaces = _list_interfaces(text, is_ipv6=is_ipv6)
+                self._complete(route, links[self._names[slot]], slot, interfaces, mtu)
+            self._lead(route, links, data_path_port, is_ipv6=is_ipv6)
         for slot in self._ends:
             self._configure(slot, tunnel_ports(data_path_port)[slot], peers)
         self._has_begun = False
-        return mtu
 
     def _create(self, route: NetlinkSocket, slot: int) -> None:
         name, end = self._names[slot], self._ends[slot]
-        try:
+        if not self.report.is_slow:
             route.request(rt.create_link("wireguard", name))
-        except NetlinkError as error:
-            if error.errno not in {errno.EOPNOTSUPP, errno.ENODEV}:
-                raise
-            if shutil.which(PROGRAM) is None:
-                raise UnavailableError(
-                    "this node does not support encrypted networks: its kernel has no WireGuard; "
-                    f"load the module wireguard, or install the package {PROGRAM}"
-                ) from error
+        else:
             _run([PROGRAM, name])
             log.info("tunnel_program_started", link=name)
         # A device that is made again keeps its key, and so its age: the newest one is in use.
         end.made_at = end.made_at or self._clock.monotonic()
 
     def _complete(
-        self, route: NetlinkSocket, link: rt.Link, slot: int, interface: rt.Interface, mtu: int
+        self, route: NetlinkSocket, link: rt.Link, slot: int, wanted: list[rt.Interface], mtu: int
     ) -> None:
         """Give a device what it lacks; a daemon may have been killed while it made it."""
         end = self._ends[slot]
-        found = [rt.parse_address(body) for body in route.dump(rt.list_addresses())]
-        present = [one.interface for one in found if one.index == link.index]
-        changes = [rt.delete_address(link.index, one) for one in present if one != interface]
-        if interface not in present:
-            changes.append(rt.add_address(link.index, interface))
+        if link.mtu != mtu:
+            route.request(rt.set_mtu(link.index, mtu))
+        if len(wanted) > 1:
+            allow_ipv6(link.name)
+        present = [
+            address.interface
+            for interface in wanted
+            for address in list_addresses(route, interface.version)
+            if address.index == link.index and not address.interface.is_link_local
+        ]
+        changes = [rt.delete_address(link.index, old) for old in present if old not in wanted]
+        changes += [rt.add_address(link.index, new) for new in wanted if new not in present]
         if not link.is_up:
             accept_detours(link.name)
-            changes += [rt.set_mtu(link.index, mtu), rt.bring_up(link.index)]
+            changes.append(rt.bring_up(link.index))
         alias = f"swarm tunnel {end.made_at:.0f}{' used' * end.was_used}"
         if link.alias != alias:
             changes.append(rt.set_alias(link.name, alias))
         if changes:
             route.request(*changes)
 
-    def _lead(self, route: NetlinkSocket, links: dict[str, rt.Link], data_path_port: int) -> None:
+    def _lead(
+        self, route: NetlinkSocket, links: dict[str, rt.Link], data_path_port: int, *, is_ipv6: bool
+    ) -> None:
         """Lead packets for other nodes into the device in use.
 
         The address of the first one brings a route to all nodes. The second has two routes to half
@@ -313,22 +346,28 @@ class Tunnel:
         if second is None or 1 not in self._ends:
             return
         change = rt.add_route if self._current == 1 else rt.delete_route
-        networks = tunnel_networks(data_path_port)
+        networks = [
+            interface.network
+            for half in tunnel_networks(data_path_port)
+            for interface in _list_interfaces(str(half), is_ipv6=is_ipv6)
+        ]
         for error in route.attempt([change(network, second.index) for network in networks]):
             if error.errno != errno.ESRCH:  # It was not there.
                 raise error
 
     def _configure(self, slot: int, port: int, peers: tuple[TunnelPeer, ...]) -> None:
         name, end = self._names[slot], self._ends[slot]
-        config = config_text(end.private_key, port, peers, end.awaited)
+        wanted = ask_peers(peers, end.awaited, is_in_use=slot == self._current)
+        config = config_text(end.private_key, port, wanted)
         if end.is_remade:
             # The others would notice only after 15 s, so it asks all for new sessions, once.
-            asking = config_text(end.private_key, port, peers, {peer.key for peer in peers})
+            everybody = ask_peers(peers, {peer.key for peer in peers}, is_in_use=False)
+            asking = config_text(end.private_key, port, everybody)
             _run([TOOL, "syncconf", name, "/dev/stdin"], asking)
             end.is_remade = False
         if config != end.config:
             dump = _run([TOOL, "show", name, "dump"])
-            changes = list_changes(dump, end.private_key, port, peers, end.awaited)
+            changes = list_changes(dump, end.private_key, port, wanted)
             if changes is None:
                 # The file is the program's input, so that the key is in no list of arguments.
                 _run([TOOL, "syncconf", name, "/dev/stdin"], config)
@@ -344,9 +383,19 @@ class Tunnel:
         netns.enter_namespace(home)
         with NetlinkSocket() as route:
             delete_links(route, [name for name in self._names if name in links_by_name(route)])
-        if self.keys.key:
+        if self.report.key:
             self._ends = {0: _TunnelDevice(_new_key(), was_used=True)}
             self._note_keys()
+            self.note_clear_peers(None)
+
+
+def find_wireguard() -> Literal["kernel", "program"] | None:
+    """Return what would give this machine a device; None if it cannot have one."""
+    if shutil.which(TOOL) is None:
+        return None
+    if has_link_kind("wireguard"):
+        return "kernel"
+    return None if shutil.which(PROGRAM) is None else "program"
 
 
 def _found(private_key: str, alias: str, slot: int) -> _TunnelDevice:
@@ -355,6 +404,12 @@ def _found(private_key: str, alias: str, slot: int) -> _TunnelDevice:
     if said is None:
         return _TunnelDevice(private_key, was_used=slot == 0)
     return _TunnelDevice(private_key, float(said["made"]), was_used=said["used"] is not None)
+
+
+def _list_interfaces(text: str, *, is_ipv6: bool) -> list[rt.Interface]:
+    """Return an address inside the tunnels, and its twin if the nodes use IPv6."""
+    interface = ipaddress.IPv4Interface(text)
+    return [interface, ipv6_of(interface)] if is_ipv6 else [interface]
 
 
 def _lengths(data_path_port: int) -> tuple[int, int]:

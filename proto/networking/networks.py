@@ -130,7 +130,7 @@ class ServiceAddress(msgspec.Struct, frozen=True, kw_only=True):
 class OverlayPeer(msgspec.Struct, frozen=True, kw_only=True):
     """A node of the cluster; the node that gets the update is in the list, too.
 
-    A node accepts VXLAN packets only from the addresses of its peers.
+    A node accepts VXLAN packets only from its peers.
 
     Attributes:
         address: the node's data-path address.
@@ -145,6 +145,9 @@ class OverlayPeer(msgspec.Struct, frozen=True, kw_only=True):
         is_proxy: whether it runs the HTTPS proxy.
         is_held: whether the leader suspects the network, so that each node has to find out
             whether it reaches this one.
+        encrypts: whether the cluster encrypts all container traffic, and its swarmd knows how.
+        may_switch: whether it is ready to change over to its tunnels.
+        clear_peers: the nodes to which it may still send clear text; None stands for all.
     """
 
     node_id: NodeID
@@ -158,6 +161,14 @@ class OverlayPeer(msgspec.Struct, frozen=True, kw_only=True):
     mtu: int = 0
     is_proxy: bool = False
     is_held: bool = False
+    encrypts: bool = False
+    may_switch: bool = False
+    clear_peers: tuple[NodeID, ...] | None = None
+
+    @property
+    def is_behind_nat(self) -> bool:
+        """Whether the address at which others reach it is none of its own."""
+        return bool(self.addresses) and self.address not in self.addresses
 
 
 class MeshPort(msgspec.Struct, frozen=True, kw_only=True):

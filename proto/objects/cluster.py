@@ -117,6 +117,9 @@ OCCUPIED_MAX = 64
 NODE_ADDRESSES_MAX = 32
 """How many of its own addresses a node reports."""
 
+CLEAR_PEERS_MAX = 256
+"""How many nodes a node lists to which it sends clear text; with more it lists none, for all."""
+
 LINK_MTU_MIN, LINK_MTU_MAX = 1280, 65536
 """Between which sizes a node reports the largest packet of a link: IPv6 needs the least."""
 
@@ -161,6 +164,9 @@ class NodeDescription(Stored, frozen=True):
         volumes_digest: changes when the leader should ask for its volumes; "" if it has none.
         left_copies: the names of its copies of replicated volumes from former clusters.
         memory: what its tasks were measured to use; None if that is little, or not known.
+        is_tunnel_slow: whether its tunnels need wireguard-go.
+        clear_peers: the nodes to which it may still send clear text; None stands for all. See
+            `proto/networking/encryption.py`.
     """
 
     hostname: str = ""
@@ -182,6 +188,8 @@ class NodeDescription(Stored, frozen=True):
     volumes_digest: str = ""
     left_copies: tuple[str, ...] = ()
     memory: MemoryUse | None = None
+    is_tunnel_slow: bool = False
+    clear_peers: tuple[NodeID, ...] | None = None
 
 
 class TLSInfo(Stored, frozen=True):

@@ -510,3 +510,6 @@ class ClusterSpec(Stored, frozen=True):
     # The destinations of `proto/networking/reach.py`, by a collection's path or a service's ID. A
     # request has only the entries that it changes.
     reach: Annotated[Unsaid[Mapping[str, tuple[str, ...]]], At("Orchestration.Reach")] = {}
+    # Whether all container traffic between nodes is encrypted. By default it is, but pairs of nodes
+    # that began in clear text and would need wireguard-go wait for True.
+    encrypts_traffic: Annotated[bool | None, At("EncryptionConfig.EncryptTraffic")] = None

@@ -267,6 +267,13 @@ _SETTINGS = (
         "",
         unsigned,
     ),
+    Flag(
+        "encrypt-traffic",
+        "",
+        "Encrypt all container traffic between nodes (true|false) (default true)",
+        "",
+        boolean,
+    ),
     EXTERNAL_CA,
     Flag(
         "outage-wait",

@@ -43,6 +43,7 @@ class WireCertificateRequest(msgspec.Struct, frozen=True):
     availability: NodeAvailability = NodeAvailability.ACTIVE
     address: str = ""
     data_path_addr: str | None = None
+    can_encrypt: bool = False
 
     @override
     def __repr__(self) -> str:
@@ -93,6 +94,7 @@ async def certificate(request: web.Request) -> web.StreamResponse:
         availability=wire.availability,
         address=node_address(wire.address, request.remote or ""),
         data_path=wire.data_path_addr,
+        can_encrypt=wire.can_encrypt,
     )
     return json_response(msgspec.to_builtins(_to_wire(joined)), 201)
 

@@ -26,6 +26,7 @@ from manager.dispatcher.networking.mesh import MeshPorts, is_serving
 from manager.dispatcher.networking.resuming import BucketCache
 from manager.dispatcher.networking.versioned_map import VersionedMap
 from manager.proxy.reach import is_proxy_node
+from manager.store.peers import describe_peer, is_encrypting, is_slow_allowed
 from manager.store.services.retiring import as_service, find_reachable, list_reachable
 from manager.store.tables import View
 from manager.store.watch import Change
@@ -137,7 +138,8 @@ class NetworkDirectory:
         self._contents: dict[NetworkID, _Contents] = {}
         self._everywhere: frozenset[NetworkID] = frozenset()
         # All nodes, and what `_peers` has made of them.
-        self._peer_of = {node.id: _peer_of(node, _proxy_settings(view)) for node in view.nodes}
+        self._peer_of = {node.id: _peer_of(view, node) for node in view.nodes}
+        self._encryption = _read_encryption(view)
         self.proxy = self._read_proxy()
         self._all_peers: frozenset[OverlayPeer] | None = None
         self._buckets = BucketCache()
@@ -175,12 +177,15 @@ class NetworkDirectory:
         is_peer_new = False
         self._former_peers_on, self._peers_on = self._peers_on or self._former_peers_on, {}
         everywhere, proxy, changes = self._everywhere, self.proxy, tuple(changes)
+        encryption, self._encryption = self._encryption, _read_encryption(view)
         if _proxy_settings(view) != (proxy and proxy.settings):
             self.proxy = self._read_proxy()
-            for node in view.nodes:
-                self._put_peer(node, is_gone=False)
         elif proxy is not None:
             concerned |= proxy.apply(view, changes, self.version)
+        have_settings_changed = proxy is not self.proxy or encryption != self._encryption
+        if have_settings_changed:
+            for node in view.nodes:
+                self._put_peer(node, is_gone=False)
         for change in changes:
             row = change.old if change.new is None else change.new
             concerned |= self._nodes_of(change.old)
@@ -190,7 +195,7 @@ class NetworkDirectory:
                     concerned.add(row.id)
             touched |= self._record(row, is_gone=change.new is None)
         are_all_concerned = self._mesh.settle(self.version) or everywhere != self._everywhere
-        if are_all_concerned or proxy is not self.proxy or (is_peer_new and self._are_all_peers):
+        if are_all_concerned or have_settings_changed or (is_peer_new and self._are_all_peers):
             return frozenset(self._peer_of)
         # A network may have been removed right after its last task: both changes can come together.
         for network_id in self._contents if is_peer_new else touched & self._contents.keys():
@@ -207,7 +212,7 @@ class NetworkDirectory:
     @property
     def _are_all_peers(self) -> bool:
         """Whether each node may exchange packets with every other one."""
-        return bool(self._mesh.ports.current) or self.proxy is not None
+        return bool(self._mesh.ports.current) or self.proxy is not None or is_encrypting(self._view)
 
     def _record(self, row: object, *, is_gone: bool) -> set[NetworkID]:
         """Record a changed object; return the networks whose contents have changed."""
@@ -267,6 +272,8 @@ class NetworkDirectory:
         }
         ports = self._mesh.ports
         is_concerned = bool(here or ports.current or known.networks or known.peers)
+        own = self._peer_of.get(node_id)
+        is_concerned |= own is not None and own.encrypts and bool(own.tunnel_key)
         if known.version == self.version or not (is_concerned or self._has_proxy(node_id)):
             return None
         known = self._still_known(node_id, known)
@@ -396,7 +403,7 @@ class NetworkDirectory:
         )
 
     def _peers(self, networks: frozenset[NetworkID]) -> frozenset[OverlayPeer]:
-        """Return the nodes that have endpoints on these networks; all nodes with a mesh or proxy.
+        """Return the nodes that have endpoints on these networks; or all, see `_are_all_peers`.
 
         Nodes share the answers, or time and memory would grow with the square of their number.
         """
@@ -414,7 +421,7 @@ class NetworkDirectory:
 
     def _put_peer(self, node: Node, *, is_gone: bool) -> bool:
         """Record how others reach a node; return whether that has changed."""
-        peer = None if is_gone else _peer_of(node, _proxy_settings(self._view))
+        peer = None if is_gone else _peer_of(self._view, node)
         is_new = peer != self._peer_of.get(node.id)
         if is_new or node.id not in self._peer_of:
             self._peer_of[node.id], self._all_peers = peer, None
@@ -553,26 +560,21 @@ def is_unheard(node: Node) -> bool:
     return is_silent or node.status.state is NodeState.DOWN
 
 
+def _read_encryption(view: View) -> tuple[bool, bool]:
+    return is_encrypting(view), is_slow_allowed(view)
+
+
 def _proxy_settings(view: View) -> ProxySettings | None:
     return next(iter(view.table(ProxySettings)), None)
 
 
-def _peer_of(row: Node, proxy: ProxySettings | None = None) -> OverlayPeer | None:
-    """Return the addresses at which other nodes reach a node; None if none is known."""
-    address = row.data_path_address
-    if not address:
+def _peer_of(view: View, row: Node) -> OverlayPeer | None:
+    """Return what other nodes are told of a node; None if it has no known address."""
+    if not row.data_path_address:
         return None
-    mtus = dict(zip(row.description.addresses, row.description.mtus, strict=False))
-    return OverlayPeer(
-        node_id=row.id,
-        address=address,
-        mesh_address=row.mesh_address,
-        tunnel_key=row.description.tunnel_key,
-        tunnel_slot=row.description.tunnel_slot,
-        spare_tunnel_key=row.description.spare_tunnel_key,
+    return msgspec.structs.replace(
+        describe_peer(view, row),
         is_down=is_unheard(row),
         is_held=row.is_held,
-        addresses=row.description.addresses,
-        mtu=mtus.get(address, 0),
-        is_proxy=is_proxy_node(proxy, row),
+        is_proxy=is_proxy_node(_proxy_settings(view), row),
     )

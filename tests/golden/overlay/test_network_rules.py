@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
-
 import pytest
 
 from overlay.instance import Instance
@@ -18,7 +16,7 @@ from tests.golden.overlay.test_rules import compare
 OWN = Instance()
 WEB, API, SIX = "10.0.1.2", "10.0.1.3", "fd00::2"
 A, B, C = "10.0.1.10", "10.0.1.11", "10.0.1.12"
-NODES = [ipaddress.ip_address(text) for text in ("192.0.2.7", "192.0.2.10", "2001:db8::1")]
+NODES = ["192.0.2.7", "192.0.2.10", "2001:db8::1"]
 
 CHANGES: dict[str, tuple[service_rules.Services, service_rules.Services]] = {
     "first": ({}, {WEB: (A, B), API: (), SIX: ("fd00::10",)}),
@@ -47,7 +45,7 @@ def test_service_changes(name: str) -> None:
 
 def test_underlay_table() -> None:
     """Who may send VXLAN packets to the node, and which containers have no way out."""
-    text = underlay_rules.table_text(OWN, 4789) + underlay_rules.nodes_text(OWN, NODES)
+    text = underlay_rules.table_text(OWN, 4789) + underlay_rules.nodes_text(OWN, NODES[:1], NODES)
     text += underlay_rules.confined_text(OWN, ["172.18.0.2"])
     compare("underlay", text + underlay_rules.sources_text(OWN, {"swc1": "172.18.0.2"}))
 

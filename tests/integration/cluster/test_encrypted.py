@@ -224,7 +224,8 @@ def test_a_node_that_joins_again_has_another_key(cluster, client, eventually):
 
 @pytest.mark.parametrize("is_encrypted", [True, False])
 def test_a_frame_outside_of_the_tunnels_is_dropped(cluster, eventually, is_encrypted):
-    """Also one of another node of the swarm, which may send those of networks in the clear."""
+    """Also if the swarm's other traffic is not encrypted."""
+    cluster.swarm("m1", "update", "--encrypt-traffic=false")
     name = "secret" if is_encrypted else "plain"
     options = ("--opt", "encrypted") if is_encrypted else ()
     cluster.docker("m1", "network", "create", "-d", "overlay", *options, name)

@@ -176,3 +176,11 @@ def test_mixed_families(cluster):
     spare.exec("sh", "-c", "echo 1 >/proc/sys/net/ipv6/conf/eth0/disable_ipv6")
     assert "IPv4 or IPv6" in join_in_vain(*worker)
     assert "IPv4 or IPv6" in join_in_vain(*worker[:-1], by_ipv4)
+
+
+def test_traffic_is_encrypted_and_changes_over(cluster, tmp_path):
+    """Inside the tunnels it is IPv6 too."""
+    traffic = Traffic(cluster, IMAGE, tmp_path, ADDRESSES["m1"])
+    with traffic.record(is_readable=False), traffic.connect() as await_progress:
+        await_progress()
+    traffic.change_over()

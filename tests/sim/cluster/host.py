@@ -1,6 +1,8 @@
 """One machine with the real daemon, as `node.main` serves it."""
 
 import asyncio
+import base64
+import hashlib
 import random
 import socket
 from types import SimpleNamespace
@@ -15,6 +17,8 @@ from node.settings.config import DaemonConfig
 from node.standin import launch
 from nodeport import endpoints
 from overlay.hostfirewall.notes import note_replication_port
+from overlay.wireguard.tunnel_config import TunnelReport
+from proto.networking.encryption import as_clear_peers, list_switched, list_switching
 from proto.system import machine as system
 from proto.world import enter_world
 from tests.sim.node.loop import LoopClock
@@ -131,6 +135,19 @@ class Host:
     def _list_addresses(self, **_options):
         return (InterfaceAddress("eth0", self.address, 1500),)
 
+    def _report_tunnels(self):
+        """Stand for `Peering`: a tunnel works if the link to its peer does."""
+        identity = self.node and self.node.life.identity
+        node_id = identity.node_id if identity else self.name
+        key = base64.b64encode(hashlib.sha256(node_id.encode()).digest()).decode()
+        peers = self.machine.network.networks.peers
+        if node_id not in peers or not peers[node_id].encrypts:
+            return TunnelReport(key=key)
+        switching, is_open = list_switching(peers, peers[node_id]), self._loop.network.is_open
+        tunneled = list_switched(peers, peers[node_id])
+        tunneled |= {other for other in switching if is_open(self.address, peers[other].address)}
+        return TunnelReport(key=key, clear_peers=as_clear_peers({*peers} - tunneled - {node_id}))
+
     def _listen(self, address, _option=""):
         host, _, port = address.rpartition(":")
         listening = self._loop.network.create_socket(socket.AF_INET)
@@ -180,6 +197,7 @@ class Host:
                 memory_bytes=8 << 30,
                 version="1",
                 addresses=self._list_addresses,
+                tunnel_report=self._report_tunnels,
             ),
             images=images,
             runtime=runtime,

@@ -107,6 +107,6 @@ def test_a_passed_security_check_claims_only_what_it_checked():
     (of_node,) = [one for one in checks_of(NodeReadings()) if one.topic == "security"]
 
     assert (of_cluster.grade, of_node.grade) == ("ok", "ok")
-    assert of_cluster.what.startswith("Autolock is on, no user-defined overlay network is")
+    assert of_cluster.what.startswith("Autolock is on, and node certificates")
     assert of_node.what.startswith("This node's daemon settings and running containers pass")
     assert "hardened" not in of_cluster.what + of_node.what

@@ -6,7 +6,7 @@ from msgspec import structs
 
 from overlay.loadbalancer.backends import NOTHING, Offer, offer_of
 from overlay.state import EndpointChange, NetworkState
-from overlay.vxlan import forwarding
+from overlay.vxlan import forwarding, paths
 from proto.ids import NetworkID, NodeID
 from proto.networking.networks import (
     Endpoint,
@@ -145,7 +145,7 @@ def test_a_node_of_the_other_ip_version_keeps_no_entry_of_others_away() -> None:
     state.apply(NetworkUpdate(version=2, peers=(other,)))
 
     assert before == forwarding.wanted(state, NET, HERE)
-    assert [peer.node_id for peer in forwarding.reachable(state.peers, HERE)] == [THERE]
+    assert list(paths.map_destinations(state, HERE)) == [THERE]
 
 
 def test_address_that_another_endpoint_has_by_now_is_kept() -> None:

@@ -4,6 +4,7 @@ import pytest
 
 from overlay.wireguard.tunnel_config import (
     TunnelPeer,
+    ask_peers,
     config_text,
     handshakes_of,
     list_changes,
@@ -65,9 +66,19 @@ def test_a_device_that_has_its_configuration_is_left_alone():
 def test_awaited_peers_are_asked():
     """Then the device begins a handshake by itself."""
     nodes = {one.node_id: one for one in (peer(2), peer(3))}
-    text = config_text("private", 4791, tunnel_peers(nodes, NodeID("x"), DATA_PATH_PORT), {"key3"})
+    peers = tunnel_peers(nodes, NodeID("x"), DATA_PATH_PORT)
+    text = config_text("private", 4791, ask_peers(peers, {"key3"}, is_in_use=False))
     assert text.count("PersistentKeepalive = 0") == text.count("PersistentKeepalive = 5") == 1
     assert text.index("key3") < text.index("PersistentKeepalive = 5")
+
+
+def test_only_the_ends_in_use_are_kept_open():
+    """A former key would otherwise never be idle, and so never be removed."""
+    nodes = {one.node_id: one for one in (peer(2, spare_tunnel_key="spare"), peer(3))}
+    peers = tunnel_peers(nodes, NodeID("x"), DATA_PATH_PORT, {"node2"})
+    kept = {end.key: end.keepalive_seconds for end in ask_peers(peers, (), is_in_use=True)}
+    assert kept == {"key2": 25, "spare": 0, "key3": 0}
+    assert not any(end.keepalive_seconds for end in ask_peers(peers, (), is_in_use=False))
 
 
 def test_only_differences_are_set():
@@ -76,8 +87,9 @@ def test_only_differences_are_set():
     lines = [f"{name}\t(none)\th:1\t{name}/32\t0\t0\t0\toff" for name in names]
     dump = "\n".join(["private\tpublic\t4790\toff", *lines])
     endpoints = {"same": "h:1", "asked": "h:1", "moved": "h:2", "new": "h:3"}
-    peers = [TunnelPeer(name, endpoint, name) for name, endpoint in endpoints.items()]
-    assert " ".join(list_changes(dump, "private", 4790, peers, {"asked"})) == (
+    peers = [TunnelPeer(name, endpoint, (f"{name}/32",)) for name, endpoint in endpoints.items()]
+    peers = ask_peers(peers, {"asked"}, is_in_use=True)
+    assert " ".join(list_changes(dump, "private", 4790, peers)) == (
         "peer asked persistent-keepalive 5 peer moved endpoint h:2 "
         "peer new endpoint h:3 allowed-ips new/32 persistent-keepalive off peer gone remove"
     )
