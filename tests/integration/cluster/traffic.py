@@ -10,12 +10,13 @@ MARKER = "secret-words"
 _RECORD = f"""
 import select, socket, sys
 wire = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(3))
-wire.bind((sys.argv[1], 0))
 print("ready", flush=True)
 frames = readable = 0
 while sys.stdin not in select.select([wire, sys.stdin], [], [])[0]:
-    frames += 1
-    readable += b"{MARKER}" in wire.recv(65535)
+    frame, (link, *_) = wire.recvfrom(65535)
+    if link == sys.argv[1]:  # A socket that is bound to it would end with a reboot.
+        frames += 1
+        readable += b"{MARKER}" in frame
 print(frames, readable)
 """
 _ECHO = f"""
@@ -134,9 +135,12 @@ class Traffic:
         eventually(lambda: is_closed("m1") and is_closed("w1"), what="the pair has switched")
 
     def change_over(self):
-        """Turn encryption off and on under open connections, whose outside client gets no ICMP."""
+        """Turn encryption off and on under open connections.
+
+        An outside client gets no ICMP by IPv4. IPv6 cannot do without it.
+        """
         cluster = self._cluster
-        deaf = "icmp type destination-unreachable drop; icmpv6 type packet-too-big drop;"
+        deaf = "icmp type destination-unreachable drop;"
         table = f"table inet deaf {{ chain in {{ type filter hook input priority 0; {deaf} }}; }}"
         subprocess.run(cluster.lab.switch().enter(["nft", table]), check=True)
         cluster.swarm("m1", "update", "--encrypt-traffic=false")

@@ -7,6 +7,7 @@ import pytest
 
 from lab.processes import run
 from tests.integration.backups.conftest import wait_for
+from tests.integration.cluster.traffic import Traffic
 from tests.integration.replication.conftest import OPTIONS, run_in_task, wait_for_copies
 from tests.long.ipv6.conftest import ADDRESSES, IMAGE, SERVER, read_join_command
 from tests.support.sshd import create_key
@@ -140,6 +141,14 @@ def test_replicated_volume_moves(cluster):
     assert run_in_task(cluster, "db", "cat /data/note") == "kept"
 
 
+def test_traffic_is_encrypted_and_changes_over(cluster, tmp_path):
+    """Inside the tunnels it is IPv6 too."""
+    traffic = Traffic(cluster, IMAGE, tmp_path, ADDRESSES["m1"])
+    with traffic.record(is_readable=False), traffic.connect() as await_progress:
+        await_progress()
+    traffic.change_over()
+
+
 def test_doctor_finds_no_failure_and_names_the_limit(cluster):
     """It also probes the overlay networks."""
     output = cluster.swarm("m1", "doctor", "--format=json", check=False).stdout
@@ -176,11 +185,3 @@ def test_mixed_families(cluster):
     spare.exec("sh", "-c", "echo 1 >/proc/sys/net/ipv6/conf/eth0/disable_ipv6")
     assert "IPv4 or IPv6" in join_in_vain(*worker)
     assert "IPv4 or IPv6" in join_in_vain(*worker[:-1], by_ipv4)
-
-
-def test_traffic_is_encrypted_and_changes_over(cluster, tmp_path):
-    """Inside the tunnels it is IPv6 too."""
-    traffic = Traffic(cluster, IMAGE, tmp_path, ADDRESSES["m1"])
-    with traffic.record(is_readable=False), traffic.connect() as await_progress:
-        await_progress()
-    traffic.change_over()

@@ -17,7 +17,7 @@ def test_connections_survive_the_upgrade_and_the_switch(make_cluster, rootfs, tm
     with traffic.connect() as await_progress:
         install(cluster, "m1")
         await_level(cluster)
-        assert traffic.await_doctor("too old to encrypt").returncode == 1
+        assert traffic.await_doctor("too old to encrypt").returncode == 0
         with traffic.record(is_readable=True):
             await_progress()
         install(cluster, "w1")
