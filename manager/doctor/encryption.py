@@ -41,7 +41,10 @@ def _find_faults(view: View, nodes: list[Node]) -> Iterator[Check]:
     slow = [node for node in nodes if node.description.is_tunnel_slow]
     waiting = [node for node in slow if node.id in in_clear and not is_slow_allowed(view)]
     grade: Grade = "warning" if old else "failure"
-    if old:
+    if cut_off := [node for node in old if node.description.clear_peers is not None]:
+        what = "Their swarmd cannot encrypt any more, so other nodes drop their container traffic."
+        yield Check(_TOPIC, "failure", what, f"Upgrade them. {_OR_TURN_OFF}", names_of(cut_off))
+    elif old:
         what = "Their swarmd is too old to encrypt all container traffic."
         yield Check(_TOPIC, "warning", what, "Upgrade them, or remove them.", names_of(old))
     if unable:

@@ -30,6 +30,7 @@ def run_swarm(cluster, *arguments, host="m1"):
 def cluster(make_cluster, rootfs, eventually):
     """A manager and two workers, each with a task of the service web on the network app."""
     cluster = make_cluster("t2d", 1, 2, is_formed=True)
+    cluster.swarm("m1", "update", "--encrypt-traffic=false")
     for name in ("m1", "w1", "w2"):
         cluster.docker(name, "import", str(rootfs), "bb:1")
     # Without a size of its own, the network would soon fit a link that takes less.

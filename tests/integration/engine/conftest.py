@@ -246,6 +246,7 @@ class Manager:
         availability: NodeAvailability,
         address: str,
         data_path: str | None = None,
+        can_encrypt: bool,
     ) -> Joined:
         """Issue by the real authority."""
         if not self.is_leader:
@@ -257,6 +258,7 @@ class Manager:
             availability=availability,
             address=address,
             data_path=data_path,
+            can_encrypt=can_encrypt,
         )
         peer = ManagerPeer(self.node_id, self.address)
         return Joined(

@@ -113,6 +113,7 @@ def test_pair_switches_when_both_have_reported_and_never_goes_back():
     for changes in ({"clear_peers": ("a",)}, {"clear_peers": None, "engine": OLD}):
         swarm.report("b", **changes)
         assert (swarm.route("a"), swarm.accepted("a")) == ({"b": "198.19.0.2"}, set())
+    assert swarm.judge() == [("failure", ("b",))]
     swarm.report("b", tunnel_key="", engine=NEW)
     assert (swarm.route("a"), swarm.judge()) == ({}, [("failure", ("b",))])
 
