@@ -32,6 +32,19 @@ with socket.create_connection((sys.argv[1], int(sys.argv[2])), timeout=30) as se
 _SERVE = ("sh", "-c", "httpd -p 80 -h /www; exec nc -ll -p 81 -e cat")
 
 
+@contextlib.contextmanager
+def record_link(lab, *, is_readable):
+    """Record the link of w1, and check whether `MARKER` could be read there."""
+    command = lab.switch().enter([sys.executable, "-c", _RECORD, "w1"])
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with subprocess.Popen(command, **pipes) as recorder:
+        assert recorder.stdout.readline() == "ready\n"
+        yield
+        frames, readable = map(int, recorder.communicate("")[0].split())
+    assert frames > 0
+    assert (readable > 0) is is_readable, f"{readable} of {frames} frames were readable"
+
+
 class Traffic:
     """A server on w1, which clients reach through m1: by a route, a port and a network."""
 
@@ -103,17 +116,9 @@ class Traffic:
             yield await_progress
             await_progress()
 
-    @contextlib.contextmanager
     def record(self, *, is_readable):
-        """Record the link of w1, and check whether the clients' text could be read there."""
-        command = self._cluster.lab.switch().enter([sys.executable, "-c", _RECORD, "w1"])
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-        with subprocess.Popen(command, **pipes) as recorder:
-            assert recorder.stdout.readline() == "ready\n"
-            yield
-            frames, readable = map(int, recorder.communicate("")[0].split())
-        assert frames > 0
-        assert (readable > 0) is is_readable, f"{readable} of {frames} frames were readable"
+        """Record the link of w1; see `record_link`."""
+        return record_link(self._cluster.lab, is_readable=is_readable)
 
     def await_doctor(self, text):
         """Wait until `swarm doctor` says something; return the result."""
