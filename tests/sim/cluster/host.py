@@ -137,7 +137,7 @@ class Host:
 
     def _report_tunnels(self):
         """Stand for `Peering`: a tunnel works if the link to its peer does."""
-        identity = self.node and self.node.life.identity
+        identity = self.node and self.node._life.identity
         node_id = identity.node_id if identity else self.name
         key = base64.b64encode(hashlib.sha256(node_id.encode()).digest()).decode()
         peers = self.machine.network.networks.peers
