@@ -28,6 +28,7 @@ from lab.host import Host
 from lab.image import make_rootfs_tar
 from lab.lab import Lab
 from lab.processes import command_name, outer
+from overlay.wireguard.tunnel import find_wireguard
 from tests.bench.measure_memory import memory_kib
 from tests.bench.measure_run import pss_kib
 from tests.bench.oneserver import measure_servers
@@ -84,7 +85,7 @@ def load_measure(directory):
 
 
 @contextlib.contextmanager
-def our_cluster(measure, scratch):
+def our_cluster(measure, scratch, *, is_encrypted):
     """Run a lab, and yield it in the form that `measure.py` knows."""
     lab = Lab(f"peer{os.getpid()}")
 
@@ -107,7 +108,7 @@ def our_cluster(measure, scratch):
         def start(self, number):
             lab.start(self.hosts[number].name)
 
-    lab.up(MANAGERS, WORKERS)
+    lab.up(MANAGERS, WORKERS, spec={"EncryptionConfig": {"EncryptTraffic": is_encrypted}})
     try:
         cluster = Ours()
         for host in cluster.hosts:
@@ -344,7 +345,7 @@ def compare_clusters(options, steps, record):
             if (directory / "up.sh").is_file()
             else packaged_cluster(measure)
         )
-        ours = stack.enter_context(our_cluster(measure, scratch))
+        ours = stack.enter_context(our_cluster(measure, scratch, is_encrypted=options.encryption))
         docker_version = theirs.api()("GET", "/version")["Version"]
         for step in steps:
             rounds = options.rounds
@@ -354,7 +355,8 @@ def compare_clusters(options, steps, record):
             for side, cluster in rounds * list(zip(SIDES, (ours, theirs), strict=True)):
                 run = {"step": step, "side": side, "load": round(os.getloadavg()[0], 2)}
                 record(run | run_step(measure, cluster, step, options.repetitions))
-    print(f"Docker {docker_version}, Linux {os.uname().release}, {os.cpu_count()} CPUs\n")
+    print(f"Docker {docker_version}, Linux {os.uname().release}, {os.cpu_count()} CPUs")
+    print(f"Swarm's encryption: {find_wireguard() if options.encryption else 'off'}\n")
 
 
 def main():
@@ -364,6 +366,7 @@ def main():
     parser.add_argument("--repetitions", type=int, default=3)
     parser.add_argument("--only", type=lambda text: text.split(","), default=STEPS)
     parser.add_argument("--out", type=Path, help="a file for the figures of each turn, as JSON")
+    parser.add_argument("--no-encryption", dest="encryption", action="store_false")
     options = parser.parse_args()
     if not set(options.only) <= set(STEPS):
         parser.error(f"the steps are {', '.join(STEPS)}")

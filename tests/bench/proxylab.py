@@ -81,7 +81,9 @@ class ProxyLab(Cluster):
     @contextlib.contextmanager
     def running(self):
         try:
-            self.lab.up(3, 2, has_web_image=True)
+            # The peers have no tunnel either.
+            spec = {"EncryptionConfig": {"EncryptTraffic": False}}
+            self.lab.up(3, 2, spec=spec, has_web_image=True)
             self.addresses = {name: self.host(name).address for name in NODES}
             write_rootfs(self.lab.data / "app.tar")
             for name in ("w1", "w2"):

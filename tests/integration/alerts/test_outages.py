@@ -98,7 +98,7 @@ def test_hanging_application_and_blocked_network_give_one_alert_each(site):
     visit_until("firing", "route-errors", "service/web")
     run(cluster, "w1", "sh", "-c", f"kill -CONT {pid} $(pgrep -P {pid})")
     visit_until("resolved", "route-errors", "service/web")
-    rule = "chain c { type filter hook input priority -10; udp dport 4789 drop; }"
+    rule = "chain c { type filter hook input priority -10; udp dport 4789-4791 drop; }"
     run(cluster, "w1", "nft", f"table inet block {{ {rule}; }}")
     visit_until("firing", "network-fault", "network")
     run(cluster, "w1", "nft", "delete table inet block")
