@@ -88,10 +88,10 @@ run_apt() {
         -o "Dir::Cache=$scratch/cache"
 }
 
-# The recommendations of WireGuard's tools would bring a kernel, so Swarm's are named here.
+# Swarm's own recommendations are named here, to leave out those of its dependencies.
 run_apt_install() {
     run_apt apt-get install --yes --no-upgrade --no-remove --no-install-recommends "$@" \
-        -o DPkg::Options::=--force-confold "$package" bzip2 git wireguard-go wireguard-tools
+        -o DPkg::Options::=--force-confold "$package" bzip2 git wireguard-go
 }
 
 format_source() { printf 'deb [signed-by=%s] %s %s main\n' "$1" "$url" "$suite"; }

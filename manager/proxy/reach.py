@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from manager.store import View
 from proto.ids import ServiceID
+from proto.networking.encryption import WIREGUARD_REMEDY
 from proto.objects import Node, NodeState, ProxySettings, Task
 from proto.states import TaskState
 
@@ -52,7 +53,7 @@ def service_obstacle(view: View, settings: ProxySettings, service_id: ServiceID)
         proxies = (node for node in known if is_proxy_node(settings, node))
         if names := sorted(node.name for node in proxies if not node.description.tunnel_key):
             return (
-                f"its network is encrypted, and node {names[0]} has no WireGuard: install "
-                "wireguard-tools there, and restart swarmd"
+                f"its network is encrypted, and node {names[0]} has no WireGuard: there, "
+                f"{WIREGUARD_REMEDY}"
             )
     return ""

@@ -80,7 +80,7 @@ def check_joining(view: View, *, can_encrypt: bool) -> None:
         is_up = node.status.state is not NodeState.DOWN
         if is_up and is_upgraded(node) and not node.description.tunnel_key:
             raise InvalidError(
-                f"{opening} node {node.name} has no WireGuard: {WIREGUARD_REMEDY} there. {closing}"
+                f"{opening} node {node.name} has no WireGuard: there, {WIREGUARD_REMEDY}. {closing}"
             )
 
 

@@ -309,7 +309,7 @@ def _kernel(node: NodeReadings) -> Iterator[Check]:
     if node.mesh_problem is not None:
         yield Check("kernel", "failure", *node.mesh_problem)
     if not node.has_wireguard:
-        remedy = "Install wireguard-tools, and wireguard-go if the kernel lacks WireGuard."
+        remedy = "Load the kernel module wireguard, or install wireguard-go."
         yield Check("kernel", "advice", "The node cannot encrypt traffic to other nodes.", remedy)
     if node.tracked_share > TRACKED_SHARE_MAX:
         yield Check(

@@ -33,7 +33,7 @@ from overlay.hostfirewall.host import Obstacles, list_denied, obstacles
 from overlay.instance import is_node_link
 from overlay.kernel.nft import open_nft
 from overlay.ports.other_daemons import list_published
-from overlay.wireguard.tunnel import find_wireguard
+from overlay.wireguard.devices import find_wireguard
 from pki.clocks import BACKDATE_SECONDS, explain_slow_clock
 from pki.credentials import NodeCredentials
 from proto.errors import SwarmError

@@ -65,7 +65,7 @@ EXIT_CODE_MAX = 2**31 - 1
 
 _COUNT = re.compile(r"[0-9]{1,19}")
 # 32 bytes in base 64: the last letter has two bits left, which are 0. Otherwise a key could be
-# written in four ways, and `wg` refuses all of a configuration that has one of the others.
+# written in four ways, and a node could claim the key of another in one of the others.
 _TUNNEL_KEY = re.compile(r"([0-9A-Za-z+/]{42}[AEIMQUYcgkosw048]=)?")
 _CONTAINER_ID = re.compile(r"[0-9A-Za-z_.-]{0,128}")
 _FILE_ID = re.compile(r"[0-9a-z]{1,32}\.[0-9]{1,18}")

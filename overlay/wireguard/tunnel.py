@@ -14,11 +14,8 @@ from __future__ import annotations
 import base64
 import errno
 import ipaddress
-import os
 import re
-import shutil
-import subprocess
-from typing import Literal, override
+from typing import override
 
 import msgspec
 import structlog
@@ -34,7 +31,6 @@ from overlay.gwbridge.links import (
     accept_detours,
     allow_ipv6,
     delete_links,
-    has_link_kind,
     links_by_name,
     list_addresses,
 )
@@ -45,17 +41,16 @@ from overlay.kernel.neighbours import IPV6_MTU_MIN
 from overlay.kernel.netlink import NetlinkSocket
 from overlay.names import ipv6_of
 from overlay.wireguard import rekeying
+from overlay.wireguard.devices import change_device, create_device, find_wireguard, read_device
 from overlay.wireguard.rekeying import KeyStep
 from overlay.wireguard.tunnel_config import (
     TunnelPeer,
     TunnelReport,
     ask_peers,
-    config_text,
-    handshakes_of,
-    list_changes,
+    plan_change,
 )
 from proto.clock import Clock, SystemClock
-from proto.errors import RuntimeFailedError, UnavailableError
+from proto.errors import UnavailableError
 from proto.networking.encryption import WIREGUARD_REMEDY, ClearPeers
 from proto.networking.networks import (
     OverlayPeer,
@@ -64,15 +59,12 @@ from proto.networking.networks import (
     tunnel_networks,
     tunnel_ports,
 )
-from proto.system.linux import memfd_create
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-TOOL, PROGRAM = "wg", "wireguard-go"
-_SECONDS_MAX = 30.0
 # Source: wireguard.com, "Whitepaper", sec. 6.1, Reject-After-Time.
 _SESSION_SECONDS = 180.0
-# How often is looked whether it is time for another key, when that asks a program.
+# How often is looked whether it is time for another key, when that reads the devices.
 _RENEW_SECONDS = 5.0
 # What a device's alias says of it: when it was made, in seconds since boot, and whether the node
 # has sent by it.
@@ -83,7 +75,7 @@ class _TunnelDevice(msgspec.Struct):
     """One device.
 
     Attributes:
-        config: what it was told last; "" if that is not known.
+        config: the port and peers that it was told last; None if that is not known.
         is_remade: whether it lacks the sessions that the others still use.
         awaited: the peers that are asked for an answer.
     """
@@ -91,7 +83,7 @@ class _TunnelDevice(msgspec.Struct):
     private_key: str
     made_at: float = 0.0
     was_used: bool = False
-    config: str = ""
+    config: tuple[int, list[TunnelPeer]] | None = None
     is_remade: bool = False
     awaited: frozenset[str] = frozenset()
 
@@ -124,10 +116,8 @@ class Tunnel:
         with NetlinkSocket() as route:
             links = links_by_name(route)
         for slot, name in enumerate(self._names):
-            if name in links:
-                key = _run([TOOL, "show", name, "private-key"]).strip()
-                if key and key != "(none)":
-                    self._ends[slot] = _found(key, links[name].alias, slot)
+            if name in links and (key := read_device(name).private_key):
+                self._ends[slot] = _found(key, links[name].alias, slot)
         if not any(end.was_used for end in self._ends.values()):
             self._ends = {0: _TunnelDevice(_new_key(), was_used=True)}
         self._note_keys()
@@ -141,9 +131,7 @@ class Tunnel:
             slot: rekeying.End(
                 made_at=end.made_at,
                 was_used=end.was_used,
-                handshakes=handshakes_of(_run([TOOL, "show", self._names[slot], "dump"]))
-                if has_handshakes
-                else {},
+                handshakes=read_device(self._names[slot]).handshakes if has_handshakes else {},
             )
             for slot, end in self._ends.items()
         }
@@ -167,7 +155,7 @@ class Tunnel:
         """Refuse if this node can have no tunnels.
 
         Raises:
-            UnavailableError: the machine lacks a program; the message names the remedy.
+            UnavailableError: the machine lacks WireGuard; the message names the remedy.
         """
         if not self.report.key:
             raise UnavailableError(
@@ -195,7 +183,7 @@ class Tunnel:
             Whether `ensure` has to be called for it.
 
         Raises:
-            RuntimeFailedError: a program failed.
+            OSError, RuntimeFailedError: the kernel or wireguard-go refused.
         """
         if self._has_begun:
             return True
@@ -241,10 +229,10 @@ class Tunnel:
         """Return the keys of the peers with which the device in use has a session.
 
         Raises:
-            RuntimeFailedError: a program failed.
+            OSError, RuntimeFailedError: the kernel or wireguard-go refused.
         """
         netns.enter_namespace(home)
-        handshakes = handshakes_of(_run([TOOL, "show", self._names[self._current], "dump"]))
+        handshakes = read_device(self._names[self._current]).handshakes
         now = self._clock.wall()
         return {key for key, at in handshakes.items() if at and now - at < _SESSION_SECONDS}
 
@@ -283,9 +271,12 @@ class Tunnel:
             delete_links(route, gone)
             for slot, end in self._ends.items():
                 if self._names[slot] in gone or self._names[slot] not in links:
-                    self._create(route, slot)
+                    create_device(route, self._names[slot])
+                    log.info("tunnel_device_created", link=self._names[slot])
+                    # One that is made again keeps its key and its age: the newest is in use.
+                    end.made_at = end.made_at or self._clock.monotonic()
                     end.is_remade |= end.was_used and bool(end.config)
-                    end.config = ""
+                    end.config = None
             links = links_by_name(route)
             for slot in self._ends:
                 inside = tunnel_address(own.mesh_address, data_path_port, slot)
@@ -296,16 +287,6 @@ class Tunnel:
         for slot in self._ends:
             self._configure(slot, tunnel_ports(data_path_port)[slot], peers)
         self._has_begun = False
-
-    def _create(self, route: NetlinkSocket, slot: int) -> None:
-        name, end = self._names[slot], self._ends[slot]
-        if not self.report.is_slow:
-            route.request(rt.create_link("wireguard", name))
-        else:
-            _run([PROGRAM, name])
-            log.info("tunnel_program_started", link=name)
-        # A device that is made again keeps its key, and so its age: the newest one is in use.
-        end.made_at = end.made_at or self._clock.monotonic()
 
     def _complete(
         self, route: NetlinkSocket, link: rt.Link, slot: int, wanted: list[rt.Interface], mtu: int
@@ -358,22 +339,14 @@ class Tunnel:
     def _configure(self, slot: int, port: int, peers: tuple[TunnelPeer, ...]) -> None:
         name, end = self._names[slot], self._ends[slot]
         wanted = ask_peers(peers, end.awaited, is_in_use=slot == self._current)
-        config = config_text(end.private_key, port, wanted)
         if end.is_remade:
             # The others would notice only after 15 s, so it asks all for new sessions, once.
             everybody = ask_peers(peers, {peer.key for peer in peers}, is_in_use=False)
-            asking = config_text(end.private_key, port, everybody)
-            _run([TOOL, "syncconf", name, "/dev/stdin"], asking)
+            change_device(name, plan_change(read_device(name), end.private_key, port, everybody))
             end.is_remade = False
-        if config != end.config:
-            dump = _run([TOOL, "show", name, "dump"])
-            changes = list_changes(dump, end.private_key, port, wanted)
-            if changes is None:
-                # The file is the program's input, so that the key is in no list of arguments.
-                _run([TOOL, "syncconf", name, "/dev/stdin"], config)
-            elif changes:
-                _run([TOOL, "set", name, *changes])
-            end.config = config
+        if (port, wanted) != end.config:
+            change_device(name, plan_change(read_device(name), end.private_key, port, wanted))
+            end.config = (port, wanted)
 
     def remove(self, home: int) -> None:
         """Remove the devices, which ends the programs behind them, and their keys.
@@ -387,15 +360,6 @@ class Tunnel:
             self._ends = {0: _TunnelDevice(_new_key(), was_used=True)}
             self._note_keys()
             self.note_clear_peers(None)
-
-
-def find_wireguard() -> Literal["kernel", "program"] | None:
-    """Return what would give this machine a device; None if it cannot have one."""
-    if shutil.which(TOOL) is None:
-        return None
-    if has_link_kind("wireguard"):
-        return "kernel"
-    return None if shutil.which(PROGRAM) is None else "program"
 
 
 def _found(private_key: str, alias: str, slot: int) -> _TunnelDevice:
@@ -427,29 +391,3 @@ def _public_key(private_key: str) -> str:
     private = X25519PrivateKey.from_private_bytes(base64.b64decode(private_key))
     public = private.public_key().public_bytes(Encoding.Raw, PublicFormat.Raw)
     return base64.b64encode(public).decode()
-
-
-def _run(command: list[str], text: str = "") -> str:
-    """Run a program in the thread's network namespace, and return what it prints.
-
-    Raises:
-        RuntimeFailedError: it cannot be run, fails or takes too long.
-    """
-    try:
-        # A pipe stays empty if the daemon is killed now, and then `wg syncconf` deletes the key.
-        with os.fdopen(memfd_create("input"), "w+") as file:
-            file.write(text)
-            file.seek(0)
-            done = subprocess.run(
-                command,
-                stdin=file,
-                capture_output=True,
-                text=True,
-                timeout=_SECONDS_MAX,
-                check=False,
-            )
-    except (OSError, subprocess.TimeoutExpired) as error:
-        raise RuntimeFailedError(f"cannot run {command[0]}: {error}") from error
-    if done.returncode:
-        raise RuntimeFailedError(f"{command[0]} failed: {done.stderr.strip()[-500:]}")
-    return done.stdout

@@ -1,9 +1,10 @@
-"""What the nodes' WireGuard devices are told: the form of `wg setconf`. Pure."""
+"""What the nodes' WireGuard devices are told. Pure."""
 
 from __future__ import annotations
 
 import ipaddress
 from collections.abc import Collection, Iterable, Mapping
+from typing import override
 
 import msgspec
 
@@ -11,6 +12,7 @@ from overlay.names import ipv6_of
 from proto.ids import NodeID
 from proto.networking.encryption import ClearPeers
 from proto.networking.networks import OverlayPeer, tunnel_ends
+from proto.parsing.address import join_port
 
 OVERHEAD_BYTES = 80
 """What a tunnel adds to a packet: the headers of IPv6 and UDP, and 32 bytes of its own.
@@ -21,7 +23,6 @@ Source: wireguard.com, "Whitepaper", sec. 5.4.6.
 _ASKING_SECONDS = 5
 # Below the time after which firewalls and NATs forget a UDP flow. Source: wg(8).
 _KEEPALIVE_SECONDS = 25
-_PEER_SETTINGS = ("endpoint", "allowed-ips", "persistent-keepalive")
 
 
 class TunnelReport(msgspec.Struct, frozen=True):
@@ -58,6 +59,44 @@ class TunnelPeer(msgspec.Struct, frozen=True, order=True):
     keepalive_seconds: int = 0
 
 
+class DeviceState(msgspec.Struct):
+    """What a device has.
+
+    Attributes:
+        handshakes: the time of day of the last one with each peer, by its key; 0 without one.
+    """
+
+    private_key: str = ""
+    port: int = 0
+    peers: dict[str, TunnelPeer] = {}
+    handshakes: dict[str, float] = {}
+
+    @override
+    def __repr__(self) -> str:
+        """Leave out the key."""
+        return f"DeviceState(port={self.port}, peers={self.peers})"
+
+
+class DeviceChange(msgspec.Struct, frozen=True):
+    """What a device is told.
+
+    Attributes:
+        private_key: "" leaves it and the port as they are.
+        peers: new or changed ones; an empty endpoint, or no networks, leaves these as they are.
+        removed: the keys of peers.
+    """
+
+    private_key: str
+    port: int
+    peers: tuple[TunnelPeer, ...]
+    removed: tuple[str, ...]
+
+    @override
+    def __repr__(self) -> str:
+        """Leave out the key."""
+        return f"DeviceChange(peers={self.peers}, removed={self.removed})"
+
+
 def tunnel_peers(
     peers: Mapping[NodeID, OverlayPeer], own: NodeID, port: int, kept_open: Collection[NodeID] = ()
 ) -> tuple[TunnelPeer, ...]:
@@ -75,14 +114,14 @@ def tunnel_peers(
         if peer.node_id == own:
             continue
         is_ipv6 = ":" in peer.address
-        host = f"[{peer.address}]" if is_ipv6 else peer.address
         for end in tunnel_ends(peer, port):
             networks = [f"{end.address}/32"]
             if is_ipv6:
                 networks.append(str(ipv6_of(ipaddress.IPv4Interface(end.address))))
             is_kept = peer.node_id in kept_open and end.key == peer.tunnel_key
             seconds = _KEEPALIVE_SECONDS if is_kept else 0
-            found.append(TunnelPeer(end.key, f"{host}:{end.port}", tuple(networks), seconds))
+            endpoint = join_port(peer.address, end.port)
+            found.append(TunnelPeer(end.key, endpoint, tuple(networks), seconds))
     return tuple(sorted(found))
 
 
@@ -101,45 +140,20 @@ def ask_peers(
     return found
 
 
-def list_changes(
-    dump: str, private_key: str, port: int, peers: Iterable[TunnelPeer]
-) -> list[str] | None:
-    """Return the arguments of `wg set` for what differs; None if the key or the port does.
+def plan_change(
+    state: DeviceState, private_key: str, port: int, peers: Iterable[TunnelPeer]
+) -> DeviceChange:
+    """Return what differs between a device and what it is to be.
 
     Restating the rest would drop packets: a peer's addresses are removed before they are added,
     and wireguard-go reopens its socket whenever it is given a port.
     """
-    device, *others = [line.split("\t") for line in dump.splitlines()] or [[]]
-    if [device[0:1], device[2:3]] != [[private_key], [str(port)]]:
-        return None
-    found = {
-        key: (endpoint, ",".join(sorted(networks.split(","))), keepalive)
-        for key, _, endpoint, networks, *_, keepalive in others
-    }
-    changes: list[str] = []
+    former, changed = dict(state.peers), []
     for peer in peers:
-        wanted = (peer.endpoint, ",".join(peer.networks), str(peer.keepalive_seconds or "off"))
-        settings = zip(_PEER_SETTINGS, wanted, found.pop(peer.key, ("", "", "")), strict=True)
-        if words := [word for name, new, old in settings if new != old for word in (name, new)]:
-            changes += ["peer", peer.key, *words]
-    return changes + [word for key in found for word in ("peer", key, "remove")]
-
-
-def handshakes_of(dump: str) -> dict[str, float]:
-    """Read the time of day of the last handshake with each peer, by its key; 0 without one."""
-    lines = [line.split("\t") for line in dump.splitlines()]
-    return {fields[0]: float(fields[4]) for fields in lines[1:]}
-
-
-def config_text(private_key: str, port: int, peers: Iterable[TunnelPeer]) -> str:
-    """Write the configuration of a node's device."""
-    lines = ["[Interface]", f"PrivateKey = {private_key}", f"ListenPort = {port}"]
-    for peer in peers:
-        lines += [
-            "[Peer]",
-            f"PublicKey = {peer.key}",
-            f"Endpoint = {peer.endpoint}",
-            f"AllowedIPs = {','.join(peer.networks)}",
-            f"PersistentKeepalive = {peer.keepalive_seconds}",
-        ]
-    return "\n".join(lines) + "\n"
+        old = former.pop(peer.key, TunnelPeer(peer.key, "", ()))
+        endpoint = "" if peer.endpoint == old.endpoint else peer.endpoint
+        networks = () if set(peer.networks) == set(old.networks) else peer.networks
+        if endpoint or networks or peer.keepalive_seconds != old.keepalive_seconds:
+            changed.append(TunnelPeer(peer.key, endpoint, networks, peer.keepalive_seconds))
+    is_same = (state.private_key, state.port) == (private_key, port)
+    return DeviceChange("" if is_same else private_key, port, tuple(changed), tuple(former))

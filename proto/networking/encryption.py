@@ -17,9 +17,7 @@ from proto.ids import NodeID
 from proto.networking.networks import OverlayPeer
 from proto.objects.cluster import CLEAR_PEERS_MAX
 
-WIREGUARD_REMEDY = (
-    "install wireguard-tools, and wireguard-go if the kernel lacks WireGuard, then restart swarmd"
-)
+WIREGUARD_REMEDY = "load the kernel module wireguard, or install wireguard-go, and restart swarmd"
 
 type ClearPeers = tuple[NodeID, ...] | None
 """The nodes to which a node may still send clear text, sorted; None stands for all."""

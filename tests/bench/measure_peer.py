@@ -28,7 +28,7 @@ from lab.host import Host
 from lab.image import make_rootfs_tar
 from lab.lab import Lab
 from lab.processes import command_name, outer
-from overlay.wireguard.tunnel import find_wireguard
+from overlay.wireguard.devices import find_wireguard
 from tests.bench.measure_memory import memory_kib
 from tests.bench.measure_run import pss_kib
 from tests.bench.oneserver import measure_servers

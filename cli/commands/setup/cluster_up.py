@@ -57,7 +57,7 @@ echo "package=$(dpkg-query -W -f '${{db:Status-Status}}' {PACKAGE})"
 echo "state=$($root ls /var/lib/swarm/node.json)"
 printf 'swarm=%s\\n' "$($root swarm --context default info --format '{{{{json .Swarm}}}}')"
 """
-# The recommendations of WireGuard's tools would bring a kernel, so ours are named here.
+# Swarm's own recommendations are named here, to leave out those of its dependencies.
 _INSTALL = f"""
 exec >&2
 apt="$root env DEBIAN_FRONTEND=noninteractive apt-get -qy -o DPkg::Lock::Timeout=300"
@@ -72,7 +72,7 @@ if [ -z "$1" ] && ! apt-cache show "$package" >/dev/null 2>&1; then
     echo "apt cannot find the package $package on this host; pass its file with --package"
     exit 1
 fi
-$apt install --no-install-recommends "$package" bzip2 git wireguard-go wireguard-tools
+$apt install --no-install-recommends "$package" bzip2 git wireguard-go
 """
 _START = """
 exec >&2

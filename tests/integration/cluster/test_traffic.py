@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from overlay.wireguard.tunnel import find_wireguard
+from overlay.wireguard.devices import find_wireguard
 
 from .forging import forge
 from .traffic import Traffic

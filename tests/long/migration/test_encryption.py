@@ -1,6 +1,6 @@
 """A cluster of the last release changes over to encrypted traffic under open connections."""
 
-from overlay.wireguard.tunnel import find_wireguard
+from overlay.wireguard.devices import find_wireguard
 from tests.integration.cluster.traffic import Traffic
 from tests.long.migration.upgrading import await_level, check_logs, install
 from tests.support.releases import LAST_RELEASE, extract_release, using

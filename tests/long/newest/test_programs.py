@@ -16,7 +16,7 @@ from worker.runtime.spec.seccomp import DEFAULT_PROFILE_PATH
 TREE = ROOT / "dist/systems/testing"
 VERSIONS = (
     "nft --version, crun --version, runc --version, conmon --version, haproxy -v, restic version,"
-    "btrfs --version, skopeo --version, git --version, ssh -V, ip -V, iptables -V, wg --version,"
+    "btrfs --version, skopeo --version, git --version, ssh -V, ip -V, iptables -V,"
     "ps --version, tar --version, unshare --version, env --version, docker --version"
 )
 

@@ -162,7 +162,7 @@ def test_encryption_can_be_turned_off_and_then_changes_over_again():
 def test_join_is_refused_if_either_end_cannot_encrypt():
     """Not while a manager of the last release remains, which could not store the pair."""
     swarm = Swarm("a")
-    with pytest.raises(InvalidError, match=r"this node cannot.*install wireguard-tools"):
+    with pytest.raises(InvalidError, match=r"this node cannot.*install wireguard-go"):
         check_joining(swarm.tx, can_encrypt=False)
     swarm.report("a", tunnel_key="")
     with pytest.raises(InvalidError, match=r"node a has no WireGuard.*--encrypt-traffic=false"):

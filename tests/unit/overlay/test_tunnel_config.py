@@ -1,13 +1,16 @@
 """What the nodes' WireGuard devices are told."""
 
+import base64
+
 import pytest
 
+from overlay.wireguard import messages
 from overlay.wireguard.tunnel_config import (
+    DeviceChange,
+    DeviceState,
     TunnelPeer,
     ask_peers,
-    config_text,
-    handshakes_of,
-    list_changes,
+    plan_change,
     tunnel_peers,
 )
 from proto.ids import NodeID
@@ -47,31 +50,6 @@ def test_a_small_mesh_has_room_for_1023_nodes():
     assert ends(20_000, mesh_address="244.226.4.0") == []
 
 
-def test_a_device_that_has_its_configuration_is_left_alone():
-    """Another private key, port, peer or question is a difference."""
-    nodes = {one.node_id: one for one in (peer(1), peer(2))}
-    wanted = tunnel_peers(nodes, NodeID("node1"), DATA_PATH_PORT)
-    device = "private\tpublic\t4790\toff\n"
-    line = "key2\t(none)\t192.0.2.2:4790\t198.19.0.2/32\t{at}\t1\t2\t{asks}\n"
-    dump = device + line.format(at=0, asks="off")
-    assert list_changes(dump, "private", 4790, wanted) == []
-    assert list_changes(dump, "other", 4790, wanted) != []
-    assert list_changes(dump, "private", 4791, wanted) != []
-    assert list_changes(dump, "private", 4790, ()) != []
-    assert list_changes(device + line.format(at=0, asks=5), "private", 4790, wanted) != []
-    assert list_changes("", "private", 4790, wanted) != []
-    assert handshakes_of(device + line.format(at=7, asks="off")) == {"key2": 7.0}
-
-
-def test_awaited_peers_are_asked():
-    """Then the device begins a handshake by itself."""
-    nodes = {one.node_id: one for one in (peer(2), peer(3))}
-    peers = tunnel_peers(nodes, NodeID("x"), DATA_PATH_PORT)
-    text = config_text("private", 4791, ask_peers(peers, {"key3"}, is_in_use=False))
-    assert text.count("PersistentKeepalive = 0") == text.count("PersistentKeepalive = 5") == 1
-    assert text.index("key3") < text.index("PersistentKeepalive = 5")
-
-
 def test_only_the_ends_in_use_are_kept_open():
     """A former key would otherwise never be idle, and so never be removed."""
     nodes = {one.node_id: one for one in (peer(2, spare_tunnel_key="spare"), peer(3))}
@@ -84,14 +62,26 @@ def test_only_the_ends_in_use_are_kept_open():
 def test_only_differences_are_set():
     """The port and the addresses of peers that stay are not restated, which would drop packets."""
     names = ("same", "asked", "moved", "gone")
-    lines = [f"{name}\t(none)\th:1\t{name}/32\t0\t0\t0\toff" for name in names]
-    dump = "\n".join(["private\tpublic\t4790\toff", *lines])
+    state = DeviceState("private", 4790, {n: TunnelPeer(n, "h:1", (f"{n}/32",)) for n in names})
     endpoints = {"same": "h:1", "asked": "h:1", "moved": "h:2", "new": "h:3"}
     peers = [TunnelPeer(name, endpoint, (f"{name}/32",)) for name, endpoint in endpoints.items()]
     peers = ask_peers(peers, {"asked"}, is_in_use=True)
-    assert " ".join(list_changes(dump, "private", 4790, peers)) == (
-        "peer asked persistent-keepalive 5 peer moved endpoint h:2 "
-        "peer new endpoint h:3 allowed-ips new/32 persistent-keepalive off peer gone remove"
+    changed = (
+        TunnelPeer("asked", "", (), 5),
+        TunnelPeer("moved", "h:2", ()),
+        TunnelPeer("new", "h:3", ("new/32",)),
     )
-    assert list_changes(dump, "another", 4790, peers) is None
-    assert list_changes(dump, "private", 4791, peers) is None
+    assert plan_change(state, "private", 4790, peers) == DeviceChange("", 4790, changed, ("gone",))
+    assert plan_change(state, "another", 4790, peers).private_key == "another"
+    assert plan_change(state, "private", 4791, peers).private_key == "private"
+    assert "private" not in repr((state, plan_change(state, "private", 4791, peers)))
+
+
+def test_kernel_messages_hold_many_peers_of_both_ip_versions():
+    """The kernel answers with the same attributes; a VM test shows that it takes them."""
+    keys = [base64.b64encode(number.to_bytes(32)).decode() for number in range(1, 1002)]
+    ways = (("192.0.2.1:4790", ("198.19.0.1/32",)), ("[2001:db8::1]:4791", ("fd53::1/128",)))
+    peers = {key: TunnelPeer(key, *ways[i % 2], 25) for i, key in enumerate(keys[1:])}
+    sent = messages.write_kernel(30, "swtun", DeviceChange(keys[0], 4790, (*peers.values(),), ()))
+    state = messages.parse_kernel(message.body for message in sent)
+    assert state == DeviceState(keys[0], 4790, peers)

@@ -1,8 +1,8 @@
 ---
-# The recommendations of WireGuard's tools would bring a kernel, so those of Swarm are named here.
+# Swarm's own recommendations are named here, to leave out those of its dependencies.
 - name: Install the recommended packages
   ansible.builtin.apt:
-    name: [bzip2, git, wireguard-go, wireguard-tools, xz-utils]
+    name: [bzip2, git, wireguard-go, xz-utils]
     install_recommends: false
     update_cache: true
 
