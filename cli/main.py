@@ -120,7 +120,7 @@ _BASIC_TABLES: dict[str, dict[str, Entry]] = {
             cli.commands.backups.backup.RESTORE, "Restore a swarm from a backup"
         ),
         "rejoin": declare_command(
-            cli.commands.backups.backup.REJOIN, "Reconnect this node to restored or new managers"
+            cli.commands.backups.backup.REJOIN, "Change this node's addresses, or find its managers"
         ),
         "up": declare_command(cli.commands.stacks.stack.UP, "Build and deploy a Compose project"),
         "ps": declare_command(cli.commands.project.ps.PS, "Show the state of a project's services"),

@@ -27,6 +27,7 @@ from engine.interfaces.backend import (
     JoinRequest,
     LocalNodeState,
     NodeInfo,
+    RejoinRequest,
     RestoreRequest,
 )
 from manager.store import Watch
@@ -38,7 +39,7 @@ from node.managers.protection import PortProtection
 from node.managers.web import WebKeeper
 from node.monitoring.facts import facts_of
 from node.parts import Parts
-from node.rejoining import rejoin
+from node.rejoining import follow_addresses, rejoin, watch_addresses
 from node.settings.config import DaemonConfig
 from node.settings.proxies import shown_proxies
 from node.statemachine import events as on
@@ -234,6 +235,7 @@ class SwarmNode:
         await self._parts.driver.take_up(
             on.DaemonStarted(identity=identity, was_founding=was_founding)
         )
+        self._parts.supervisor.start("addresses", lambda: watch_addresses(self._parts))
 
     async def await_adoption(self) -> None:
         """Wait briefly until the agent knows its containers, so that clients do not miss them."""
@@ -322,6 +324,7 @@ class SwarmNode:
             request = self._with_address(request)
         event = on.InitRequested(request=request, machine=tuple(machine_addresses()))
         await self._parts.driver.run(lambda: event)
+        await follow_addresses(self._parts)
         manager, identity = self._managing(), self._life.identity
         assert identity is not None
         if not request.force_new_cluster:
@@ -354,6 +357,7 @@ class SwarmNode:
         request = self._with_address(request)
         event = on.JoinRequested(request=request, machine=tuple(machine_addresses()))
         await self._parts.driver.run(lambda: event)
+        await follow_addresses(self._parts)
         is_manager = self._manager is not None
         seconds = VOTER_SECONDS_MAX if is_manager else READY_SECONDS_MAX
         try:
@@ -370,11 +374,11 @@ class SwarmNode:
             return manager is None or manager.is_voter
         return False
 
-    async def swarm_rejoin(self, address: str) -> None:
-        """Use a manager of this node's cluster that it does not know; see `node.rejoining`."""
+    async def swarm_rejoin(self, request: RejoinRequest) -> None:
+        """Change this node's addresses, or use another manager; see `node.rejoining`."""
         if self._life.state in _LOCKED:
             raise LockedError
-        await rejoin(self._parts, address)
+        await rejoin(self._parts, request)
 
     async def swarm_leave(self, *, force: bool) -> None:
         """Leave the swarm: remove all containers of tasks, then the state."""

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from disk.files import Files
+from manager.controllers.supervisor import Supervisor
 from manager.store import View
 from manager.store.images.copies import cached_registries
 from node.connection.certificate import NodeCertificate
@@ -82,6 +83,7 @@ class Parts:
         config: the settings in force.
         life: decides about the node's membership.
         driver: takes the events of the node.
+        supervisor: runs loops that have events for the driver, and stops them between two events.
         resources: the node's own containers, images and volumes.
         builds: starts and stops the builder process.
         protection: the firewall's rules for the ports of managers.
@@ -125,6 +127,7 @@ class Parts:
         self._port_watch: PortWatch | None = None
         self.make_app: Callable[[], web.Application] | None = None
         self.life = Lifecycle()
+        self.supervisor = Supervisor()
         self.reach: KnownPolicy | None = None
         self.departure: Departure | None = None
         self.resources = NodeResources(config, images, standalone)
@@ -205,7 +208,6 @@ class Parts:
             self.protection,
             broke=self._broke,
             expelled=self._was_expelled,
-            default_address=lambda: self.config.default_advertise_addr,
             clock=clock,
             rng=rng,
             files=files,
@@ -230,6 +232,7 @@ class Parts:
             link=self.link,
             managing=self.managing,
             protection=self.protection,
+            default_address=lambda: self.config.default_advertise_addr,
             clock=clock,
             files=files,
         )
@@ -245,6 +248,7 @@ class Parts:
         await self.driver.close(self._stop)
 
     async def _stop(self) -> None:
+        await self.supervisor.stop()
         await self.disk.close()
         await self.volume_watch.close()
         await self.memory_watch.close()
@@ -418,7 +422,7 @@ class Parts:
 
     def described(self) -> NodeDescription:
         """Return the description that this node sends to the managers."""
-        data_path = "" if self.life.identity is None else self.life.identity.data_path_addr
+        data_path = "" if self.life.identity is None else self.life.identity.chosen_data_path
         description = describe(self._machine, "; ".join(self.troubles()), data_path)
         return msgspec.structs.replace(
             description,

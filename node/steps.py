@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING, assert_never
 
 import msgspec
@@ -11,13 +12,14 @@ from disk.replace import replace_file
 from node.connection.certificate import NodeCertificate
 from node.connection.joining import ask_to_join, reach, withdraw
 from node.connection.link import LeaderLink
-from node.host.machine import Machine
+from node.host.machine import Machine, machine_addresses
 from node.managers.founding import new_cluster, settle_forced
 from node.managers.managing import Managing
 from node.managers.protection import PortProtection
 from node.settings.config import DaemonConfig
 from node.statemachine import events as on
 from node.statemachine.lifecycle import Lifecycle
+from node.statemachine.moving import has_moved, locate
 from node.stored.copies import refuse_copy
 from node.stored.identity import Identity, remove_identity, write_identity
 from node.workloads.containers import Containers
@@ -46,6 +48,7 @@ class Steps:
         link: LeaderLink,
         managing: Managing,
         protection: PortProtection,
+        default_address: Callable[[], str],
         clock: Clock,
         files: Files | None,
     ) -> None:
@@ -58,6 +61,7 @@ class Steps:
         self._link = link
         self._managing = managing
         self._protection = protection
+        self._default_address = default_address
         self._clock = clock
         self._files = files
 
@@ -70,6 +74,10 @@ class Steps:
     def _manager(self) -> Manager:
         assert self._managing.manager is not None
         return self._managing.manager
+
+    @property
+    def _has_network(self) -> bool:
+        return self._managing.serve_tls is not None
 
     @property
     def can_follow(self) -> bool:
@@ -167,9 +175,10 @@ class Steps:
             case on.ForceLog():
                 await self._managing.force(self._me)
             case on.FindAddress():
-                return on.AddressFound(host=self._managing.find_new_address(self._me))
+                return on.AddressFound(moved=self._find_address())
             case on.RefuseCopy():
-                await refuse_copy(self._me, self._certificate.source())
+                if self._has_network and has_moved(self._me, machine_addresses()):
+                    await refuse_copy(self._me, self._certificate.source())
             case on.Serve():
                 manager = await self._managing.serve(self._me)
                 return on.Serving(is_alone=manager.is_alone, is_expelled=self._managing.is_expelled)
@@ -186,6 +195,13 @@ class Steps:
             case _:
                 assert_never(instruction)
         return None
+
+    def _find_address(self) -> Identity | None:
+        """Return the identity if it has moved. New anchors wait, since the disk may be full."""
+        if not self._has_network:
+            return None
+        found = locate(self._me, machine_addresses(), self._default_address())
+        return None if found.advertise_addr == self._me.advertise_addr else found
 
     async def _create(self, instruction: on.CreateCluster) -> on.ClusterCreated:
         addresses = instruction.addresses

@@ -9,7 +9,7 @@ network works.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from proto.parsing.address import split_port
 
@@ -43,11 +43,13 @@ async def is_cut_off(addresses: Sequence[str]) -> bool:
     return bool(addresses) and not await _is_answered(addresses)
 
 
-async def is_reachable_again(addresses: Sequence[str], *, seconds_max: float) -> bool:
+async def is_reachable_again(
+    list_addresses: Callable[[], Sequence[str]], *, seconds_max: float
+) -> bool:
     """Wait until one of the managers answers; tell whether that was within `seconds_max`."""
     try:
         async with asyncio.timeout(seconds_max):
-            while not await _is_answered(addresses):
+            while not await _is_answered(list_addresses()):
                 pass
     except TimeoutError:
         return False

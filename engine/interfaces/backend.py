@@ -126,6 +126,15 @@ class InitRequest(msgspec.Struct, frozen=True, kw_only=True):
     restored: RestoreRequest | None = None
 
 
+class RejoinRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """The API address of a manager, and new addresses of this node; "" leaves each as it is."""
+
+    address: str = ""
+    listen_addr: str = ""
+    advertise_addr: str = ""
+    data_path_addr: str = ""
+
+
 class JoinRequest(msgspec.Struct, frozen=True, kw_only=True):
     """The request of `swarm join`; the daemon chooses addresses that are "".
 
@@ -567,8 +576,8 @@ class MembershipBackend(CoreBackend, Protocol):
     async def swarm_join(self, request: JoinRequest) -> None:
         """Join an existing cluster; return when this node is a member."""
 
-    async def swarm_rejoin(self, address: str) -> None:
-        """Use a manager of this node's cluster that it does not know; return when it is heard."""
+    async def swarm_rejoin(self, request: RejoinRequest) -> None:
+        """Change this node's addresses, or use another manager; return when it is connected."""
 
     async def swarm_leave(self, *, force: bool) -> None:
         """Leave the cluster."""

@@ -41,7 +41,9 @@ def check_family(nodes: Iterable[Node], role: NodeRole, address: str, data_path:
         possible = [node.status.addr for node in members if node.role is NodeRole.MANAGER]
     families = set(map(_get_family, filter(None, possible)))
     if families and family not in families:
-        is_separate = data_path or any(node.description.data_path_address for node in members)
+        is_separate = data_path not in {"", address} or any(
+            node.description.data_path_address not in {"", node.status.addr} for node in members
+        )
         flag = "--data-path-addr" if is_separate else "--advertise-addr"
         raise InvalidError(
             f"the swarm's nodes exchange container traffic over {family}, but this node would use "

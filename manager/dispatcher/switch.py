@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 import structlog
+from msgspec.structs import replace
 
 from nodeport.sessions.describing import (
     DESCRIBE_ITSELF_SECONDS,
@@ -226,6 +227,9 @@ class DispatcherSwitch:
     async def register(self, node_id: NodeID, description: NodeDescription) -> Node:
         """Open a session, after waiting until there is a dispatcher or a client."""
         await self._is_served.wait()
+        if self._describe is not None:
+            # The agent's is that of its start. Its want of a session is a trouble that ends here.
+            description = replace(self._describe(), trouble=description.trouble)
         own, client = self._own, self._client
         if own is not None:
             session = await own.register(node_id, description, is_local=True, state=self._state())

@@ -58,6 +58,7 @@ async def ask_to_join(
     for text in request.remote_addrs:
         remote = join_port(*split_port(text, "remote address"))
         advertise_addr = _advertise(request, listen_addr, remote, machine)
+        host = split_port(advertise_addr, "advertise address")[0]
         try:
             joined = await fetch_certificate(
                 remote,
@@ -65,9 +66,9 @@ async def ask_to_join(
                 csr_pem,
                 hostname=hostname,
                 availability=request.availability,
-                address=split_port(advertise_addr, "advertise address")[0],
+                address=host,
                 now=now,
-                data_path=data_path_addr,
+                data_path=data_path_addr or (host if request.advertise_addr else ""),
                 can_encrypt=can_encrypt,
             )
         except UnavailableError as error:
@@ -82,6 +83,7 @@ async def ask_to_join(
                 listen_addr=listen_addr,
                 data_path_addr=data_path_addr,
                 is_own_address=is_own(advertise_addr, machine),
+                is_chosen=bool(request.advertise_addr),
             ),
             is_manager=joined.role is NodeRole.MANAGER,
             credentials=Credentials(

@@ -192,8 +192,8 @@ def _state(node: NodeReadings) -> Iterator[Check]:
             "node",
             "failure",
             f"This node advertises {node.lost_address}, which its machine no longer has.",
-            "Run systemctl restart swarmd to use the new address; containers keep running. If the "
-            "machine has several, first set default-advertise-addr in /etc/swarm/swarmd.toml.",
+            "Bring up its interface or VPN, or choose another address with swarm rejoin and "
+            "--advertise-addr or --data-path-addr; containers keep running.",
         )
     if node.is_haproxy_idle:
         yield Check(
@@ -364,7 +364,7 @@ def _ports(node: NodeReadings) -> Iterator[Check]:
             f"Cannot connect to the manager at {address}: {reason}.",
             "Start or unlock swarmd on that manager, or open this TCP port in the firewalls "
             "between the nodes; swarm doctor on that manager prints the command for its own "
-            "firewall. If all managers were replaced, run swarm rejoin with a new one.",
+            "firewall. If all managers have moved or were replaced, run swarm rejoin with one.",
         )
 
 

@@ -22,7 +22,7 @@ from node.host.machine import machine_addresses
 from node.install.requirements import mesh_problem
 from node.reserves.gaps import find_gaps
 from node.settings.config import DaemonConfig
-from node.statemachine.moving import has_moved
+from node.statemachine.moving import find_lost
 from node.stored.backupnote import read_note
 from node.stored.copies import CONNECT_SECONDS_MAX
 from node.stored.identity import Identity, read_identity
@@ -194,9 +194,7 @@ def _read_send_buffer_bytes() -> int:
 
 def _lost_address(config: DaemonConfig) -> str:
     identity = read_identity(config.identity_file)
-    if identity is None or not has_moved(identity, machine_addresses()):
-        return ""
-    return split_port(identity.advertise_addr, "address")[0]
+    return "" if identity is None else find_lost(identity, machine_addresses())
 
 
 def _sentence(text: str) -> str:

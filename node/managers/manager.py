@@ -419,6 +419,21 @@ class Manager:
             managers=self.peers,
         )
 
+    def suggest_address(self, peer: ManagerPeer) -> None:
+        """Try this address if the peer is a member to which there is no connection."""
+        if self._transport is not None:
+            self._transport.suggest_address(peer.node_id, peer.address)
+
+    def awaits_others(self, node_id: NodeID) -> bool:
+        """Tell whether this member is connected, but too few others are for a quorum."""
+        voters = [NodeID(one.node_id) for one in self.raft.membership.members if one.is_voter]
+        connected = sum(map(self._is_connected, voters))
+        return self._is_connected(node_id) and connected <= len(voters) // 2
+
+    def _is_connected(self, node_id: NodeID) -> bool:
+        transport = self._transport
+        return node_id == self.node_id or (transport is not None and transport.reachable(node_id))
+
     def credentials_changed(self) -> None:
         """Use the new certificate for the connections to other managers."""
         if self._transport is not None:
@@ -609,10 +624,14 @@ class Manager:
         if self.raft.is_newcomer:
             return ()
         return tuple(
-            ManagerPeer(NodeID(member.node_id), member.address)
+            ManagerPeer(NodeID(member.node_id), self._locate(member.node_id) or member.address)
             for member in self.raft.membership.members
             if member.node_id and (member.is_voter or has_learners)
         )
+
+    def _locate(self, node_id: str) -> str:
+        """Return the node port of another member, which may have moved before the log says so."""
+        return "" if self._transport is None else self._transport.get_address(NodeID(node_id))
 
     def leader_node_id(self) -> NodeID:
         """Return the leader's node ID, as far as this manager knows; "" if there is no leader."""
@@ -622,7 +641,7 @@ class Manager:
         """Return the address of the leader's node port; "" if it is not known."""
         for member in self.raft.status():
             if member.is_leader:
-                return member.address
+                return self._locate(member.node_id) or member.address
         return ""
 
     def api_address_of(self, node_id: NodeID) -> str:
@@ -675,8 +694,14 @@ class Manager:
     def quorum(self) -> tuple[int, int, bool]:
         """Return how many voters are connected, how many exist, and whether a leader is known."""
         voters = [member for member in self.raft.status() if member.is_voter]
-        reachable = sum(member.is_reachable for member in voters)
-        return reachable, len(voters), any(member.is_leader for member in voters)
+        has_leader = any(member.is_leader for member in voters)
+        # Followers send each other nothing, but keep their connections open.
+        is_following = has_leader and not self.store.term
+        reachable = sum(
+            member.is_reachable or (is_following and self._is_connected(NodeID(member.node_id)))
+            for member in voters
+        )
+        return reachable, len(voters), has_leader
 
 
 async def leave_group(request: Callable[[], Awaitable[object]], seconds_max: float) -> None:

@@ -14,7 +14,6 @@ from disk.files import Files
 from manager.controllers.supervisor import Supervisor
 from node.connection.certificate import NodeCertificate
 from node.connection.link import LeaderLink
-from node.connection.locating import find_new_address
 from node.managers.protection import PortProtection
 from node.managers.web import WebKeeper, keep_credentials
 from node.settings.config import DaemonConfig
@@ -75,7 +74,6 @@ class Managing:
         *,
         broke: Callable[[Manager], None],
         expelled: Callable[[], None],
-        default_address: Callable[[], str],
         clock: Clock,
         rng: random.Random,
         files: Files | None,
@@ -91,7 +89,6 @@ class Managing:
                 opened.
             broke: is called once if the manager's store fails.
             expelled: is called when this manager finds that the group has let it go.
-            default_address: returns the address or interface that the settings name, or "".
             clock: the time, for the log and the manager.
             rng: for the log and the manager.
             files: the disk.
@@ -107,7 +104,6 @@ class Managing:
         # Whether the group has given this node another number, as it had removed the former member.
         self._is_replaced = False
         self._session_heard = asyncio.Event()
-        self._default_address = default_address
         self._clock = clock
         self._rng = rng
         self._files = files
@@ -288,12 +284,6 @@ class Managing:
         await manager.store.broken.wait()
         log.error("membership_broken", reason=manager.raft.failure)
         self._broke(manager)
-
-    def find_new_address(self, identity: Identity) -> str:
-        """Return the machine's new address if it has lost the node's, else ""."""
-        if self.serve_tls is None:
-            return ""  # without a network there is no new address
-        return find_new_address(identity, self._link.remotes.peers(), self._default_address())
 
     async def _tell_address(self, identity: Identity, manager: Manager) -> None:
         """Report this manager's new address to the leader, until that succeeds."""

@@ -31,6 +31,7 @@ class Addresses(msgspec.Struct, frozen=True, kw_only=True):
     advertise_addr: str
     data_path_addr: str
     is_own_address: bool
+    is_chosen: bool
 
 
 # --- events: the daemon starts; a user asks ---
@@ -109,6 +110,12 @@ class StoreBroke(msgspec.Struct, frozen=True, kw_only=True):
     forgotten_id: RaftID = NOBODY
 
 
+class AddressesChanged(msgspec.Struct, frozen=True, kw_only=True):
+    """The machine or an operator has changed the node's addresses, to those of this identity."""
+
+    identity: Identity
+
+
 class AttemptDue(msgspec.Struct, frozen=True, kw_only=True):
     """The time `Lifecycle.due` has come."""
 
@@ -159,9 +166,9 @@ class LogOpened(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class AddressFound(msgspec.Struct, frozen=True, kw_only=True):
-    """The machine's new address was found; "" if the node's address is still right."""
+    """`moved` is the identity with the machine's new addresses; None if the node keeps its own."""
 
-    host: str = ""
+    moved: Identity | None = None
 
 
 class Serving(msgspec.Struct, frozen=True, kw_only=True):
@@ -189,6 +196,7 @@ type Event = (
     | Request
     | SessionHeard
     | StoreBroke
+    | AddressesChanged
     | AttemptDue
     | Done
     | Failed
@@ -388,7 +396,7 @@ class FindAddress(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RefuseCopy(msgspec.Struct, frozen=True, kw_only=True):
-    """Fail if a node with this identity answers at its address: this one is then a copy."""
+    """Fail if the machine lacks the node's address, and a manager with this identity is there."""
 
 
 class Serve(msgspec.Struct, frozen=True, kw_only=True):

@@ -7,23 +7,9 @@ data path's port can be set anew. All other settings are in the stored state, an
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
-import msgspec
-
 from engine.interfaces.backend import InitRequest
-from node.host.addresses import (
-    LISTEN_DEFAULT,
-    InterfaceAddress,
-    resolve_advertise,
-    resolve_data_path,
-    resolve_listen,
-)
-from node.statemachine.moving import is_own
-from node.stored.identity import Identity
 from proto.errors import InvalidError
 from proto.objects import ClusterSpec, NodeAvailability
-from proto.parsing.address import join_port, split_port
 
 # What clients send if the user gave no settings.
 _SUBNET_SIZES_UNSAID = frozenset({0, 24})
@@ -64,35 +50,3 @@ def refuse_beside_force(request: InitRequest) -> None:
             f"{', '.join(refused)}: omit these options and change the settings afterwards (swarm "
             "update, swarm node update)"
         )
-
-
-def forced_identity(
-    identity: Identity, request: InitRequest, machine: Sequence[InterfaceAddress]
-) -> Identity:
-    """Return the node's identity in the new cluster, which differs only in the given addresses.
-
-    Clients send the default listen address if the user gave none, so it changes nothing.
-
-    Raises:
-        InvalidError: an address cannot be read.
-    """
-    listen = identity.listen_addr
-    if request.listen_addr not in {"", LISTEN_DEFAULT}:
-        listen = resolve_listen(request.listen_addr, machine)
-    advertise = identity.advertise_addr
-    if request.advertise_addr:
-        advertise = resolve_advertise(request.advertise_addr, listen, machine)
-    elif listen != identity.listen_addr:
-        host, port = split_port(listen, "listen address")
-        if host in {"0.0.0.0", "::"}:  # noqa: S104 -- read only
-            host = split_port(advertise, "advertise address")[0]
-        advertise = join_port(host, port)
-    return msgspec.structs.replace(
-        identity,
-        listen_addr=listen,
-        advertise_addr=advertise,
-        data_path_addr=resolve_data_path(request.data_path_addr, machine)
-        or identity.data_path_addr,
-        is_own_address=is_own(advertise, machine),
-        is_forced=True,
-    )

@@ -28,7 +28,7 @@ from node.statemachine.attempts import RetrySchedule
 from node.statemachine.desired import DesiredRole
 from node.statemachine.events import Instructions
 from node.statemachine.requests import answer
-from node.statemachine.states import MANAGERS, RETRYING, STATES, TRYING, State
+from node.statemachine.states import MANAGERS, MOVABLE, RETRYING, STATES, TRYING, State
 from node.stored.identity import Identity
 from proto.errors import LockedError, SwarmError, UnavailableError, reason_of
 from raft.core import NOBODY, RaftID
@@ -119,6 +119,8 @@ class Lifecycle:
                 return self._heard(event, now)
             case on.StoreBroke():
                 return self._broke(event, now)
+            case on.AddressesChanged():
+                return plans.moving(event.identity, is_broken=self.state is State.BROKEN)
             case on.AttemptDue():
                 return self._pursue()
             case on.Done():
@@ -136,16 +138,21 @@ class Lifecycle:
             case on.LogOpened():
                 # The key is right, so whatever fails from here on can be tried again with it.
                 self.state = State.OPENING if self.state is State.UNLOCKING else self.state
-                return on.OpenCertificate(), on.FindAddress()
+                return on.OpenCertificate(), on.RefuseCopy(), on.FindAddress()
             case on.AddressFound():
                 assert self.identity is not None
-                if event.host:
-                    return plans.moving(self.identity, event.host)
+                if event.moved is not None:
+                    return (on.WriteIdentity(identity=event.moved),)
                 return self._begin(self.identity)
             case on.Serving():
                 return self._serving(event, now)
             case on.IdentityWritten():
-                self.identity = event.identity
+                before, self.identity = self.identity, event.identity
+                assert before is not None
+                if self.state in MOVABLE and self._must_reopen(before, event.identity):
+                    self.state = State.OPENING
+                    self._attempts.cancel()
+                    return on.StopManager(), *plans.opening(event.identity)
                 return self._written(event.identity)
             case _:
                 assert_never(event)
@@ -255,6 +262,12 @@ class Lifecycle:
         self._work(identity)
         return (on.FollowLeader(),)
 
+    @staticmethod
+    def _must_reopen(old: Identity, new: Identity) -> bool:
+        """Tell whether a manager's ports have moved. Its agent and containers are not affected."""
+        is_same = (old.advertise_addr, old.listen_addr) == (new.advertise_addr, new.listen_addr)
+        return new.role == "manager" and not is_same
+
     def _written(self, identity: Identity) -> Instructions:  # noqa: PLR0911 -- a table
         match self.state:
             case State.FOUNDING:
@@ -269,6 +282,8 @@ class Lifecycle:
                 return on.SealKey(), on.Serve()
             case State.OPENING:
                 return self._begin(identity)
+            case State.WORKER | State.BROKEN:
+                return ()
             case State.MANAGER:
                 request, self._forced = self._forced, None
                 return () if request is None else (on.SettleForced(request=request),)

@@ -11,7 +11,6 @@ import msgspec
 
 from node.statemachine import events as on
 from node.statemachine.events import Instructions
-from node.statemachine.moving import moved
 from node.stored.identity import Identity
 from nodeport.admission import Admission
 from proto.errors import SwarmError
@@ -56,10 +55,10 @@ def opening(identity: Identity) -> Instructions:
     return on.RecallManagers(), on.OpenLog()
 
 
-def moving(identity: Identity, host: str) -> Instructions:
-    """Advertise the machine's new address. The dispatcher refuses a copy of a worker."""
-    new = on.WriteIdentity(identity=moved(identity, host))
-    return (new,) if identity.role == "worker" else (on.RefuseCopy(), new)
+def moving(identity: Identity, *, is_broken: bool) -> Instructions:
+    """Store other addresses. A manager that could not be opened may be a copy, and must stay so."""
+    new = on.WriteIdentity(identity=identity)
+    return (on.RefuseCopy(), new) if is_broken and identity.role == "manager" else (new,)
 
 
 def entering(letter: on.LetIn) -> Instructions:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from typing import assert_never
 
+from msgspec.structs import replace
+
 from node.host.addresses import resolve_advertise, resolve_data_path, resolve_listen
 from node.statemachine import events as on
 from node.statemachine import plans
-from node.statemachine.forcing import forced_identity, refuse_beside_force
-from node.statemachine.moving import is_own
+from node.statemachine.forcing import refuse_beside_force
+from node.statemachine.moving import change_addresses, is_own
 from node.statemachine.states import State
 from node.stored.identity import Identity
 from proto.errors import ConflictError, InvalidError, LockedError, UnavailableError
@@ -86,6 +88,7 @@ def _found(event: on.InitRequested, identity: Identity | None) -> on.Instruction
         advertise_addr=advertise_addr,
         data_path_addr=resolve_data_path(request.data_path_addr, event.machine),
         is_own_address=is_own(advertise_addr, event.machine),
+        is_chosen=bool(request.advertise_addr),
     )
     return plans.founding(on.CreateCluster(request=request, addresses=addresses))
 
@@ -108,7 +111,7 @@ def _force(event: on.InitRequested, state: State, identity: Identity | None) -> 
     if state is State.LOCKED:
         raise LockedError
     refuse_beside_force(event.request)
-    wanted = forced_identity(identity, event.request, event.machine)
+    wanted = replace(change_addresses(identity, event.request, event.machine), is_forced=True)
     # The identity is written before the log changes, so that the next start can complete this after
     # a crash.
     return (

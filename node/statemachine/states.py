@@ -40,6 +40,9 @@ RETRYING = frozenset({State.BROKEN, State.PROMOTING, State.DEMOTING})
 TRYING = RETRYING | {State.WORKER, State.MANAGER, State.FORGETFUL}
 """States in which the node follows what the cluster wants it to be."""
 
+MOVABLE = frozenset({State.WORKER, State.MANAGER, State.BROKEN})
+"""States in which the node's addresses can be changed."""
+
 type Row = Mapping[type[on.Event], set[State]]
 
 STATES: Mapping[State, Row] = {
@@ -93,9 +96,11 @@ STATES: Mapping[State, Row] = {
         on.SessionHeard: {State.UNLOCKING},
     },
     State.BROKEN: {
+        on.AddressesChanged: {State.BROKEN},
         on.AttemptDue: {State.OPENING, State.DEMOTING},
         on.Done: {State.BROKEN},
         on.Failed: {State.BROKEN},
+        on.IdentityWritten: {State.BROKEN, State.OPENING},
         on.InitRequested: {State.BROKEN, State.FORCING},
         on.JoinRequested: {State.BROKEN},
         on.LeaveRequested: {State.BROKEN, State.LEAVING},
@@ -103,9 +108,11 @@ STATES: Mapping[State, Row] = {
         on.UnlockRequested: {State.BROKEN},
     },
     State.WORKER: {
+        on.AddressesChanged: {State.WORKER},
         on.AttemptDue: {State.WORKER, State.PROMOTING},
         on.Done: {State.WORKER},
         on.Failed: {State.WORKER},
+        on.IdentityWritten: {State.WORKER},
         on.InitRequested: {State.WORKER},
         on.JoinRequested: {State.WORKER},
         on.LeaveRequested: {State.LEAVING},
@@ -128,10 +135,11 @@ STATES: Mapping[State, Row] = {
         on.UnlockRequested: {State.PROMOTING},
     },
     State.MANAGER: {
+        on.AddressesChanged: {State.MANAGER},
         on.AttemptDue: {State.MANAGER, State.DEMOTING},
         on.Done: {State.MANAGER},
         on.Failed: {State.BROKEN, State.MANAGER},
-        on.IdentityWritten: {State.MANAGER},
+        on.IdentityWritten: {State.MANAGER, State.OPENING},
         on.InitRequested: {State.MANAGER, State.FORCING},
         on.JoinRequested: {State.MANAGER},
         on.LeaveRequested: {State.MANAGER, State.LEAVING},

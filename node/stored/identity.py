@@ -16,12 +16,28 @@ from disk.files import disk_error, sync_directory
 from disk.replace import replace_file
 from proto.errors import CorruptError
 from proto.ids import ClusterID, NodeID
+from proto.parsing.address import split_port
+
+
+class Anchor(msgspec.Struct, frozen=True):
+    """Where the machine first had an address of the node.
+
+    Attributes:
+        address: that address, to which the node returns whenever the machine has it.
+        interface: its interface, whose next address replaces it; "" if it was not alone there.
+        default: the setting `default-advertise-addr` at that time.
+    """
+
+    address: str
+    interface: str
+    default: str = ""
 
 
 class Identity(msgspec.Struct, frozen=True, kw_only=True):
     """Who this node is in its cluster. Addresses are host:port.
 
-    `is_own_address`: the advertised address was one of this machine's when it was chosen.
+    `is_own_address`: the machine has had the advertised address; behind a NAT it has not.
+    `is_chosen`: an operator has named that address. An address without an anchor never changes.
     `is_forced`: the node is to be the only manager of its cluster, and the others are still to be
     removed. `is_leaving`: the node leaves its cluster, and something of that is still to be done.
     """
@@ -36,6 +52,15 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     is_own_address: bool = False
     is_forced: bool = False
     is_leaving: bool = False
+    is_chosen: bool = False
+    anchor: Anchor | None = None
+    data_path_anchor: Anchor | None = None
+
+    @property
+    def chosen_data_path(self) -> str:
+        """The address for container traffic; "" leaves it to where the managers see the node."""
+        advertised = split_port(self.advertise_addr, "address")[0] if self.is_chosen else ""
+        return self.data_path_addr or advertised
 
 
 def read_identity(path: Path) -> Identity | None:

@@ -56,6 +56,10 @@ class ExclusiveStreams:
             if not streams:
                 del self._open[peer_id, kind]
 
+    def is_open(self, peer_id: NodeID, kind: str) -> bool:
+        """Tell whether a peer has a stream of this kind."""
+        return (peer_id, kind) in self._open
+
     def cut(self, peer_id: NodeID) -> None:
         """End all streams of a peer."""
         for (owner, _kind), streams in self._open.items():

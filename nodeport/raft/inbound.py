@@ -22,7 +22,7 @@ from grpc import aio
 
 from nodeport.access.peer import Calls
 from nodeport.raft.exclusive import CutError, ExclusiveStreams
-from nodeport.raft.link import ACCEPTED_BY_KEY, FROM_KEY, LANE_KEY, TO_KEY, SharedParts
+from nodeport.raft.link import ACCEPTED_BY_KEY, FROM_KEY, LANE_KEY, SENDER_KEY, TO_KEY, SharedParts
 from nodeport.streams import send_metadata
 from pki.identity import CertificateIdentity, check_manager, read_identity
 from proto.errors import DeniedError, InvalidError, SwarmError, UnavailableError
@@ -102,10 +102,20 @@ class Inbound(raft_pb2_grpc.RaftServicer):
         self._on_snapshot = on_snapshot
         self._on_contact = on_contact
         self._streams = ExclusiveStreams()
+        self._addresses: dict[NodeID, str] = {}
+
+    def list_senders(self) -> dict[NodeID, str]:
+        """Return the address that each peer with an open stream has given as its own."""
+        return {
+            node_id: address
+            for node_id, address in self._addresses.items()
+            if any(self._streams.is_open(node_id, lane.value) for lane in Lane)
+        }
 
     def cut(self, node_id: NodeID) -> None:
         """End all streams of a peer."""
         self._streams.cut(node_id)
+        self._addresses.pop(node_id, None)
 
     @override
     async def Messages(self, request_iterator: object, context: Context) -> raft_pb2.Outcome:
@@ -182,8 +192,11 @@ class Inbound(raft_pb2_grpc.RaftServicer):
             raise DeniedError(f"this is node {self._rules.me}, not {wanted or 'nobody'}")
 
     async def _accept(self, context: Context, peer: CertificateIdentity) -> None:
-        await send_metadata(context, ((ACCEPTED_BY_KEY, self._rules.me),))
-        self._on_contact(peer.node_id, _metadata(context, FROM_KEY))
+        if address := _metadata(context, FROM_KEY):
+            self._addresses[peer.node_id] = address
+        senders = ((SENDER_KEY, f"{key}={value}") for key, value in self.list_senders().items())
+        await send_metadata(context, ((ACCEPTED_BY_KEY, self._rules.me), *senders))
+        self._on_contact(peer.node_id, address)
 
     async def _next_chunk(
         self, context: Context, peer: CertificateIdentity

@@ -41,6 +41,8 @@ TO_KEY = "swarm-to"
 LANE_KEY = "swarm-lane"
 FROM_KEY = "swarm-from"
 ACCEPTED_BY_KEY = "swarm-accepted-by"
+SENDER_KEY = "swarm-sender"
+"""Has `NODE=ADDRESS` for each member that is connected to the peer which accepts a stream."""
 
 _WRITE_FAILED = "Internal error from Core"
 
@@ -70,13 +72,17 @@ class Target(msgspec.Struct, frozen=True):
 
 
 class SharedParts(msgspec.Struct, frozen=True):
-    """The settings and clocks that all parts of the transport share."""
+    """The settings and clocks that all parts of the transport share.
+
+    `suggest` gets the node ID and the address of each member that a peer is connected with.
+    """
 
     credentials: CredentialsSource
     limits: Limits
     clock: Clock
     rng: random.Random
     throttle: Throttle
+    suggest: Callable[[NodeID, str], None]
 
 
 class LinkStats(msgspec.Struct):
@@ -211,6 +217,10 @@ class Stream:
                 self.is_up = True
                 self.stats.connects += 1
                 self._on_change(self, True)
+                for key, value in await call.initial_metadata():
+                    if key == SENDER_KEY:
+                        node_id, _, address = str(value).partition("=")
+                        self._shared.suggest(NodeID(node_id), address)
                 await self._write_all(call)
             outcome = await outcome_of(call, self._shared.limits.connect_seconds_max)
             return outcome.refusal or "the peer closed the stream"

@@ -94,7 +94,9 @@ class Transport:
         self._me = me
         self._address = address
         self._cluster_id = cluster_id
-        self._shared = SharedParts(credentials, limits, clock, rng, Throttle())
+        self._shared = SharedParts(
+            credentials, limits, clock, rng, Throttle(), self.suggest_address
+        )
         self._on_unreachable = on_unreachable
         self._on_ended = on_ended
         self._links: dict[NodeID, PeerLink] = {}
@@ -168,10 +170,14 @@ class Transport:
             await asyncio.wait(self._closing)
 
     def set_peer(self, node_id: NodeID, address: str) -> None:
-        """Add a peer, or change its address, and keep connections to it."""
+        """Add a peer, or change its address, and keep connections to it.
+
+        A peer that is connected has said where it is. That counts, since the log may be behind.
+        """
         assert node_id != self._me
         assert not self._is_closed
         self._promoted.pop(node_id, None)
+        address = self._inbound.list_senders().get(node_id, address)
         link = self._links.get(node_id)
         if link is not None:
             if link.target.address == address:
@@ -179,6 +185,15 @@ class Transport:
             self._close_link(node_id)
         target = Target(node_id, address, self._cluster_id, self._address)
         self._links[node_id] = PeerLink(target, self._shared, self._on_unreachable, self._on_ended)
+
+    def suggest_address(self, node_id: NodeID, address: str) -> None:
+        """Try another address of a peer that cannot be reached; an unknown peer is ignored.
+
+        A wrong address leads nowhere, since the handshake demands that very peer's certificate.
+        """
+        link = self._links.get(node_id)
+        if link is not None and not link.is_up:
+            self.set_peer(node_id, address)
 
     def remove_peer(self, node_id: NodeID) -> None:
         """End all connections with a peer, in both directions; an unknown peer is ignored."""
@@ -260,6 +275,11 @@ class Transport:
         """Tell whether the streams of both lanes to a peer are open."""
         link = self._links.get(node_id)
         return link is not None and link.is_up
+
+    def get_address(self, node_id: NodeID) -> str:
+        """Return the address at which a peer is dialled; "" for an unknown peer."""
+        link = self._links.get(node_id)
+        return "" if link is None else link.target.address
 
     def status(self) -> dict[NodeID, PeerStatus]:
         """Return the state of the connections to each peer."""

@@ -221,14 +221,16 @@ class DispatcherClient:
         except DuplicateNodeError:
             raise
         except UnavailableError:
-            addresses = [peer.address for peer in self._remotes.peers()]
             is_busy = self._backoff.seconds_left(self._clock.monotonic()) > 0
-            if is_busy or not await is_cut_off(addresses):
+            if is_busy or not await is_cut_off(self._list_addresses()):
                 raise
             self._turn.reset()  # The search was slow for want of a network, not of a manager.
-            if not await is_reachable_again(addresses, seconds_max=CUT_SECONDS_MAX):
+            if not await is_reachable_again(self._list_addresses, seconds_max=CUT_SECONDS_MAX):
                 raise
         return await self._find_leader(description)
+
+    def _list_addresses(self) -> list[str]:
+        return [peer.address for peer in self._remotes.peers()]
 
     async def _find_leader(self, description: NodeDescription) -> Node:
         """Open a session with the former manager, or else with another in this node's turn."""

@@ -277,11 +277,19 @@ def _restore(console: Console, flags: Flags, arguments: list[str]) -> None:
         console.write(images_report(answer["Images"], is_included=header.has_images))
 
 
-def _rejoin(console: Console, _flags: Flags, arguments: list[str]) -> None:
-    console.engine.post("/backup/v1/rejoin", query={"address": arguments[0]})
+def _rejoin(console: Console, flags: Flags, arguments: list[str]) -> None:
+    query = {flag.name.replace("-", "_"): flags.text(flag.name) for flag in _NEW_ADDRESSES}
+    console.engine.post("/backup/v1/rejoin", query={"address": "".join(arguments), **query})
     console.line("This node rejoined its swarm.")
 
 
+_NEW_ADDRESSES = (
+    Flag("advertise-addr", "string", 'New advertised address (format: "<ip|interface>[:port]")'),
+    Flag(
+        "data-path-addr", "string", 'New address for container traffic (format: "<ip|interface>")'
+    ),
+    Flag("listen-addr", "string", 'New listen address (format: "<ip|interface>[:port]")'),
+)
 _PASSPHRASE = Flag(
     "passphrase-file", "file", "Read the passphrase from a file (- for STDIN) instead of prompting"
 )
@@ -331,4 +339,4 @@ RESTORE = Spec(
     "[OPTIONS] [FILE]",
     most=1,
 )
-REJOIN = Spec(_rejoin, (), "HOST:PORT", least=1, most=1)
+REJOIN = Spec(_rejoin, _NEW_ADDRESSES, "[OPTIONS] [HOST:PORT]", most=1)

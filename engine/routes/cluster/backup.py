@@ -34,7 +34,7 @@ from engine.http.requests import (
     membership_backend_of,
     to_the_end,
 )
-from engine.interfaces.backend import InitRequest, RestoreRequest
+from engine.interfaces.backend import InitRequest, RejoinRequest, RestoreRequest
 from gotext.units import human_size
 from proto.errors import InvalidError, ResourceExhaustedError, UnavailableError
 from proto.text import printable, quoted, whole_number
@@ -199,11 +199,18 @@ async def confirm(request: web.Request) -> web.StreamResponse:
     return web.Response(status=204)
 
 
+_REJOIN_QUERY = {
+    "address": "A manager's HOST:PORT.",
+    "advertise_addr": "The node's new advertised address or interface.",
+    "data_path_addr": "Its new address or interface for container traffic.",
+    "listen_addr": "Its new listen address or interface.",
+}
+
+
 async def rejoin(request: web.Request) -> web.StreamResponse:
-    """Lead this node, which has lost its managers, to the one at `address`."""
-    await to_the_end(
-        request, membership_backend_of(request).swarm_rejoin(request.query.get("address", ""))
-    )
+    """Change this node's addresses, or lead it to the manager at `address`."""
+    asked = RejoinRequest(**{name: request.query.get(name, "") for name in _REJOIN_QUERY})
+    await to_the_end(request, membership_backend_of(request).swarm_rejoin(asked))
     return web.Response()
 
 
@@ -262,10 +269,10 @@ ROUTES = (
         rejoin,
         "swarm.rejoin",
         SWARM,
-        audited_query=("address",),
+        audited_query=tuple(_REJOIN_QUERY),
         doc=Doc(
-            "Reconnect this node to a restored cluster.",
-            query={"address": "The manager's HOST:PORT."},
+            "Reconnect this node to restored or moved managers, or change its addresses.",
+            query=_REJOIN_QUERY,
         ),
     ),
 )

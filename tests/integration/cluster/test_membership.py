@@ -193,14 +193,12 @@ def test_copied_state_is_found_out(pair, eventually, source):
 
 @pytest.mark.parametrize("name", ["w1", "m2"])
 def test_address_may_change(pair, eventually, name):
-    """A node that comes back at another address is the same node; the others find it there."""
+    """A node follows its interface, while it runs and at its start; the others find it there."""
     host = pair.host(name)
     old, new = host.address, host.address.rpartition(".")[0] + f".{200 + len(name)}"
     host.exec("ip", "addr", "flush", "dev", "eth0")
-    host.exec("ip", "addr", "add", f"{new}/24", "dev", "eth0")
     assert f"advertises {old}," in pair.swarm(name, "doctor", "--node", check=False).stdout
-    pair.lab.kill_daemon(name)
-    pair.lab.start(name)
+    host.exec("ip", "addr", "add", f"{new}/24", "dev", "eth0")
 
     def is_known():
         node = pair.nodes("m1")[name]
@@ -212,7 +210,7 @@ def test_address_may_change(pair, eventually, name):
         )
 
     eventually(is_known, what="known at the new address")
-    assert "advertises" not in pair.swarm(name, "doctor", "--node", check=False).stdout
+    eventually(lambda: "advertises" not in pair.swarm(name, "doctor", "--node", check=False).stdout)
     assert len(pair.nodes("m1")) == 3
     pair.lab.kill_daemon(name)
     host.exec("ip", "addr", "flush", "dev", "eth0")

@@ -38,8 +38,8 @@ def test_the_end_of_a_cut_is_noticed():
         listener, waiting = full_listener()
         address = "{}:{}".format(*listener.getsockname())
         assert await is_cut_off([address])
-        assert not await is_reachable_again([address], seconds_max=3 * PROBE_SECONDS)
-        watching = asyncio.create_task(is_reachable_again([address], seconds_max=60))
+        assert not await is_reachable_again(lambda: [address], seconds_max=3 * PROBE_SECONDS)
+        watching = asyncio.create_task(is_reachable_again(lambda: [address], seconds_max=60))
         await asyncio.sleep(3 * PROBE_SECONDS)
         assert not watching.done()
         for client in waiting:

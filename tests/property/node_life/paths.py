@@ -6,11 +6,12 @@ import msgspec
 
 from node.statemachine import events as on
 from node.statemachine.lifecycle import Lifecycle
+from node.statemachine.states import MOVABLE
 from nodeport.admission import Admission
 from proto.errors import LockedError, UnavailableError
 from raft.core import NOBODY
 
-from .world import CREDENTIALS, MANAGER, PEERS, REQUESTS, WORKER
+from .world import CREDENTIALS, MANAGER, PEERS, REQUESTS, WORKER, move
 
 FORGOTTEN = 7
 _DISKS = (
@@ -26,7 +27,7 @@ _SESSIONS = tuple(
 )
 
 
-def outcomes(instruction):  # noqa: PLR0911 -- a table
+def outcomes(life, instruction):  # noqa: PLR0911 -- a table
     """List what a list that ends with this instruction may lead to."""
     failures = [on.Failed(error=UnavailableError("it failed"), can_follow=True)]
     match instruction:
@@ -43,7 +44,7 @@ def outcomes(instruction):  # noqa: PLR0911 -- a table
         case on.OpenLog():
             return [on.LogOpened(), on.Failed(error=LockedError()), *failures]
         case on.FindAddress():
-            return [on.AddressFound(), on.AddressFound(host="10.0.0.9"), *failures]
+            return [on.AddressFound(), on.AddressFound(moved=move(life.identity)), *failures]
         case on.Serve():
             found = [on.Serving(is_alone=True), on.Serving(is_alone=False, is_expelled=True)]
             return [*found, *failures]
@@ -56,9 +57,11 @@ def _possible(life, instructions):
     if life.identity is not None:
         yield from _SESSIONS
     if instructions:
-        yield from outcomes(instructions[-1])
+        yield from outcomes(life, instructions[-1])
         return
     yield from (*REQUESTS, on.AttemptDue())
+    if life.state in MOVABLE:
+        yield from (on.AddressesChanged(identity=to) for to in (life.identity, move(life.identity)))
     if life.state is type(life.state).MANAGER:
         yield on.StoreBroke(reason="the disk failed", forgotten_id=NOBODY)
         yield on.StoreBroke(reason="it forgot", forgotten_id=FORGOTTEN)

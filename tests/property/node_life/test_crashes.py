@@ -5,7 +5,7 @@ import pytest
 from node.statemachine import events as on
 from node.statemachine.states import State
 
-from .world import FORCE, INIT, JOIN, LEAVE, World, broke
+from .world import FORCE, INIT, JOIN, LEAVE, World, broke, move
 
 
 def founded():
@@ -183,6 +183,7 @@ CASES = {
             ("RecallManagers", MANAGER),
             ("OpenLog", MANAGER),
             ("OpenCertificate", MANAGER),
+            ("RefuseCopy", MANAGER),
             ("FindAddress", MANAGER),
             ("Serve", MANAGER),
             ("ForgetOthers", MANAGER),
@@ -198,9 +199,23 @@ CASES = {
             ("RecallManagers", MANAGER),
             ("OpenLog", MANAGER),
             ("OpenCertificate", MANAGER),
-            ("FindAddress", MANAGER),
             ("RefuseCopy", MANAGER),
+            ("FindAddress", MANAGER),
             ("WriteIdentity", MANAGER),
+            ("Serve", MANAGER),
+        ],
+    ),
+    "a change of the address": (
+        founded,
+        lambda world: on.AddressesChanged(identity=move(world.identity)),
+        [
+            ("WriteIdentity", MANAGER),
+            ("StopManager", MANAGER),
+            ("RecallManagers", MANAGER),
+            ("OpenLog", MANAGER),
+            ("OpenCertificate", MANAGER),
+            ("RefuseCopy", MANAGER),
+            ("FindAddress", MANAGER),
             ("Serve", MANAGER),
         ],
     ),

@@ -315,7 +315,7 @@ class World:
             case on.FindAddress():
                 assert self.has_certificate
                 host, self.new_host = self.new_host, ""
-                return on.AddressFound(host=host)
+                return on.AddressFound(moved=move(me, host) if host else None)
             case on.Serve():
                 assert self.open_log is not None
                 assert self.has_certificate
@@ -335,6 +335,11 @@ class World:
             case _:
                 raise AssertionError(f"not known here: {instruction}")
         return None
+
+
+def move(identity, host="10.0.0.9"):
+    """Return the identity with another address."""
+    return msgspec.structs.replace(identity, advertise_addr=f"{host}:2377")
 
 
 def broke(member_id=NOBODY):

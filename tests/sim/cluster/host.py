@@ -53,6 +53,7 @@ class Host:
         free_share: how much of the disk is free.
         is_user_impatient: whether commands are interrupted soon after their start.
         is_firewalled: whether it cannot order certificates, as the manual advises for a trial.
+        interfaces: the addresses that it lists, if not only `address` on eth0.
         opened: what the daemon holds, and is closed when it ends.
         on_start: functions that get the configuration of each container that starts.
         on_signal: the same for each that is sent a signal.
@@ -60,6 +61,7 @@ class Host:
     """
 
     free_share, is_user_impatient, is_firewalled = 0.5, False, False
+    interfaces = ()
 
     def __init__(self, cluster, number):
         self._cluster, self._loop = cluster, cluster.loop
@@ -133,7 +135,7 @@ class Host:
         task.result()
 
     def _list_addresses(self, **_options):
-        return (InterfaceAddress("eth0", self.address, 1500),)
+        return self.interfaces or (InterfaceAddress("eth0", self.address, 1500),)
 
     def _report_tunnels(self):
         """Stand for `Peering`: a tunnel works if the link to its peer does."""

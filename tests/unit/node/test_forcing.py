@@ -4,54 +4,15 @@ import msgspec
 import pytest
 
 from engine.interfaces.backend import InitRequest
-from node.host.addresses import InterfaceAddress
-from node.statemachine.forcing import forced_identity, refuse_beside_force
-from node.stored.identity import Identity
+from node.statemachine.forcing import refuse_beside_force
 from proto.errors import InvalidError
 from proto.objects import ClusterSpec, NodeAvailability
-
-MACHINE = [InterfaceAddress("eth0", "10.0.0.5"), InterfaceAddress("eth1", "10.1.0.5")]
-OLD = Identity(
-    node_id="n1",
-    cluster_id="c1",
-    role="manager",
-    advertise_addr="10.0.0.5:2377",
-    listen_addr="0.0.0.0:2377",
-    data_path_addr="10.0.0.5",
-    is_own_address=True,
-)
 
 
 def request(**changes):
     """Make what a client sends when nothing more was asked for, with changes."""
     unsaid = {"listen_addr": "0.0.0.0:2377", "subnet_size": 24, "force_new_cluster": True}
     return InitRequest(**{**unsaid, **changes})
-
-
-@pytest.mark.parametrize(
-    ("changes", "expected"),
-    [
-        ({}, {}),
-        ({"advertise_addr": "eth1"}, {"advertise_addr": "10.1.0.5:2377"}),
-        ({"advertise_addr": "192.0.2.1:99"}, {"advertise_addr": "192.0.2.1:99"}),
-        (
-            {"listen_addr": "10.1.0.5:99"},
-            {"listen_addr": "10.1.0.5:99", "advertise_addr": "10.1.0.5:99"},
-        ),
-        (
-            {"listen_addr": "0.0.0.0:99"},
-            {"listen_addr": "0.0.0.0:99", "advertise_addr": "10.0.0.5:99"},
-        ),
-        ({"data_path_addr": "eth1"}, {"data_path_addr": "10.1.0.5"}),
-    ],
-)
-def test_addresses_are_those_that_are_given(changes, expected):
-    """All else stays, the listen address too where clients send their default."""
-    found = forced_identity(OLD, request(**changes), MACHINE)
-    assert found.is_forced
-    assert found.is_own_address is found.advertise_addr.startswith("10.")
-    kept = msgspec.structs.replace(found, is_forced=False, is_own_address=True)
-    assert kept == msgspec.structs.replace(OLD, **expected)
 
 
 def test_what_is_stored_already_is_refused_by_name():

@@ -28,7 +28,6 @@ async def test_another_number_in_the_group_is_noticed(monkeypatch):
         None,
         broke=told.append,
         expelled=lambda: told.append("expelled"),
-        default_address=str,
         clock=SystemClock(),
         rng=random.Random(1),
         files=None,
