@@ -49,6 +49,7 @@ from worker.task.events import (
     Withdrawn,
 )
 from worker.task.machine import TaskMachine
+from worker.task.phases import PHASES_WITH_PROCESS
 from worker.task.ports import (
     Claim,
     conflict,
@@ -88,6 +89,7 @@ class TaskTable:
         # Containers that could not be removed, and the time of the next attempt.
         self._kept_until: dict[ContainerID, float] = {}
         self._again: dict[TaskID, Assignment] = {}
+        self._held_starts: dict[TaskID, Start] = {}
         self._timers: list[tuple[float, TaskID]] = []
         self._timer_of: dict[TaskID, float] = {}
         self._is_ports_changed = True
@@ -131,6 +133,10 @@ class TaskTable:
                 out = []
             case _:
                 out = self._give(event, now)
+        held, self._held_starts = self._held_starts, {}
+        for task_id, start in held.items():
+            if task_id in self.machines:
+                out += self._start(self.machines[task_id], start, now)
         return out + self._settle_ports(now)
 
     def tick(self, now: float) -> list[Instruction]:
@@ -315,12 +321,29 @@ class TaskTable:
         return out
 
     def _start(self, machine: TaskMachine, start: Start, now: float) -> list[Instruction]:
+        if self._has_former_writer(machine):
+            self._held_starts[machine.task_id] = start
+            return []
         if machine.has_ports:
             self._number_host_ports(machine)
             refused = conflict(self._claim(machine), self._rivals(machine))
             if refused is not None:
                 return self._give(StartFailed(machine.task_id, conflict_sentence(refused)), now)
         return [start]
+
+    def _has_former_writer(self, machine: TaskMachine) -> bool:
+        """Tell whether a task of the same slot still runs on its data, unknown to the managers.
+
+        They order the starts and stops of all that they know. A restored cluster knows fewer.
+        """
+        task = machine.assignment.task
+        return machine.assignment.spec.task.container.keeps_writes and any(
+            not other.is_assigned
+            and other.phase in PHASES_WITH_PROCESS
+            and other.assignment.task.service_id == task.service_id
+            and other.assignment.task.slot == task.slot
+            for other in self.machines.values()
+        )
 
     def _number_host_ports(self, machine: TaskMachine) -> None:
         ports = with_host_ports(self._claim(machine), self._other_claims(machine))
