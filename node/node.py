@@ -69,7 +69,16 @@ from proto.networking.examination import (
     MachineExamination,
     MachineReport,
 )
-from proto.objects import BackupKeys, LocalVolume, Node, NodeState, Object, ReplicatedVolume, Task
+from proto.objects import (
+    BackupKeys,
+    LocalVolume,
+    Node,
+    NodeState,
+    Object,
+    ReplicatedVolume,
+    Task,
+    Unreachable,
+)
 from proto.sessions.logs import LogOptions, LogRecord
 from proto.system.paths import path_exists
 from worker.agent import Agent
@@ -130,6 +139,8 @@ log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 READY_SECONDS_MAX = 5.0
 # How long a node that joins as a manager waits for its vote.
 VOTER_SECONDS_MAX = 20.0
+# How long a node that has joined waits for the leader's test of its data path.
+TESTED_SECONDS_MAX = 25.0
 
 _WORKER = (
     "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster "
@@ -351,8 +362,8 @@ class SwarmNode:
                 error=reason_of(error),
             )
 
-    async def swarm_join(self, request: JoinRequest) -> None:
-        """Join the swarm of a manager at one of the given addresses, by its token."""
+    async def swarm_join(self, request: JoinRequest) -> tuple[str, ...]:
+        """Join the swarm of a manager at one of the given addresses; return warnings."""
         await self._require_working_host()
         request = self._with_address(request)
         event = on.JoinRequested(request=request, machine=tuple(machine_addresses()))
@@ -366,6 +377,17 @@ class SwarmNode:
                     await asyncio.sleep(0.02)
         except TimeoutError as error:
             log.warning("join_not_settled", waited_seconds=seconds, error=reason_of(error))
+        try:
+            async with asyncio.timeout(TESTED_SECONDS_MAX):
+                while self._parts.unreachable == Unreachable():  # noqa: ASYNC110 -- as above
+                    await asyncio.sleep(0.02)
+        except TimeoutError:
+            return ("The managers have not tested the connection to this node: see swarm doctor.",)
+        return self._describe_unreachable()
+
+    def _describe_unreachable(self) -> tuple[str, ...]:
+        mark = self._parts.unreachable if self._life.identity is not None else None
+        return (f"{mark.summary} {mark.remedy}",) if mark and mark.problem else ()
 
     def _is_settled(self) -> bool:
         """Tell whether the node works in the role in which it joined."""
@@ -544,7 +566,8 @@ class SwarmNode:
     def facts(self) -> NodeInfo:
         """Describe this node now."""
         facts, disk = self._facts_without_disk(), self._parts.disk.warning()
-        return msgspec.structs.replace(facts, warnings=(*facts.warnings, disk)) if disk else facts
+        warnings = filter(None, (*facts.warnings, disk, *self._describe_unreachable()))
+        return msgspec.structs.replace(facts, warnings=tuple(warnings))
 
     def _facts_without_disk(self) -> NodeInfo:
         """Leave out the warning about free space, for which `doctor` has a check of its own."""

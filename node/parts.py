@@ -39,7 +39,7 @@ from proto.errors import UnavailableError
 from proto.ids import new_id
 from proto.images.imagecache import is_cached
 from proto.late import LateName
-from proto.objects import Departure, NodeDescription, NodeRole, Task
+from proto.objects import Departure, NodeDescription, NodeRole, Task, Unreachable
 from proto.sessions.assignments import AgentState, SessionInfo
 from proto.sessions.hosting import ANY_MANAGER
 from proto.sessions.logs import LogOptions, LogRecord
@@ -95,6 +95,9 @@ class Parts:
         departure: what the node announces to the managers, once it is about to stop.
         make_app: makes the API's application for tasks; the simulator has none.
     """
+
+    unreachable: Unreachable | None = None
+    """The leader's mark on this node, as it was last heard."""
 
     def __init__(
         self,
@@ -499,6 +502,7 @@ class Parts:
             return
         self.link.learn(session.managers)
         self._cached_registries = session.cached_registries
+        self.unreachable = session.node.unreachable
         self.volume_watch.stored = session.node.description.volumes_digest
         self.disk.set_log_rotation(is_on=session.rotates_logs)
         if self.reach is not None:

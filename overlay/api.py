@@ -14,7 +14,12 @@ import msgspec
 
 from overlay.state import NetworkState
 from proto.ids import ContainerID, NetworkID, NodeID
-from proto.networking.examination import NetworkExamination, NetworkReports
+from proto.networking.examination import (
+    NetworkExamination,
+    NetworkReports,
+    PathExamination,
+    PathReport,
+)
 from proto.networking.networks import NetworkPlace, NetworkUpdate, OverlayNetwork, OverlayPeer
 
 
@@ -158,6 +163,9 @@ class Overlays(Protocol):
 
     async def examine(self, examination: NetworkExamination) -> NetworkReports:
         """Test networks together with the other nodes, which do the same at this moment."""
+
+    async def probe_path(self, examination: PathExamination) -> PathReport:
+        """Exchange probes on the data path with nodes that do the same at this moment."""
 
     async def ping_peers(self, peers: Sequence[OverlayPeer], seconds: float) -> set[NodeID]:
         """Wait for some seconds, and return the peers that have answered; may raise `OSError`."""

@@ -38,7 +38,13 @@ from overlay.wireguard.tunnel import Tunnel
 from proto.clock import SystemClock
 from proto.errors import InvalidError, RuntimeFailedError, SwarmError, UnavailableError, reason_of
 from proto.ids import ContainerID, NetworkID, NodeID
-from proto.networking.examination import NetworkExamination, NetworkReport, NetworkReports
+from proto.networking.examination import (
+    NetworkExamination,
+    NetworkReport,
+    NetworkReports,
+    PathExamination,
+    PathReport,
+)
 from proto.networking.networks import MeshPort, NetworkPlace, NetworkUpdate, OverlayPeer
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -216,6 +222,20 @@ class OverlayNetworks(Overlays):
             fabric = self._started()
             left = await self._kernel("inspect overlay networks", lambda: fabric.inspect(failed))
         return [NetworkReport(network_id=key, problem=failed[key]) for key in left]
+
+    @override
+    async def probe_path(self, examination: PathExamination) -> PathReport:
+        """Exchange probes on the data path with nodes that do the same at this moment.
+
+        Raises:
+            RuntimeFailedError: the kernel refused.
+        """
+        from overlay.vxlan.exchange import exchange_probes  # noqa: PLC0415 -- only with other nodes
+
+        try:
+            return await exchange_probes(examination, self._node_id, self.state)
+        except OSError as error:
+            raise RuntimeFailedError(f"cannot probe other nodes: {reason_of(error)}") from error
 
     @override
     async def ping_peers(self, peers: Sequence[OverlayPeer], seconds: float) -> set[NodeID]:

@@ -61,7 +61,9 @@ def explain(group: TaskGroup, nodes: Iterable[Node], usage: Usage) -> list[NodeA
         one = Candidate(node, usage, group)
         lasting = lasting_refusal(node, group.spec, constraints)
         refusal = message or first_refusal(one, group, lasting)
-        if refusal:
+        if refusal in {filters.UNREACHABLE, filters.UNTESTED}:
+            unable.append((one, refusal))
+        elif refusal:
             unable.append((one, message or _in_detail(refusal, one, group, constraints)))
         else:
             able.append(one)

@@ -14,16 +14,20 @@ from proto.errors import InvalidError
 from proto.ids import NodeID, ServiceID, TaskID
 from proto.images.platform import architecture_of, os_of
 from proto.objects import (
+    NODE_NETWORKS,
     GenericResource,
     Node,
     NodeAvailability,
     NodeState,
     Ownership,
+    PortMode,
     Resources,
     Service,
+    ServiceSpec,
     TaskSpec,
 )
 from proto.objects.replication import REPLICATED_DRIVER, is_replicated_driver
+from proto.routing.routes import route_labels
 from scheduler.constraints import Constraint, parse_constraint
 from scheduler.packing import Left
 from scheduler.stock import Stock, with_gpus
@@ -41,6 +45,20 @@ class TaskGroup(msgspec.Struct, frozen=True):
     """How often nodes have rejected such tasks lately, or such tasks have failed there."""
     is_packed: bool = False
     """Whether the tasks fill one node after the other, by what they reserve."""
+    needs_data_path: bool = False
+    """Whether the tasks exchange traffic with other nodes, so that unreachable ones refuse them."""
+    former_nodes: frozenset[NodeID] = frozenset()
+    """The nodes on which these tasks only start again. There they are no new tasks."""
+
+
+def needs_data_path(spec: ServiceSpec) -> bool:
+    """Tell whether a service has a network of the cluster, a port in the mesh, or a route."""
+    ports = spec.endpoint.ports if spec.endpoint else ()
+    return (
+        any(network.target not in NODE_NETWORKS for network in spec.task.networks)
+        or any(port.publish_mode is PortMode.INGRESS for port in ports)
+        or bool(route_labels(spec.labels))
+    )
 
 
 def group_of(service: Service) -> TaskGroup:
@@ -50,6 +68,7 @@ def group_of(service: Service) -> TaskGroup:
         spec=with_gpus(service.spec.task),
         task_ids=(),
         host_ports=needs_of(service.spec).host_ports,
+        needs_data_path=needs_data_path(service.spec),
     )
 
 
@@ -61,6 +80,8 @@ NO_PLATFORM = "unsupported platform"
 NO_PLUGIN = "missing plugin"
 NOT_PERMITTED = "missing permission node.schedule"
 MAX_REPLICAS = "max replicas per node limit exceed"
+UNREACHABLE = "container traffic from other nodes does not arrive"
+UNTESTED = "connection to other nodes not tested yet"
 
 
 class Candidate:
@@ -121,8 +142,11 @@ class Candidate:
     def refuses(self, group: TaskGroup) -> str | None:
         """Return why the node has no room for another task of the group; None if it has.
 
-        These are the conditions that change with each task that is placed.
+        These are the conditions that depend on the group, or change with each task that is placed.
         """
+        node = self.node
+        if node.unreachable and group.needs_data_path and node.id not in group.former_nodes:
+            return UNREACHABLE if node.is_unreachable else UNTESTED
         if self.is_short(group):
             return NO_RESOURCES
         if not self.host_ports.isdisjoint(group.host_ports):

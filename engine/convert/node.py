@@ -43,10 +43,11 @@ def node_to_json(node: Node, cluster: Cluster | None = None) -> Json:
     members["Spec"] = to_json(node.spec)
     members["Description"] = _description_to_json(node.description)
     members["Description"]["TLSInfo"] = _tls_info_to_json(node.tls_info, cluster)
+    messages = (node.status.message, node.unreachable.problem if node.unreachable else "")
     members["Status"] = compact(
         {
             "State": word_of(node.status.state),
-            "Message": printable(node.status.message),
+            "Message": printable("; ".join(filter(None, messages))),
             "Addr": printable(node.status.addr),
             "HeldUntil": rfc3339(node.absence.held_until) if node.absence and node.is_held else "",
         }

@@ -573,8 +573,8 @@ class MembershipBackend(CoreBackend, Protocol):
     async def swarm_init(self, request: InitRequest) -> str:
         """Create a cluster; return this node's ID in it."""
 
-    async def swarm_join(self, request: JoinRequest) -> None:
-        """Join an existing cluster; return when this node is a member."""
+    async def swarm_join(self, request: JoinRequest) -> tuple[str, ...]:
+        """Join an existing cluster; return warnings when this node is a member."""
 
     async def swarm_rejoin(self, request: RejoinRequest) -> None:
         """Change this node's addresses, or use another manager; return when it is connected."""

@@ -76,8 +76,10 @@ def _counts(view: View, worker: Node) -> bool:
     is_active = worker.spec.availability is NodeAvailability.ACTIVE
     # A state from before the demotion may be stale. A live node's new certificate updates its row.
     is_ready = worker.status.state is NodeState.READY and worker.updated_at != worker.demoted_at
-    if was_manager and not (is_active and is_ready):
+    is_new = worker.status.state is NodeState.UNKNOWN and not worker.description.engine.version
+    if is_new or worker.unreachable or (was_manager and not (is_active and is_ready)):
         # A dead or drained manager is demoted in order to be removed, so it changes nothing.
+        # Nor does a worker that is unreachable or not tested yet, which could not take the tasks.
         managers = view.nodes.find("is_worker", False)
         return not any(row.is_open and collection_of_node(row) == SYSTEM for row in managers)
     return bool(worker.description.hostname)

@@ -71,6 +71,7 @@ def choose_node(view: View, rows: Sequence[BackupSet]) -> Node | str:
     free = [n for n in nodes if n.id in fitting and names.isdisjoint(held.get(n.id, ()))]
     if not free:
         return "each node that fits has a volume of this name" if fitting else "no node is active"
+    free = [node for node in free if not node.is_unreachable] or free
     return min(free, key=lambda n: (n.name != rows[0].node_name, len(held.get(n.id, ())), n.id))
 
 

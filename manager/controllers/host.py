@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from pki.identity import Credentials
     from proto.ids import ClusterID, ImageID, NodeID
     from proto.monitoring.checks import Check
+    from proto.networking.examination import Examination, ExaminationResult
     from proto.objects import Alert
     from proto.routing.outcomes import Outcomes
     from proto.routing.routefailures import RouteFailures
@@ -57,6 +58,9 @@ class Manager(Protocol):
 
     async def check_cluster(self) -> Sequence[Check]:
         """Run the checks of `swarm doctor`; only on the leader."""
+
+    async def examine(self, node_id: NodeID, examination: Examination) -> ExaminationResult:
+        """Let a node examine something; only on the leader."""
 
 
 class VolumeLinks(Protocol):

@@ -129,6 +129,16 @@ def _can_spread(view: View) -> bool:
     return len(view.nodes) > 1 and bool(view.services.count("routed", True))
 
 
+def _load_reachability() -> Loop:
+    from manager.controllers.reachability.loop import keep_reachability
+
+    return keep_reachability
+
+
+def _has_data_path(view: View) -> bool:
+    return len(view.nodes) > 1 or any(node.unreachable for node in view.nodes)
+
+
 def _load_runs() -> Loop:
     from manager.controllers.runs.loop import keep_runs
 
@@ -187,6 +197,7 @@ FOLLOWING = Controller("following volumes", (Service,), _load_following, is_need
 VOLUMES = Controller("volumes", (Node, LocalVolume), _load_volumes, is_needed=_has_volumes)
 PATHS = Controller("paths", (Service,), _load_paths, is_needed=_has_untied)
 SPREADING = Controller("spreading", (Node, Service), _load_spreading, is_needed=_can_spread)
+REACHABILITY = Controller("reachability", (Node,), _load_reachability, is_needed=_has_data_path)
 RUNS = Controller(
     "runs", (Service,), _load_runs, is_needed=lambda view: bool(view.services.keys("run_of"))
 )
@@ -200,6 +211,6 @@ TAGS = Controller(
 CONTROLLERS = (
     *(IMAGES, REGISTRY, SCANNING, STORAGE, CACHE, CERTIFICATES),
     *(ALERTS, LOCAL_ALERTS, BACKUPS, REPLICATION, FOLLOWING, VOLUMES, SPREADING, GIT, TAGS),
-    *(ROLLOUTS, STATUSES, PATHS),
+    *(ROLLOUTS, STATUSES, PATHS, REACHABILITY),
     RUNS,
 )

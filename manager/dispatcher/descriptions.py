@@ -13,7 +13,7 @@ from proto.errors import InvalidError, RemovedError
 from proto.ids import NodeID
 from proto.levels import FEATURE_LEVEL, check_node_level
 from proto.networking.encryption import narrow_clear_peers
-from proto.objects import Node, NodeDescription, NodeState, NodeStatus
+from proto.objects import Node, NodeDescription, NodeState, NodeStatus, Unreachable
 
 DESCRIPTION_BYTES_MAX = 64 * 1024
 
@@ -71,6 +71,10 @@ def registration(
         if asked.engine.is_outdated:
             check_node_level(asked.hostname, asked.engine.feature_level)
         description = _make_storable(tx, node, asked)
+        levels = (tx.feature_level, asked.engine.feature_level)
+        is_new = not node.description.engine.version and len(tx.nodes) > 1
+        if is_new and min(levels) >= FEATURE_LEVEL:  # It waits for `manager.doctor.survey`.
+            node = msgspec.structs.replace(node, unreachable=Unreachable())
         status = NodeStatus(
             state=NodeState.READY,
             message=description.trouble,

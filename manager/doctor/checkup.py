@@ -83,11 +83,15 @@ async def check_cluster(
             shared.setdefault(check, []).append(node)
     # A node that is not connected has its failure already.
     away = set(cluster.names_of(node for node in nodes if node.is_held or not has_session(node.id)))
-    faults = (
+    marked = [node for node in nodes if node.is_unreachable and has_session(node.id)]
+    told = {node.unreachable.problem for node in marked if node.unreachable}
+    faults = [
         Check("networks", "failure", one.problem, one.remedy, one.nodes)
         for one in diagnosis.findings
         if one.kind != "clock" and not (one.kind == "node" and away.issuperset(one.nodes))
-    )
+        if one.problem not in told
+    ]
+    faults += cluster.check_unreachable(marked)
     # A node has a check of the quorum only if it cannot write its log.
     unwritable = {
         node.id

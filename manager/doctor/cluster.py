@@ -125,6 +125,13 @@ def check_families(nodes: Iterable[Node]) -> Iterator[Check]:
         )
 
 
+def check_unreachable(nodes: Iterable[Node]) -> Iterator[Check]:
+    """Say why the leader's probes have marked these nodes, which may be on no network."""
+    for node in nodes:
+        if mark := node.unreachable:
+            yield Check("networks", "failure", mark.summary, mark.remedy, names_of([node]))
+
+
 def clock_check(seconds_ahead: float) -> Check:
     """Judge how far a node's clock is ahead of the leader's at least; below 0 it is behind."""
     if abs(seconds_ahead) < CLOCK_SECONDS_MAX:

@@ -13,10 +13,10 @@ from typing import assert_never
 
 import msgspec
 
+from manager.doctor.addresses import ExaminedNode, describe_ports, explain_address, explain_pair
 from manager.doctor.sizes import Direction
 from proto.ids import NetworkID, NodeID
 from proto.networking.examination import KernelDifference, NetworkReport, Reception
-from proto.networking.networks import tunnel_ports
 
 CLOCK_SECONDS_MAX = 1.0
 """By how much clocks may differ. Certificates bear some minutes, but logs get out of order."""
@@ -31,7 +31,8 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
     Attributes:
         networks: the names of the networks that suffer from it.
         nodes: the host names of the nodes that are concerned.
-        kind: "node", "clock", "unreachable", "port", "mtu", "checksum" or "entry".
+        kind: "node", "clock", "unreachable", "port", "nat", "address", "mtu", "checksum" or
+            "entry".
         problem: what is wrong, as a sentence.
         remedy: what helps, as a sentence.
     """
@@ -41,13 +42,6 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True, order=True):
     kind: str
     problem: str
     remedy: str
-
-
-class ExaminedNode(msgspec.Struct, frozen=True):
-    """A node that took part in the test, with its host name and its data-path address."""
-
-    name: str
-    address: str
 
 
 class ExaminedNetwork(msgspec.Struct, frozen=True, kw_only=True):
@@ -63,13 +57,6 @@ class ExaminedNetwork(msgspec.Struct, frozen=True, kw_only=True):
     is_encrypted: bool = False
     data_path_port: int
     reports: Mapping[NodeID, NetworkReport]
-
-    @property
-    def ports(self) -> str:
-        """The UDP ports between the nodes, as a remedy names them."""
-        if not self.is_encrypted:
-            return f"UDP port {self.data_path_port}"
-        return "UDP ports {} and {}".format(*tunnel_ports(self.data_path_port))
 
 
 Sizes = Mapping[Direction, int]
@@ -223,13 +210,28 @@ class _NetworkFindings:
     def _of_silence(self) -> list[Finding]:
         """Explain ways on which nothing arrives."""
         silent = {way for way, fault in self._faults.items() if not fault.has_small}
+        found, silent = self._of_addresses(silent)
         dead = {way for way in silent if not self._faults[way].has_answered}
-        found = []
         for nodes, where, _ in self._grouped(dead):
             problem = f"No traffic passes {where}, not even pings."
             remedy = "Check the network interfaces of these nodes, and the firewalls between them."
             found.append(self._finding("unreachable", nodes, problem, remedy))
         return [*found, *self._of_closed(silent - dead)]
+
+    def _of_addresses(self, silent: set[Direction]) -> tuple[list[Finding], set[Direction]]:
+        """Explain ways by a NAT or a moved address; return the other ways too."""
+        found, left = [], silent
+        for node_id in sorted(self._reports):
+            into = {way for way in silent if way.receiver == node_id}
+            cause = explain_address(self._nodes[node_id], self._ports(into))
+            if cause and into and len(into) == len(self._reports) - 1:
+                found.append(self._finding(cause.kind, [node_id], cause.problem, cause.remedy))
+                left = {way for way in left if node_id not in way}
+        for pair in sorted({tuple(sorted(way)) for way in left}):
+            if cause := explain_pair(self._nodes[pair[0]], self._nodes[pair[1]]):
+                found.append(self._finding(cause.kind, pair, cause.problem, cause.remedy))
+                left = {way for way in left if set(way) != set(pair)}
+        return found, left
 
     def _grouped(
         self, ways: set[Direction]
@@ -260,17 +262,36 @@ class _NetworkFindings:
 
     def _at(self, node_id: NodeID) -> str:
         """Return a node's name with its address."""
-        return f"{self._name(node_id)} ({self._nodes[node_id].address})"
+        return self._nodes[node_id].label
+
+    def _ports(self, ways: Iterable[Direction]) -> str:
+        network, nodes = self._network, self._nodes
+        pairs = ((nodes[way.sender], nodes[way.receiver]) for way in ways)
+        return describe_ports(network.data_path_port, pairs, is_encrypted=network.is_encrypted)
 
     def _of_closed(self, closed: set[Direction]) -> list[Finding]:
         """Explain ways on which pings are answered, but nothing comes through the tunnel."""
-        port = self._network.ports
         others = len(self._reports) - 1
         found = []
+        # A tunnel fails in both directions, whichever the firewall blocks.
+        mutual = {way for way in closed if Direction(way.receiver, way.sender) in closed}
+        for nodes, where, ways in self._grouped(mutual):
+            port = self._ports(ways)
+            problem = (
+                f"No packets to {port} pass {where}, although pings do: a firewall drops them."
+            )
+            names = _listed(sorted(map(self._name, nodes)))
+            remedy = (
+                f"Allow {port} from and to all swarm nodes on {names}, and in any firewall in "
+                "between."
+            )
+            found.append(self._finding("port", nodes, problem, remedy))
+        closed = closed - mutual
         for node_id in sorted(self._reports):
             out = {way for way in closed if way.sender == node_id}
             into = {way for way in closed if way.receiver == node_id}
             if len(into) < others and len(out) == others > 1:
+                port = self._ports(out)
                 problem = (
                     f"No packets from {self._at(node_id)} to {port} of the other nodes arrive, "
                     "although pings do: a firewall drops them."
@@ -279,7 +300,8 @@ class _NetworkFindings:
                 found.append(self._finding("port", [node_id], problem, remedy))
                 closed = closed - out
         for receiver in sorted({way.receiver for way in closed}):
-            senders = sorted(self._name(way.sender) for way in closed if way.receiver == receiver)
+            into = {way for way in closed if way.receiver == receiver}
+            port, senders = self._ports(into), sorted(self._name(way.sender) for way in into)
             origin = "" if len(senders) == others > 1 else f" from {_listed(senders)}"
             problem = (
                 f"No packets{origin} to {port} of {self._at(receiver)} arrive, although pings do: "

@@ -8,9 +8,9 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 import msgspec
 
+from manager.doctor.addresses import describe_node
 from manager.doctor.findings import (
     ExaminedNetwork,
-    ExaminedNode,
     Finding,
     Sizes,
     findings_of,
@@ -109,9 +109,7 @@ class NetworkDoctor:
                     break
             tested = _tested(view, networks, reports)
             found = await self._sizes(nodes, members, tested)
-        names = {
-            key: ExaminedNode(one.name or key, one.data_path_address) for key, one in nodes.items()
-        }
+        names = {key: describe_node(view, node) for key, node in nodes.items()}
         return NetworkDiagnosis(
             {network.spec.name: len(members[network.id]) for network in networks},
             findings_of(tested, names, found),

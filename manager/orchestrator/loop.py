@@ -624,4 +624,5 @@ def _traits(node: Node) -> tuple[object, ...]:
         node.collection,
         node.is_open,
         node.kept_volumes,
+        node.unreachable,
     )

@@ -33,6 +33,7 @@ class Nodes:
             stay there if another can run beside it.
         answering: the nodes that will report how their tasks ended: all but those that are DOWN.
         taking: the nodes that accept new tasks: those that are READY and active.
+        unreachable: the nodes that container traffic does not reach.
         fleet: the same nodes as `all`, for the scheduler.
     """
 
@@ -49,6 +50,7 @@ class Nodes:
         "settled",
         "taking",
         "task_memory",
+        "unreachable",
         "vacating",
     )
 
@@ -59,6 +61,7 @@ class Nodes:
         self.by_id: Mapping[NodeID, Node] = {node.id: node for node in self.all}
         kept = [node for node in self.all if node.spec.availability is not NodeAvailability.DRAIN]
         self.held = frozenset(node.id for node in kept if node.is_held)
+        self.unreachable = frozenset(node.id for node in self.all if node.is_unreachable)
         self.paced = frozenset(node.id for node in kept if node.is_down_by_outage)
         self.answering = self.held.union(node.id for node in self.all if not node.is_lost)
         self.down = frozenset(node.id for node in self.all if node.status.state is NodeState.DOWN)

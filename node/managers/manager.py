@@ -72,6 +72,7 @@ from proto.ids import NodeID, ServiceID
 from proto.levels import FEATURE_LEVEL, check_node_level
 from proto.monitoring.checks import Check
 from proto.monitoring.usage import LatestUsage
+from proto.networking.examination import Examination, ExaminationResult
 from proto.objects import (
     Alert,
     Cluster,
@@ -552,6 +553,10 @@ class Manager:
         await self.raft.remove(node_id)
 
     # --------------------------------------------------------------- queries
+
+    async def examine(self, node_id: NodeID, examination: Examination) -> ExaminationResult:
+        """Let a node examine something; see `Dispatcher.examine`."""
+        return await self.dispatcher.examine(node_id, examination)
 
     async def check_cluster(self) -> Sequence[Check]:
         """Check the cluster and all its nodes.

@@ -183,6 +183,29 @@ def receptions(
     )
 
 
+# --- probes of the data path itself ---
+
+PATH_VNI = 4092
+"""The VNI of these probes, which no device has."""
+
+_VXLAN = struct.pack("!II", 0x08 << 24, PATH_VNI << 8)  # RFC 7348
+_SOURCE_PORT = 49152
+_PATH_TEXT = b"swarm path "
+
+
+def write_path_probe(examination_id: str, sender: NodeID, port: int, *, has_heard: bool) -> bytes:
+    """Write a UDP datagram without a checksum; `has_heard` confirms a probe of the receiver."""
+    payload = _VXLAN + _PATH_TEXT + f"{examination_id} {sender} {has_heard:d}".encode()
+    return _UDP.pack(_SOURCE_PORT, port, _UDP.size + len(payload), 0) + payload
+
+
+def read_path_probe(data: bytes, examination_id: str) -> tuple[NodeID, bool]:
+    """Return a probe's sender and `has_heard`; the sender is "" for any other packet."""
+    text = data.partition(_PATH_TEXT + f"{examination_id} ".encode())[2].decode(errors="replace")
+    sender, _, has_heard = text.partition(" ")
+    return NodeID(sender), has_heard == "1"
+
+
 # --- pings ---
 
 _ICMP = struct.Struct("!BBHHH")

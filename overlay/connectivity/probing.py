@@ -177,9 +177,14 @@ def _accept_probes_only(link: socket.socket) -> None:
         (_RETURN, 0, 0, _FRAME_BYTES_MAX),
         (_RETURN, 0, 0, 0),
     )
+    attach_filter(link, program)
+
+
+def attach_filter(sock: socket.socket, program: Sequence[tuple[int, int, int, int]]) -> None:
+    """Give a socket a classic BPF program, which chooses the packets that it gets."""
     code = ctypes.create_string_buffer(b"".join(struct.pack("=HBBI", *one) for one in program))
     option = struct.pack("@HP", len(program), ctypes.addressof(code))
-    link.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, option)
+    sock.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, option)
 
 
 def _send(link: socket.socket, examination: NetworkExamination, own: NodeID, way: Way) -> None:

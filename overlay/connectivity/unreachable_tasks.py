@@ -33,8 +33,10 @@ class PeerMask:
         peers: all nodes, as the managers describe them.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, own_id: NodeID) -> None:
         """Begin without networks."""
+        self._own_id = own_id
+        self._marked: set[NodeID] = set()
         self.peers: dict[NodeID, OverlayPeer] = {}
         self._endpoints: dict[tuple[NetworkID, str], Endpoint] = {}
         self._ports: dict[tuple[int, str], MeshPort] = {}
@@ -44,8 +46,15 @@ class PeerMask:
         self._hidden_servers: set[_ServerKey] = set()
 
     def rewrite(self, update: NetworkUpdate, unreachable: AbstractSet[NodeID]) -> NetworkUpdate:
-        """Return an update that also hides these peers' tasks, and shows all others again."""
+        """Return an update that also hides these peers' tasks, and shows all others again.
+
+        The peers that the leader has marked as unreachable are hidden too. A node that has this
+        mark itself hides all peers.
+        """
         self._record(update)
+        if self._marked:
+            cut_off = self.peers.keys() if self._own_id in self._marked else self._marked
+            unreachable = {*unreachable, *cut_off} - {self._own_id}
         if any(peer.is_held for peer in update.peers):
             update = replace(update, peers=tuple(replace(p, is_held=False) for p in update.peers))
         if not unreachable and not any(self._masked.values()):
@@ -69,6 +78,9 @@ class PeerMask:
             self.peers, self._endpoints, self._ports, self._servers = {}, {}, {}, {}
             self._proxy = None
         _change(self.peers, update.removed_peers, ((p.node_id, p) for p in update.peers))
+        if update.is_complete or update.peers or update.removed_peers:
+            known = {*self._marked, *(peer.node_id for peer in update.peers)}
+            self._marked = {n for n in known if n in self.peers and self.peers[n].is_unreachable}
         ports = (((port.published_port, port.protocol), port) for port in update.ports)
         _change(self._ports, update.removed_ports, ports)
         endpoints = (((found.network_id, found.id), found) for found in update.endpoints)

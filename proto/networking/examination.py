@@ -4,6 +4,8 @@ For `swarm network doctor` all nodes of a network send one another packets at th
 node reports what it has not received, and where its kernel differs from the cluster's state. The
 leader concludes from all reports what is wrong.
 
+The leader also lets the nodes probe the data path now and then, to find unreachable nodes.
+
 For `swarm trace` a node follows a connection from inside one of its containers.
 """
 
@@ -123,6 +125,28 @@ class NetworkReports(msgspec.Struct, frozen=True, tag=True):
     wall: float = 0.0
 
 
+PATH_SECONDS = 2.0
+"""How long a node waits for the probes of a `PathExamination` at most."""
+
+
+class PathExamination(msgspec.Struct, frozen=True, tag=True):
+    """A request to exchange probes with some peers, which get one with the same random `id`."""
+
+    id: str
+    peers: tuple[NodeID, ...]
+
+
+class PathReport(msgspec.Struct, frozen=True, tag=True):
+    """A node's answer to a `PathExamination`: whose probes have arrived, and whose have not."""
+
+    heard: frozenset[NodeID] = frozenset()
+    missed: frozenset[NodeID] = frozenset()
+
+    def knows(self, peer: NodeID) -> bool:
+        """Tell whether the node knew of a peer; the managers' update may be on its way."""
+        return peer in self.heard or peer in self.missed
+
+
 class TraceExamination(msgspec.Struct, frozen=True, kw_only=True, tag=True):
     """A request to follow a TCP connection that a container of the node may open.
 
@@ -218,13 +242,14 @@ class MachineReport(msgspec.Struct, frozen=True, tag=True):
     wall: float
 
 
-OverlayExamination = NetworkExamination | TraceExamination | ListenersExamination
+OverlayExamination = NetworkExamination | PathExamination | TraceExamination | ListenersExamination
 Examination = OverlayExamination | MachineExamination
-ExaminationResult = NetworkReports | TraceReport | ProgramPorts | MachineReport
+ExaminationResult = NetworkReports | PathReport | TraceReport | ProgramPorts | MachineReport
 
 
 RESULTS: Mapping[type[Examination], type[ExaminationResult]] = {
     NetworkExamination: NetworkReports,
+    PathExamination: PathReport,
     TraceExamination: TraceReport,
     ListenersExamination: ProgramPorts,
     MachineExamination: MachineReport,

@@ -139,6 +139,7 @@ class OverlayPeer(msgspec.Struct, frozen=True, kw_only=True):
         tunnel_key: the public key of its encrypted tunnels, in base 64; "" if it can have none.
         tunnel_slot: which of its two ends of tunnels has this key, 0 or 1; see `tunnel_ends`.
         spare_tunnel_key: that of the other end, while it changes its key.
+        is_unreachable: whether probes have shown that container traffic does not reach it.
         is_down: whether the managers have given it up, so that attempts to reach it are hopeless.
         addresses: all its IP addresses, from which its own connections to other nodes may come.
         mtu: the largest packet, in bytes, of the link with its data-path address; 0 if not known.
@@ -157,6 +158,7 @@ class OverlayPeer(msgspec.Struct, frozen=True, kw_only=True):
     tunnel_slot: int = 0
     spare_tunnel_key: str = ""
     is_down: bool = False
+    is_unreachable: bool = False
     addresses: tuple[str, ...] = ()
     mtu: int = 0
     is_proxy: bool = False

@@ -226,6 +226,21 @@ class ManagerStatus(Stored, frozen=True):
     addr: str = ""
 
 
+class Unreachable(Stored, frozen=True):
+    """Why container traffic does not reach a node, and what helps; both "" until its first test."""
+
+    problem: str = ""
+    remedy: str = ""
+
+    @property
+    def summary(self) -> str:
+        """The problem with its consequence."""
+        return (
+            f"{self.problem} This node gets no new tasks with a published port, a route or an "
+            "overlay network."
+        )
+
+
 class Node(Stored, frozen=True):
     """A member of the cluster."""
 
@@ -270,6 +285,13 @@ class Node(Stored, frozen=True):
     is_open_until_join: bool = False
     # The volumes, by collection and source, whose services stay on it after the first join.
     kept_volumes: tuple[tuple[str, str], ...] = ()
+    # While this is set, it gets no new tasks that other nodes must reach.
+    unreachable: Unreachable | None = None
+
+    @property
+    def is_unreachable(self) -> bool:
+        """Whether probes have shown that container traffic does not reach it."""
+        return self.unreachable is not None and bool(self.unreachable.problem)
 
     @property
     def away_since(self) -> float:

@@ -27,6 +27,8 @@ from proto.networking.examination import (
     NetworkExamination,
     NetworkReport,
     NetworkReports,
+    PathExamination,
+    PathReport,
 )
 from proto.networking.networks import (
     MeshPort,
@@ -405,6 +407,8 @@ class SimNetwork:
 
     async def examine(self, examination: Examination) -> ExaminationResult:
         """Report that nothing is wrong with the networks that the managers have reported."""
+        if isinstance(examination, PathExamination):
+            return PathReport(heard=frozenset(examination.peers))
         assert isinstance(examination, NetworkExamination), (
             "simulated containers connect to nothing"
         )

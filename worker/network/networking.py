@@ -31,6 +31,7 @@ from proto.networking.examination import (
     ListenersExamination,
     NetworkExamination,
     OverlayExamination,
+    PathExamination,
 )
 from proto.networking.networks import (
     MeshPort,
@@ -535,12 +536,14 @@ class Networking(ContainerNetworks):
 
     @override
     async def examine(self, examination: OverlayExamination) -> ExaminationResult:
-        from worker.network.tracing import listeners, trace  # noqa: PLC0415 -- late
-
         if self._overlays is None or not self._is_started:
             raise UnavailableError("this node's swarm networks have not started yet")
         if isinstance(examination, NetworkExamination):
             return await self._overlays.examine(examination)
+        if isinstance(examination, PathExamination):
+            return await self._overlays.probe_path(examination)
+        from worker.network.tracing import listeners, trace  # noqa: PLC0415 -- late
+
         outlook = await self._overlays.outlook(examination.container_id)
         if outlook is None:
             short = examination.container_id[:12]

@@ -1,4 +1,4 @@
-"""Stops sending to peers that this node cannot reach, while the leader cannot judge that."""
+"""Stops sending to peers that this node cannot reach, by the leader's word or by its own pings."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class PeerWatch:
         self._follow = follow
         self._ping = ping
         self._clock = clock
-        self._mask = PeerMask()
+        self._mask = PeerMask(node_id)
         self._reachability = Reachability(node_id)
         self._unreachable: frozenset[NodeID] = frozenset()
         self._empty = NetworkUpdate(version=0)

@@ -117,7 +117,8 @@ def _join(console: Console, flags: Flags, arguments: list[str]) -> None:
         "JoinToken": _read_secret("join token") if token == STDIN else token,
         "Availability": availability(flags),
     }
-    console.engine.post("/swarm/join", body)
+    for warning in (console.engine.post("/swarm/join", body) or {}).get("Warnings", ()):
+        console.warn(warning)
     is_manager = console.engine.get("/info")["Swarm"].get("ControlAvailable")
     console.line(f"This node joined a swarm as a {'manager' if is_manager else 'worker'}.")
 

@@ -91,7 +91,7 @@ async def init(request: web.Request) -> web.StreamResponse:
 async def join(request: web.Request) -> web.StreamResponse:
     """Join an existing cluster."""
     wire = decoded(await json_body(request), WireJoin)
-    await to_the_end(
+    warnings = await to_the_end(
         request,
         membership_backend_of(request).swarm_join(
             JoinRequest(
@@ -104,7 +104,7 @@ async def join(request: web.Request) -> web.StreamResponse:
             )
         ),
     )
-    return web.Response()
+    return json_response({"Warnings": list(warnings)}) if warnings else web.Response()
 
 
 async def leave(request: web.Request) -> web.StreamResponse:

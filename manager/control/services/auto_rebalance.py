@@ -32,7 +32,7 @@ RETRY_SECONDS = 5.0
 def is_taking(node: Node) -> bool:
     """Tell whether a node is ready for tasks."""
     is_active = node.spec.availability is NodeAvailability.ACTIVE
-    return is_active and node.status.state is NodeState.READY
+    return is_active and node.status.state is NodeState.READY and not node.is_unreachable
 
 
 def has_gone(node: Node) -> bool:

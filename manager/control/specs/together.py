@@ -356,7 +356,7 @@ class _Group:
                 len(filled),
                 bool(filled) and node.id in near,
                 max((found.changed_at for found in filled if found), default=0.0),
-                node.id in active,
+                node.id in active and not node.is_unreachable,
                 node.id in near,
                 sum(self._has(node.id, path, PathState.EMPTY) for path in self._paths),
                 node.id in running,

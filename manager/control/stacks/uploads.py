@@ -135,6 +135,7 @@ def _list_roomy(view: View, members: Sequence[Service], nodes: Sequence[Node]) -
         spec=replace(spec, resources=replace(spec.resources, reservations=total)),
         task_ids=(TaskID(""),),
         host_ports=tuple(port for group in groups for port in group.host_ports),
+        needs_data_path=any(group.needs_data_path for group in groups),
     )
     return [
         node

@@ -24,6 +24,7 @@ from proto.objects import NodeState, PortMode, Service, Task
 from proto.services.choices import client_source
 from proto.services.portaddresses import read_addresses
 from proto.states import TaskState
+from scheduler.filters import needs_data_path
 
 PortKey = tuple[int, str]
 
@@ -231,6 +232,9 @@ def is_serving(view: View, task: Task) -> bool:
 
 
 def is_known_serving(view: View, task: Task) -> bool:
-    """Tell the same for reports, which do not count on a held node that has timed out."""
+    """Tell the same for reports, which count on no timed-out or unreachable node."""
     node = view.nodes.get(task.node_id)
-    return node is not None and not node.is_lost and is_serving(view, task)
+    if node is None or node.is_lost or not is_serving(view, task):
+        return False
+    service = view.services.get(task.service_id) if node.is_unreachable else None
+    return service is None or not needs_data_path(service.spec)

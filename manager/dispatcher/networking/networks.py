@@ -137,7 +137,7 @@ class NetworkDirectory:
         self._view = view
         self._contents: dict[NetworkID, _Contents] = {}
         self._everywhere: frozenset[NetworkID] = frozenset()
-        # All nodes, and what `_peers` has made of them.
+        # All nodes, and what `_list_peers` has made of them.
         self._peer_of = {node.id: _peer_of(view, node) for node in view.nodes}
         self._encryption = _read_encryption(view)
         self.proxy = self._read_proxy()
@@ -145,8 +145,6 @@ class NetworkDirectory:
         self._buckets = BucketCache()
         # The changes from earlier sets of peers to the present ones, which many nodes share.
         self._peer_changes: dict[tuple[_Peers, _Peers], tuple[list[OverlayPeer], set[NodeID]]] = {}
-        self._peers_on: dict[frozenset[NetworkID], frozenset[OverlayPeer]] = {}
-        self._former_peers_on = self._peers_on
         for network in view.networks:
             self._put_network(network, is_gone=False)
         self._mesh = MeshPorts(view, self.version, checkpoint)
@@ -175,7 +173,6 @@ class NetworkDirectory:
         touched: set[NetworkID] = set()
         concerned: set[NodeID] = set()
         is_peer_new = False
-        self._former_peers_on, self._peers_on = self._peers_on or self._former_peers_on, {}
         everywhere, proxy, changes = self._everywhere, self.proxy, tuple(changes)
         encryption, self._encryption = self._encryption, _read_encryption(view)
         if _proxy_settings(view) != (proxy and proxy.settings):
@@ -195,10 +192,10 @@ class NetworkDirectory:
                     concerned.add(row.id)
             touched |= self._record(row, is_gone=change.new is None)
         are_all_concerned = self._mesh.settle(self.version) or everywhere != self._everywhere
-        if are_all_concerned or have_settings_changed or (is_peer_new and self._are_all_peers):
+        if are_all_concerned or have_settings_changed or is_peer_new:
             return frozenset(self._peer_of)
         # A network may have been removed right after its last task: both changes can come together.
-        for network_id in self._contents if is_peer_new else touched & self._contents.keys():
+        for network_id in touched & self._contents.keys():
             concerned |= self._contents[network_id].nodes.keys()
         return frozenset(concerned)
 
@@ -208,11 +205,6 @@ class NetworkDirectory:
         from manager.dispatcher.networking.proxies import ProxyDirectory  # noqa: PLC0415 -- only when used
 
         return ProxyDirectory(self._view, self.version)
-
-    @property
-    def _are_all_peers(self) -> bool:
-        """Whether each node may exchange packets with every other one."""
-        return bool(self._mesh.ports.current) or self.proxy is not None or is_encrypting(self._view)
 
     def _record(self, row: object, *, is_gone: bool) -> set[NetworkID]:
         """Record a changed object; return the networks whose contents have changed."""
@@ -273,7 +265,8 @@ class NetworkDirectory:
         ports = self._mesh.ports
         is_concerned = bool(here or ports.current or known.networks or known.peers)
         own = self._peer_of.get(node_id)
-        is_concerned |= own is not None and own.encrypts and bool(own.tunnel_key)
+        # Nodes that can probe or encrypt do so before they have any network.
+        is_concerned |= own is not None and bool(own.tunnel_key or own.addresses)
         if known.version == self.version or not (is_concerned or self._has_proxy(node_id)):
             return None
         known = self._still_known(node_id, known)
@@ -303,7 +296,7 @@ class NetworkDirectory:
                     gone = removed_endpoints if key[0] == _ENDPOINT else removed_services
                     gone.append((network_id, key[1]))
         new_ports = tuple(ports.since(known.version))
-        peers = self._peers(here)
+        peers = self._list_peers()
         new_peers, gone_peers = self._changes_of_peers(known.peers, peers)
         cluster = self._view.cluster
         update = NetworkUpdate(
@@ -402,22 +395,11 @@ class NetworkDirectory:
             config_from=row.spec.config_from,
         )
 
-    def _peers(self, networks: frozenset[NetworkID]) -> frozenset[OverlayPeer]:
-        """Return the nodes that have endpoints on these networks; or all, see `_are_all_peers`.
-
-        Nodes share the answers, or time and memory would grow with the square of their number.
-        """
-        if self._are_all_peers:
-            if self._all_peers is None:
-                self._all_peers = frozenset(filter(None, self._peer_of.values()))
-            return self._all_peers
-        if networks not in self._peers_on:
-            nodes = set[NodeID]().union(*(self._contents[one].nodes for one in networks))
-            peers = frozenset(filter(None, map(self._peer_of.get, nodes)))
-            # The same object as before, if possible, so that no node has to compare them.
-            former = self._former_peers_on.get(networks)
-            self._peers_on[networks] = former if former == peers else peers
-        return self._peers_on[networks]
+    def _list_peers(self) -> _Peers:
+        """Return all nodes. They share the answer, or its cost would grow with their square."""
+        if self._all_peers is None:
+            self._all_peers = frozenset(filter(None, self._peer_of.values()))
+        return self._all_peers
 
     def _put_peer(self, node: Node, *, is_gone: bool) -> bool:
         """Record how others reach a node; return whether that has changed."""
@@ -576,5 +558,6 @@ def _peer_of(view: View, row: Node) -> OverlayPeer | None:
         describe_peer(view, row),
         is_down=is_unheard(row),
         is_held=row.is_held,
+        is_unreachable=row.is_unreachable,
         is_proxy=is_proxy_node(_proxy_settings(view), row),
     )

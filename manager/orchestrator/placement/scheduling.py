@@ -57,7 +57,7 @@ from scheduler import (
     needs_of,
     with_gpus,
 )
-from scheduler.filters import names_replicated_driver
+from scheduler.filters import names_replicated_driver, needs_data_path
 
 NO_PLUGIN_REJECTIONS = 1_000
 """As how many rejections it counts that a node cannot serve a route."""
@@ -352,13 +352,19 @@ def _group_of(draft: Draft, spec_version: int, tasks: list[Task], usage: Usage) 
         # The driver is a plugin then, and the scheduler's filter cannot tell.
         lacking = (n.id for n in draft.nodes.all if PLUGIN not in n.description.engine.plugins)
         rejections.update(dict.fromkeys(lacking, NO_PLUGIN_REJECTIONS))
+    labels, former_nodes = _labels_of(draft, spec), _list_former_nodes(draft, spec_version, tasks)
+    is_reached = needs_data_path(msgspec.structs.replace(spec, labels=labels))
+    if is_reached:
+        rejections.update(former_nodes)
     group = TaskGroup(
         service_id=ServiceID(draft.state.service_id),
         spec=with_gpus(spec.task),
         task_ids=tuple(task.id for task in tasks),
         host_ports=needs_of(spec).host_ports,
         rejections=rejections,
-        is_packed=is_packed(_labels_of(draft, spec), draft.cluster_labels),
+        is_packed=is_packed(labels, draft.cluster_labels),
+        needs_data_path=is_reached,
+        former_nodes=former_nodes,
     )
     if draft.volumes is None or not tasks or tasks[0].home:
         return group
@@ -366,6 +372,20 @@ def _group_of(draft: Draft, spec_version: int, tasks: list[Task], usage: Usage) 
 
     drawbacks = count_drawbacks(draft, group, tasks, usage)
     return msgspec.structs.replace(group, rejections=rejections + drawbacks)
+
+
+def _list_former_nodes(draft: Draft, spec_version: int, tasks: list[Task]) -> frozenset[NodeID]:
+    """Return the unreachable nodes on which these slots had a task of this version last.
+
+    They are the last choice. Without them, a crash would end a site that its own proxy serves.
+    """
+    if not draft.nodes.unreachable:
+        return frozenset()
+    placed = (
+        [row for row in draft.former(slot_of(task)) if row.status.running_at] for task in tasks
+    )
+    last = (rows[-1] for rows in placed if rows and rows[-1].spec_version == spec_version)
+    return draft.nodes.unreachable.intersection(row.node_id for row in last)
 
 
 def _labels_of(draft: Draft, spec: ServiceSpec) -> Mapping[str, str]:

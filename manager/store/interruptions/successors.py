@@ -114,6 +114,8 @@ def find_misfit(view: View, tasks: Sequence[Task], node: Node) -> str:
 def _place_successor(view: View, service: Service, task: Task, node: Node, usage: Usage) -> str:
     """Add a task's successor to `usage`, or return why it does not fit."""
     group = group_of(replace(service, spec=_find_next_spec(view, service, task)))
+    if task.status.running_at and task.spec_version == find_next_version(view, task):
+        group = replace(group, former_nodes=frozenset({task.node_id}))
     if reason := obstacle_on(group, node, usage):
         residents, priority = residents_in(view), priority_in(view, service.id)
         if residents is None or not eligible(group.spec, [node]):

@@ -84,7 +84,12 @@ def plan_move(
     owners.update(other.node_id for other in others if not set(other.slots).isdisjoint(cargo.slots))
     fitting = sorted(
         (node for node in nodes if node.id not in taken),
-        key=lambda node: (node.id not in owners, table.count("node_id", node.id), node.id),
+        key=lambda node: (
+            node.id not in owners,
+            node.is_unreachable,
+            table.count("node_id", node.id),
+            node.id,
+        ),
     )
     reasons = []
     for node in fitting:

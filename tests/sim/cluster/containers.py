@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from overlay.instance import Instance
 from proto.errors import NotFoundError
+from proto.networking.examination import PATH_SECONDS, PathExamination, PathReport
 from tests.sim.node import machine
 from tests.support.simruntime import SimScript
 from worker.runtime.api import ResourceUsage
@@ -190,6 +191,22 @@ class _Network(machine.Network):
 
     def fence(self, _container, _scope):
         """Do the same."""
+
+    async def examine(self, examination):
+        if not isinstance(examination, PathExamination):
+            return await super().examine(examination)
+        network, peers = asyncio.get_running_loop().network, frozenset(examination.peers)
+
+        def passes(node_id):
+            ends = self._address, self.networks.peers[node_id].address
+            return network.is_open(*ends) and network.without_udp.isdisjoint(ends)
+
+        for _ in range(10):
+            known = peers.intersection(self.networks.peers)
+            if (heard := frozenset(filter(passes, known))) == peers:
+                break
+            await asyncio.sleep(PATH_SECONDS / 10)
+        return PathReport(heard=heard, missed=known - heard)
 
     async def ping_peers(self, peers, seconds):
         await asyncio.sleep(seconds)

@@ -49,6 +49,13 @@ def _draw_delays(hosts):
     return [*range(len(hosts) - 1), hosts[-1].machine.rng.choice((len(hosts) - 1, 24))]
 
 
+async def drop_udp(cluster, seconds, host):
+    """Let a host's firewall drop the data path, while its sessions go on."""
+    cluster.loop.network.without_udp.add(host.address)
+    await asyncio.sleep(seconds)
+    cluster.loop.network.without_udp.discard(host.address)
+
+
 async def lag(cluster, seconds, host):
     """Delay a host's packets, so that its connections overtake each other."""
     delays = cluster.loop.network.delays
@@ -260,7 +267,9 @@ COMMON_FAULTS = _index_by_name(
     *(disconnect, lag, reset, interrupt, slow_kernel, slow_threads, slow_runtime),
     *(slow_cpu, slow_disk, fill_disk, fail_disk, rough, advance_clock, rewind_clock),
 )
-FAULTS = COMMON_FAULTS | _index_by_name(fail_memory, fail_writes, cut_until_down, pause_until_down)
-"""With those that only dense stories draw."""
+FAULTS = COMMON_FAULTS | _index_by_name(
+    fail_memory, fail_writes, cut_until_down, pause_until_down, drop_udp
+)
+"""With those that only dense stories or features draw."""
 OF_ALL_HOSTS = frozenset({"black-out", "disconnect"})
 """These name no host."""

@@ -33,6 +33,7 @@ class Network:
         cuts: how many faults cut each direction, by its source and target.
         delays: by how many seconds at most the packets from and to a host are late.
         off: the hosts without power.
+        without_udp: the addresses whose firewall drops the data path.
         fragile: the hosts whose gRPC servers lose connections during writes.
         forwarded: the host that each public address leads to.
         names: the addresses in the DNS.
@@ -44,6 +45,7 @@ class Network:
         self.hosts = {0: "127.0.0.1"}
         self.cuts, self.delays = Counter(), {}
         self.off, self.names = set(), {}
+        self.without_udp = set()
         self.fragile, self.forwarded = set(), {}
         self.sockets, self.readable, self.listeners = {}, {}, {}
         self.numbers = itertools.count(1 << 20)

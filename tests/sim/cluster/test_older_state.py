@@ -109,7 +109,7 @@ def test_copy_can_be_adopted_when_all_have_moved(cluster):
 
 def test_converted_volume_waits_for_its_adoption(cluster):
     """The state knows it as a local one."""
-    cluster.require("n1", f"volume convert -o size=256M {_LOCAL}")
+    cluster.require("n1", f"volume convert -o size=256M -o copies=5 {_LOCAL}")
     cluster.wait(10)
     restore(cluster, "n2", "n3", "n4", "n5")
     assert not cluster.list_running("backup_db")

@@ -4,7 +4,8 @@ import itertools
 
 import pytest
 
-from manager.doctor.findings import ExaminedNetwork, ExaminedNode, findings_of, lossy_ways
+from manager.doctor.addresses import ExaminedNode
+from manager.doctor.findings import ExaminedNetwork, findings_of, lossy_ways
 from manager.doctor.networks import accepted, lasting_faults, seconds_ahead
 from proto.networking.examination import (
     DIFFERENCES_MAX,
@@ -239,3 +240,40 @@ def test_a_hostile_node_cannot_flood_the_leader():
     (found,) = accepted(NetworkReports(tuple(reports)), wanted, 2.0)
     assert (found.network_id, found.seconds_ahead) == ("n", 2.0)
     assert len(found.differences) == DIFFERENCES_MAX
+
+
+def at(name, *own, seen="", networks=()):
+    """Return a node of `NODES` that has these addresses."""
+    return ExaminedNode(name, NODES[name].address, own, seen or NODES[name].address, networks)
+
+
+@pytest.mark.parametrize(
+    ("node", "ways", "kind", "words"),
+    [
+        (at("b", "192.168.7.2"), ["ab", "cb"], "nat", "on to its own address 192.168.7.2"),
+        (
+            at("b", "10.8.0.2", seen="10.8.0.2"),
+            ["ab", "ba", "bc", "cb"],
+            "address",
+            "from 10.8.0.2",
+        ),
+        # The NAT passes the packets of a, so it is not to blame.
+        (at("b", "192.168.7.2"), ["cb"], "port", "a firewall"),
+        (at("b", "10.77.0.2", "10.8.0.2"), ["ab", "cb"], "port", "a firewall"),
+    ],
+)
+def test_nat_and_lost_address_are_no_firewall(node, ways, kind, words):
+    """Each cause is told once, although the router answers pings."""
+    tested = network(dict.fromkeys(map(tuple, ways), NO_TUNNEL))
+    (found,) = findings_of([tested], NODES | {"b": node}, {})
+    assert (found.kind, found.nodes, words in found.problem) == (kind, ("b",), True)
+
+
+def test_node_that_has_left_the_vpn_is_no_firewall():
+    """The remedy names the address that it still has there."""
+    nodes = NODES | {
+        "a": at("a", "10.77.0.1", "100.64.0.1", networks=("10.77.0.0/24", "100.64.0.0/24")),
+        "b": ExaminedNode("b", "100.64.0.2", ("100.64.0.2",), networks=("100.64.0.0/24",)),
+    }
+    (found,) = findings_of([network({("a", "b"): NO_TUNNEL})], nodes, {})
+    assert (found.kind, "100.64.0.1 on a" in found.remedy) == ("address", True)

@@ -332,9 +332,10 @@ class FakeBackend:
         self.init_request = request
         return "n1"
 
-    async def swarm_join(self, request: JoinRequest) -> None:
+    async def swarm_join(self, request: JoinRequest) -> tuple[str, ...]:
         """Record."""
         self.join_request = request
+        return ()
 
     async def read_barrier(self) -> None:
         """Count, and fail when a test says so."""

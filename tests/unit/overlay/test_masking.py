@@ -50,7 +50,7 @@ def describe(before, after, *, is_complete):
 @pytest.mark.parametrize("seed", range(10))
 def test_traffic_goes_to_reachable_tasks_or_else_to_all(seed):
     """That holds for VIPs, the mesh and the proxy after any sequence of changes."""
-    rng, mask, state, proxy = random.Random(seed), PeerMask(), NetworkState(), ProxyState()
+    rng, mask, state, proxy = random.Random(seed), PeerMask("a"), NetworkState(), ProxyState()
     tasks, unreachable = set(), set()
     for step in range(200):
         some = set(rng.sample("abcd", rng.randrange(5)))

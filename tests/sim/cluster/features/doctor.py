@@ -37,6 +37,7 @@ class Doctor(Feature):
                 f"{user} traces {rng.choice(list(_TARGETS))}": 3,
                 f"{user} finds {rng.choice(list(DEFECTS))} {host}": 4,
                 f"after 0 unplug {host} for 30\nwait 21\n{user} checks": 1,
+                f"after 0 drop-udp {host} for {rng.choice((5, 60))}\nwait 30": 2,
             }
             yield from rng.choices(list(lines), list(lines.values()))
 

@@ -41,6 +41,8 @@ class Probes:
 
     async def examine(self, host, request):
         """Stand for `ContainerNetworks.examine`."""
+        if isinstance(request, wire.PathExamination):
+            return await type(network := host.machine.network).examine(network, request)
         if isinstance(request, wire.ListenersExamination):
             return wire.ProgramPorts((wire.ProgramPort(80, "0.0.0.0"), wire.ProgramPort(81, "::1")))
         if isinstance(request, wire.TraceExamination):

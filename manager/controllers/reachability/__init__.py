@@ -1,0 +1,1 @@
+"""Tests the data path between the nodes, and marks those that others cannot reach."""
