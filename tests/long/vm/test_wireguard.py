@@ -1,6 +1,7 @@
 """The kernel's WireGuard carries each kind of traffic between the two VMs."""
 
 import json
+import shlex
 
 from lab.lab import Lab
 from tests.integration.cluster.traffic import MARKER, record_link
@@ -56,3 +57,35 @@ def test_route_port_and_network_use_kernel_wireguard(installed):
     cluster.swarm("m1", "service", "rm", "far", "near")
     cluster.swarm("m1", "network", "rm", "wire")
     cluster.swarm("m1", "proxy", "disable")
+
+
+_DEVICE = """
+import base64, os
+from overlay.kernel.netlink import NetlinkSocket
+from overlay.wireguard.devices import change_device, create_device, read_device
+from overlay.wireguard.tunnel import _new_key
+from overlay.wireguard.tunnel_config import TunnelPeer, plan_change
+
+def apply(peers):
+    change_device("trial", plan_change(read_device("trial"), private, 4790, peers))
+    found = read_device("trial")
+    assert (found.private_key, found.port) == (private, 4790)
+    assert found.peers == {peer.key: peer for peer in peers}
+    assert set(found.handshakes.values()) == {0}
+
+with NetlinkSocket() as route:
+    create_device(route, "trial")
+assert read_device("trial").private_key == ""
+private, keys = _new_key(), [base64.b64encode(os.urandom(32)).decode() for _ in range(600)]
+apply([
+    TunnelPeer(key, f"[2001:db8::{n:x}]:4790", (f"10.0.{n >> 8}.{n & 255}/32", f"fd53::{n:x}/128"))
+    for n, key in enumerate(keys, 1)
+])
+apply([TunnelPeer(keys[0], "192.0.2.1:4791", ("10.9.9.9/32",), 25)])
+"""
+
+
+def test_kernel_takes_and_returns_many_peers(installed, host):
+    """They fill several messages, and have both IP versions."""
+    script = shlex.quote(_DEVICE)
+    installed.sh(host, f"unshare --net /usr/lib/swarm/bin/python3 -I -c {script}")
