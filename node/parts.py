@@ -26,6 +26,7 @@ from node.space.cleaner import DiskCleaner
 from node.space.monitor import DiskMonitor
 from node.statemachine import events as on
 from node.statemachine.lifecycle import Lifecycle
+from node.statemachine.moving import find_lost
 from node.steps import Steps
 from node.stored.identity import Identity
 from node.workloads.containers import Containers
@@ -425,10 +426,12 @@ class Parts:
 
     def described(self) -> NodeDescription:
         """Return the description that this node sends to the managers."""
-        data_path = "" if self.life.identity is None else self.life.identity.chosen_data_path
+        identity = self.life.identity
+        data_path = "" if identity is None else identity.chosen_data_path
         description = describe(self._machine, "; ".join(self.troubles()), data_path)
         return msgspec.structs.replace(
             description,
+            is_address_lost=bool(identity and find_lost(identity, self._machine.addresses())),
             proxy=self.proxy.status,
             disk=self.disk.reported,
             memory=self.memory_watch.reported,

@@ -29,6 +29,7 @@ ADDITIONS = frozenset(
         "Listener.is_container",
         "Node.unreachable",
         "NodeDescription.clear_peers",
+        "NodeDescription.is_address_lost",
         "NodeDescription.is_tunnel_slow",
         "Ownership.is_fenced",
         "Service.hostnames",

@@ -40,6 +40,9 @@ def _make_storable(tx: Transaction, node: Node, description: NodeDescription) ->
     listeners = description.listeners
     if tx.feature_level < FEATURE_LEVEL:
         listeners = tuple(msgspec.structs.replace(row, is_container=False) for row in listeners)
+        description = msgspec.structs.replace(
+            description, is_tunnel_slow=False, is_address_lost=False
+        )
 
     def own(key: str) -> str:
         is_own = all(other == node.id for other in tx.nodes.find_ids("tunnel_key", key))
@@ -48,7 +51,6 @@ def _make_storable(tx: Transaction, node: Node, description: NodeDescription) ->
     return msgspec.structs.replace(
         description,
         listeners=listeners,
-        is_tunnel_slow=description.is_tunnel_slow and tx.feature_level == FEATURE_LEVEL,
         clear_peers=clear_peers if is_encrypting(tx) else None,
         tunnel_key=own(description.tunnel_key),
         spare_tunnel_key=own(description.spare_tunnel_key),

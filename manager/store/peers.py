@@ -43,6 +43,7 @@ def describe_peer(view: View, node: Node) -> OverlayPeer:
     # A node that has just joined has no version yet, but has shown that it can encrypt.
     encrypts = is_on and (is_upgraded(node) or not found.engine.version)
     is_fast_enough = not found.is_tunnel_slow or is_slow_allowed(view)
+    is_lost = found.is_address_lost and address not in found.addresses
     mtus = dict(zip(found.addresses, found.mtus, strict=False))
     # Behind a NAT, packets leave the provider's network, whose links may take larger ones.
     unknown_mtu = min(_INTERNET_MTU, *found.mtus) if found.mtus else 0
@@ -53,7 +54,8 @@ def describe_peer(view: View, node: Node) -> OverlayPeer:
         tunnel_key=found.tunnel_key,
         tunnel_slot=found.tunnel_slot,
         spare_tunnel_key=found.spare_tunnel_key,
-        addresses=found.addresses,
+        # Taken for a NAT, a VPN that is down would leave its packets to the default route.
+        addresses=(*found.addresses, address) if is_lost else found.addresses,
         mtu=mtus.get(address, unknown_mtu),
         encrypts=encrypts,
         may_switch=encrypts and found.clear_peers is not None and is_fast_enough,

@@ -167,6 +167,7 @@ class NodeDescription(Stored, frozen=True):
         is_tunnel_slow: whether its tunnels need wireguard-go.
         clear_peers: the nodes to which it may still send clear text; None stands for all. See
             `proto/networking/encryption.py`.
+        is_address_lost: whether it waits for an address that it had, and so is behind no NAT.
     """
 
     hostname: str = ""
@@ -190,6 +191,7 @@ class NodeDescription(Stored, frozen=True):
     memory: MemoryUse | None = None
     is_tunnel_slow: bool = False
     clear_peers: tuple[NodeID, ...] | None = None
+    is_address_lost: bool = False
 
 
 class TLSInfo(Stored, frozen=True):

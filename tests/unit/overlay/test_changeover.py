@@ -185,3 +185,11 @@ def test_node_behind_nat_uses_its_private_address_and_the_internets_mtu():
     assert paths.choose_source(state, own).is_unspecified
     assert "10.0.0.4" in swarm.accepted("a")
     assert paths.compute_underlay_mtu(state, 0) == 1500
+
+
+def test_lost_address_is_no_nat():
+    """While its VPN is down, a node sends nothing from its public address."""
+    swarm = Swarm("ab")
+    swarm.set(False)
+    swarm.report("a", addresses=("203.0.113.9",), is_address_lost=True)
+    assert str(paths.choose_source(*swarm.see("a"))) == "192.0.2.1"
