@@ -48,3 +48,14 @@ def describe_aftermath(stack: str, deployment: Mapping[str, Any]) -> Iterator[st
             yield f"Service {failure['Service']} gets its previous version back"
     if deployment["ReturnError"]:
         yield f"Stack {stack} was not rolled back: {deployment['ReturnError']}"
+
+
+def summarize_failures(stack: str, deployment: Mapping[str, Any]) -> str:
+    """Return the error of a command whose deployment has failed."""
+    lines = [
+        f"service {failure['Service']} failed to start: "
+        + (f"{error}; " if (error := failure["TaskError"]) not in failure["Message"] else "")
+        + failure["Message"]
+        for failure in deployment["Failures"]
+    ]
+    return "\n".join([*lines, f"deployment {deployment['ID']} of stack {stack} has failed"])

@@ -110,6 +110,17 @@ class Convergence:
         self._stale_since = None
         return self._follow(view, now)
 
+    def describe(self, view: ServiceSnapshot) -> ProgressStep:
+        """Return the lines of a service whose outcome others decide, and whether its tasks run."""
+        if note := _explain_early_end(view):
+            return ProgressStep([Line("", note)], is_done=True)
+        update, lines = view.service.get("UpdateStatus") or {}, list[Line]()
+        if not update.get("State", "").endswith("paused"):
+            self._follow_update(update, lines)
+        is_done = self._look(view, lines)
+        is_job = is_done and view.service.get("JobStatus") is not None
+        return ProgressStep([*lines, Line("", "job complete")] if is_job else lines, is_done)
+
     def _follow(self, view: ServiceSnapshot, now: float) -> ProgressStep:
         lines: list[Line] = []
         update = view.service.get("UpdateStatus") or {}
@@ -121,12 +132,12 @@ class Convergence:
         # The leader may still hear that the new version has crashed, or fails its requests.
         self._is_judged = update.get("State") == "updating"
         is_open = self._is_judged or update.get("State") == "rollback_started"
+        converged = self._look(view, lines)
         is_stable = self._converged_at is not None and now - self._converged_at >= monitor
-        if is_stable and not is_open:
-            lines.append(Line("verify", f"Service {self._reference} converged"))
+        if converged and is_stable and not is_open:
+            lines = [Line("verify", f"Service {self._reference} converged")]
             lines += [Line("rollback", self._final)] if self._final else []
             return ProgressStep(lines, is_done=True)
-        converged = self._look(view, lines)
         if not converged:
             _refuse_failed_job(view)
             if self._converged_at is not None:

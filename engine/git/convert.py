@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Literal
 
 from msgspec.structs import replace
 
 from manager.access.caller import rights_in
 from manager.access.places import stack_collections
 from manager.alerts.messages import format_time
-from manager.control.deployments.drift import history_of
+from manager.control.deployments.drift import history_of, was_reverted
 from manager.control.stacks.outcomes import decide_outcome, find_live, find_rollout
 from manager.control.stacks.rollouts import is_return_due
 from manager.git.previews import find_expiry, has_compose_meaning, list_hosts
@@ -96,6 +97,18 @@ def _convert_failure(failure: RolloutFailure, *, reads_logs: bool) -> WireRollou
         exit_code=failure.exit_code,
         rolled_back=failure.is_rolled_back,
     )
+
+
+def find_drift_cause(view: View, stack: str) -> Literal["", "failure", "rollback"]:
+    """Say what has last taken a stack, or some of its services, back; "" if nothing has."""
+    rows = [row for row in list_all_deployments(view, stack) if row.rollout]
+    if rows and rows[0].restores:
+        is_automatic = any(row.rollout and row.rollout.returned_to for row in rows[1:2])
+        return "failure" if is_automatic else "rollback"
+    if not was_reverted(view, stack):
+        return ""
+    statuses = (row.update_status for row in view.services.find("stack", stack))
+    return "failure" if any(s and s.rollback_cause for s in statuses) else "rollback"
 
 
 def _format_webhook(view: View, source: StackSource) -> str:

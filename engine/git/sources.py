@@ -8,7 +8,7 @@ from aiohttp import web
 from engine.gate.call import principal_of
 from engine.gate.rights import rights_of
 from engine.gate.state import transact
-from engine.git.convert import convert_source, describe_deployments
+from engine.git.convert import convert_source, describe_deployments, find_drift_cause
 from engine.git.keys import PendingKeys, name_owner
 from engine.git.variables import get_stack_name
 from engine.http.feature_state import SHARED
@@ -69,6 +69,7 @@ async def _describe(request: web.Request, action: str) -> web.StreamResponse:
             webhook_secret=source.webhook_secret if may_deploy else "",
             # Deployments by hand may have pushed the commit's revision out of the history.
             has_drift=bool(drift or (source.revision and revision is None)),
+            drift_cause=find_drift_cause(view, stack) if drift else "",
             drift=msgspec.to_builtins(drift),
         )
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import reduce
 from typing import NamedTuple
 
@@ -29,6 +29,7 @@ from proto.routing.proxywire import WireRoute, WireRouteTask, WireTraffic
 from proto.routing.routes import Route, option_words
 from proto.routing.traffic import Traffic
 
+_FAILING = "most requests get a 5xx status or no answer"
 _DISABLED = "the proxy is not enabled: an administrator can run swarm proxy enable"
 _NO_PROXY = "the proxy runs on no node: an administrator sees why with swarm proxy status"
 
@@ -38,6 +39,7 @@ class RecentRequests(NamedTuple):
 
     traffic: Mapping[str, Traffic]
     counts: Mapping[RouteTask, Counts]
+    failing_routes: Collection[str]
     shows_tasks: bool
 
 
@@ -133,6 +135,7 @@ def describe_routes(
                 closed_tasks=closed,
                 desired_tasks=desired,
                 error=fault or _fault(view, route, table, are_all_closed=are_all_closed),
+                failure=_FAILING if serving and route.name in requests.failing_routes else "",
                 certificate=None
                 if status is None
                 else certificate_to_json(status, is_admin=is_admin),
@@ -153,10 +156,12 @@ async def list_routes(request: web.Request) -> web.StreamResponse:
     services = visibility_of(request).rows(
         view.services.find("routed", True), lambda service: resource_of("service", service)
     )
+    failing = control.list_failing_routes()
     traffic = {
         service.id: RecentRequests(
             control.recent_traffic(service.id),
             control.count_requests(service.id),
+            failing,
             shows_tasks=_shows_tasks(request, service),
         )
         for service in services

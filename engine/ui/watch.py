@@ -31,8 +31,8 @@ from engine.routes.services.tasks import task_explainer
 from engine.ui.rows import reservations_of, service_row, task_row
 from gotext.timestamps import parse_moment
 from manager.access.places import collection_of_service, collection_of_task, place_of
-from manager.control.specs.service_changes import is_up_to_date
 from manager.store import View
+from manager.store.tasks.spec_versions import is_up_to_date
 from manager.store.watch import Change, Event, Resync, Watch
 from proto import objects
 from proto.errors import SwarmError

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from manager.control.specs.service_changes import is_up_to_date
 from manager.dispatcher.networking.mesh import is_known_serving
+from manager.health.judge import judge_replica
 from manager.proxy.reach import obstacle
 from manager.proxy.table import claims_of, proxy_settings
 from manager.store import View
 from manager.store.tasks.slots import Slot, is_wanted, number_of, slot_of
+from manager.store.tasks.spec_versions import is_up_to_date
 from proto.ids import NodeID, ServiceID
 from proto.objects import (
     Node,
@@ -25,7 +26,6 @@ from proto.objects import (
 )
 from proto.routing.routes import Route, read_routes
 from proto.services.choices import is_stopped
-from proto.services.restarts import STABLE_SECONDS
 from proto.states import TaskState
 
 FAILED_STATES = frozenset({TaskState.FAILED, TaskState.REJECTED})
@@ -52,11 +52,6 @@ def is_stopped_on_purpose(service: Service) -> bool:
     return (
         not mode.replicas if isinstance(mode, ReplicatedMode) else is_stopped(service.spec.labels)
     )
-
-
-def is_stable(task: Task, now: float) -> bool:
-    """Tell whether a task has run for long enough to end a series of failures."""
-    return task.status.state is TaskState.RUNNING and now - task.status.running_at >= STABLE_SECONDS
 
 
 def has_served(task: Task) -> bool:
@@ -112,18 +107,17 @@ class Health(NamedTuple):
             bool(self.slots)
             and not self.has_predecessor
             and all(
-                slot in self.lacking or _is_between_crashes(tasks, now)
+                slot in self.lacking or _is_between_crashes(self.service, tasks, now)
                 for slot, tasks in self.slots.items()
             )
         )
 
 
-def _is_between_crashes(tasks: Sequence[Task], now: float) -> bool:
-    task = find_current(tasks)
-    if task.attempts is None or not is_wanted(task) or is_stable(task, now):
-        return False
-    has_exited = any(row.status.state is TaskState.COMPLETE for row in tasks[-2:])
-    return task.attempts.failures > 0 or (has_exited and task.attempts.restarts > 1)
+def _is_between_crashes(service: Service, tasks: Sequence[Task], now: float) -> bool:
+    """One task that has run for long before it crashed is no sign that the next one will."""
+    replica = judge_replica(service, tasks[: tasks.index(find_current(tasks)) + 1], now)
+    has_failed_soon = replica.newest.attempts is not None and replica.newest.attempts.failures > 0
+    return is_wanted(replica.newest) and replica.failures > (not has_failed_soon)
 
 
 def find_unhealthy(view: View) -> list[Health]:

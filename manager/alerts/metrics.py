@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
-from manager.alerts.silences import find_silence_end
 from manager.store import View
+from manager.store.silences import find_silence_end
 from proto.monitoring.metrics import Family, Sample
 from proto.objects import Alert, AlertSilence
 

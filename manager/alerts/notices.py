@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgspec
 
 from manager.alerts.rules.lapses import CHANNEL_RULE
-from manager.alerts.silences import find_silence_end
+from manager.store.silences import find_silence_end
 from proto.access.collections import ROOT, is_within
 from proto.objects import Alert, AlertChannel, AlertSilence
 from proto.system.storedtimes import discard_future

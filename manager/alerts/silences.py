@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 import msgspec
 
 from manager.access.caller import rights_in
 from manager.access.places import place_of
 from manager.control.access.lookup import refuse_full
 from manager.store import Transaction, View
-from proto.access.collections import ROOT, is_within
+from proto.access.collections import ROOT
 from proto.errors import InvalidError, NotFoundError
 from proto.objects import Alert, AlertSilence, Node, Service
-from proto.system.storedtimes import is_future
 from proto.text import quoted
 
 SILENCES_MAX = 500
@@ -21,17 +18,6 @@ SILENCE_SECONDS_MAX = 366 * 86_400
 SILENCE = "alert.silence"
 
 _CLUSTER_SUBJECTS = ("backup", "quorum", "proxy", "network")
-
-
-def find_silence_end(silences: Iterable[AlertSilence], alert: Alert, now: float) -> float:
-    """Return until when an alert is silenced; 0 if it is not."""
-    ends = (
-        row.until
-        for row in silences
-        if row.subject == alert.subject and is_within(alert.collection, row.collection)
-        if not is_future(row.updated_at, now)
-    )
-    return max((end for end in ends if end > now), default=0.0)
 
 
 def _find_rows(view: View, kind: str, name: str) -> list[Node | Service]:

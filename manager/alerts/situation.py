@@ -7,7 +7,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from manager.alerts.health import Health, find_unhealthy, is_stopped_on_purpose
-from manager.dispatcher.networking.mesh import is_serving
+from manager.health.judge import select_failing_routes
 from manager.store import View
 from proto.ids import NodeID, ServiceID
 from proto.monitoring.checks import Check
@@ -70,17 +70,13 @@ class Situation:
 
     @cached_property
     def failing(self) -> dict[ServiceID, dict[str, float]]:
-        """The failing routes by service. Failures from before all its tasks are left out."""
+        """The failing routes by service."""
         view, found = self.view, dict[ServiceID, dict[str, float]]()
         rejected = {route for routes in self.facts.rejected_routes.values() for route in routes}
-        for route, failed_at in self.facts.failing_routes.items():
-            services = [
-                s for s in view.services.find("route", route) if not is_stopped_on_purpose(s)
-            ]
-            tasks = (task for row in services for task in view.tasks.find("service_id", row.id))
-            starts = (task.status.running_at for task in tasks if is_serving(view, task))
-            if services and route not in rejected and failed_at >= min(starts, default=0.0):
-                found.setdefault(min(row.id for row in services), {})[route] = failed_at
+        for route, failed_at in select_failing_routes(view, self.facts.failing_routes).items():
+            ids = [s.id for s in view.services.find("route", route) if not is_stopped_on_purpose(s)]
+            if ids and route not in rejected:
+                found.setdefault(min(ids), {})[route] = failed_at
         return found
 
     @cached_property

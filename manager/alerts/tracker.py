@@ -14,7 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from manager.alerts.conditions import Condition, Cover
-from manager.alerts.silences import find_silence_end
+from manager.store.silences import find_silence_end
 from proto.access.collections import ROOT
 from proto.ids import new_id
 from proto.objects import Alert, AlertSilence
@@ -117,7 +117,7 @@ class Tracker:
             if _has_cleared(since, now, flaps=flaps[row.key]):
                 is_muted = row.is_muted or bool(find_silence_end(silences, row, since.wall))
                 changed.append(replace(row, resolved_at=since.wall, is_muted=is_muted))
-            elif not row.has_recovered and _has_cleared(since, now, flaps=0):
+            elif not row.has_recovered:
                 changed.append(replace(row, has_recovered=True))
         return changed
 

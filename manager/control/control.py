@@ -23,6 +23,7 @@ from manager.control.networks import NetworkControl
 from manager.control.nodes.control import NodeControl, ObserveManagers
 from manager.control.services.control import ServiceControl
 from manager.control.tasks import TaskControl
+from manager.health.judge import select_failing_routes
 from manager.proxy.reports import read_outcome
 from manager.store import Store, Transaction, View
 from pki.identity import CredentialsSource
@@ -118,6 +119,13 @@ class Control:
     def count_requests(self, service_id: ServiceID) -> dict[RouteTask, Counts]:
         """Return what the clients of each route and task have got lately; only the leader knows."""
         return self._traffic.outcomes.count_recent(service_id, self._clock.monotonic())
+
+    def list_failing_routes(self) -> set[str]:
+        """Return the routes on which most requests fail; only the leader knows of any."""
+        failures, now = self._traffic.failures, self._clock.monotonic()
+        offset, found = self._clock.wall() - now, failures.find_failing(now).items()
+        certain = {route: at + offset for route, at in found if failures.is_certain(route)}
+        return set(select_failing_routes(self.view(), certain))
 
     def read_outcome(self, service: Service) -> Outcome:
         """Return what a service's clients have got; only the leader knows."""

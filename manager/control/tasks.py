@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 
 from manager.control.references import find_task, find_task_of_container, task_name
-from manager.control.specs.service_changes import is_up_to_date
 from manager.store import Store, View
+from manager.store.tasks.spec_versions import is_up_to_date
 from proto.errors import NotFoundError
 from proto.ids import NodeID, ServiceID, TaskID, container_id_of
 from proto.objects import (

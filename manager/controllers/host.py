@@ -39,6 +39,7 @@ class Manager(Protocol):
     local_alerts: dict[str, Alert]
     route_failures: RouteFailures
     outcomes: Outcomes
+    leading_since: float
 
     @property
     def is_majority_lost(self) -> bool:

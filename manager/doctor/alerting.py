@@ -1,4 +1,4 @@
-"""Judges whether alerts reach anybody. Pure."""
+"""Reports critical alerts, and judges whether alerts reach anybody. Pure."""
 
 from __future__ import annotations
 
@@ -6,9 +6,31 @@ from collections.abc import Iterator
 
 from manager.access.channels import explain_suspension, list_active
 from manager.store import View
+from manager.store.silences import find_silence_end
 from proto.access.collections import ROOT
 from proto.monitoring.checks import Check
-from proto.objects import AlertChannel, AlertSettings
+from proto.objects import Alert, AlertChannel, AlertSettings, AlertSilence
+from proto.objects.alerts import CRITICAL
+
+_CHECKED_RULES = frozenset(
+    {
+        *("node-down", "manager-locked", "quorum-at-risk", "quorum-lost", "state-not-stored"),
+        *("disk", "clock", "certificate", "proxy-down", "proxy-impaired", "network-fault"),
+    }
+)
+"""The doctor has checks of its own for these, which are more recent than an alert."""
+
+
+def check_alerts(view: View, now: float) -> Iterator[Check]:
+    """Yield a failure for each critical alert whose problem is present, unless it is silenced."""
+    for alert in sorted(view.table(Alert), key=lambda row: row.key):
+        is_open = alert.is_present and alert.severity == CRITICAL
+        if is_open and alert.rule not in _CHECKED_RULES and not _is_silenced(view, alert, now):
+            yield Check("alerts", "failure", f"{alert.summary.rstrip('.')}.", alert.advice)
+
+
+def _is_silenced(view: View, alert: Alert, now: float) -> bool:
+    return bool(find_silence_end(view.table(AlertSilence), alert, now))
 
 
 def describe_channel_remedy(channel: AlertChannel) -> str:

@@ -9,7 +9,7 @@ import msgspec
 
 from manager.allocator.kept_ports import port_checks
 from manager.doctor import cluster
-from manager.doctor.alerting import check_alerting
+from manager.doctor.alerting import check_alerting, check_alerts
 from manager.doctor.consequences import check_exposure, check_reach
 from manager.doctor.encryption import check_encryption
 from manager.doctor.images import image_checks
@@ -119,6 +119,7 @@ async def check_cluster(
         *image_checks(view),
         *await _certificate_checks(view, clock.wall()),
         *check_lapses(view, clock.wall()),
+        *check_alerts(view, clock.wall()),
         *check_alerting(view),
         *proxy_checks(view),
         *port_checks(view),

@@ -40,8 +40,7 @@ def note_report(
             continue
         if counted.errors and not counted.task_id and _has_lost_tasks(view, services):
             log.failures.note_gap(route, now)
-        failed = min(counted.errors + max(counted.abandoned, 0), counted.requests)
-        log.failures.add(route, counted.requests, failed, now)
+        log.failures.add(route, counted.requests, counted.errors, now, max(counted.abandoned, 0))
         if task is not None and task.service_id in services:
             log.add(task.service_id, Source(route, task.spec_version), traffic, now)
         elif (service := view.services.get(services[0])) is not None:
@@ -52,12 +51,10 @@ def note_report(
         log.outcomes.add(service_id, source, rollout, counts, now, node_id=node_id)
 
 
-def find_rollout(service: Service) -> Rollout | None:
-    """Return a service's present version, if an update has brought it."""
+def find_rollout(service: Service) -> Rollout:
+    """Return a service's present version, with the start of the update that has brought it."""
     status = service.update_status
-    if status is None or status.state.is_rollback:
-        return None
-    return Rollout(service.spec_version, status.started_at or 0.0)
+    return Rollout(service.spec_version, (status and status.started_at) or 0.0)
 
 
 def read_outcome(log: TrafficLog, service: Service, now: float) -> Outcome:

@@ -88,6 +88,6 @@ def deploy_commit(
             warn(unresolved_warning(name, unresolved[name], service["Image"]))
     for warning in plan.pop("Warnings", None) or ():
         (console.line if is_about_build(warning, digests.values()) else warn)(warning)
-    report_plan(console, flags, job.stack, plan)
+    report_plan(console, Flags(detach=True), job.stack, plan)
     console.line(f"Deployed as revision {plan['Revision']}")
     return None

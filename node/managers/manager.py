@@ -171,6 +171,7 @@ class Manager:
         self._transport: Transport | None = None
         # Reads logs of other nodes; None while there are no other nodes.
         self.logs: Collector | None = None
+        self.leading_since = 0.0
         # Connects clients with other nodes; None while there are none.
         self.connector: Connector | None = None
         self.latencies = TaskLatencies()
@@ -284,6 +285,7 @@ class Manager:
         self._supervisor.start("standby", self._standby.run)
 
     def _lead(self) -> None:
+        self.leading_since = self._clock.wall()
         orchestrator = Orchestrator(
             self.store,
             clock=self._clock,

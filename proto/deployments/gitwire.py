@@ -5,7 +5,7 @@ Times are in RFC 3339, and "" if there is none.
 
 from __future__ import annotations
 
-from typing import Any, override
+from typing import Any, Literal, override
 
 import msgspec
 
@@ -200,6 +200,7 @@ class WireSource(_Wire, frozen=True, kw_only=True):
 
     `Pending` means that a requested deployment waits for the next poll, and `Error` why the last
     poll has failed. `Drift` has the changes since `Revision`, which has `Commit`.
+    `DriftCause` says if a failed rollout or a user's rollback has made them.
     `ReportError` says why the forge lacks the status of the newest commit.
     """
 
@@ -228,6 +229,7 @@ class WireSource(_Wire, frozen=True, kw_only=True):
     revision: int
     last_deployment: WireGitDeployment | None
     has_drift: bool = False
+    drift_cause: Literal["", "failure", "rollback"] = ""
     drift: list[dict[str, Any]] = []
     previews: str
     preview_domain: str

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from enum import StrEnum
 
-FAILURES_MAX = 4
-"""How often a slot of a new service fails until its deployment has. A few failures are usual."""
 DEPLOY, ROLLBACK = "deploy", "rollback"
 """The causes of the deployments that are not those of a commit."""
 
@@ -43,3 +41,14 @@ class OnFailure(StrEnum):
     """A service without data gets its old version back, if the new one has never worked."""
     ROLLBACK = "rollback"
     """The whole stack returns to its last good revision."""
+
+
+class Goal(StrEnum):
+    """How far a command waits for a service."""
+
+    STARTED = "started"
+    """The containers of all its tasks have started."""
+    SERVING = "serving"
+    """They are also healthy, and listen on their routed ports."""
+    SETTLED = "settled"
+    """They have also outlived the monitoring time."""

@@ -31,7 +31,7 @@ class Alert(Stored, frozen=True):
         closed: the IDs of the channels that were told of its end.
         task_id, deployment_id: the failed task or deployment whose log has the cause. The lines
             may hold secrets, so they are read only for a message, and never stored.
-        has_recovered: whether its problem is gone, and it is open only since that came back before.
+        has_recovered: whether its problem is gone, and it is open only in case that comes back.
     """
 
     id: str
@@ -57,6 +57,11 @@ class Alert(Stored, frozen=True):
     task_id: str = ""
     deployment_id: str = ""
     has_recovered: bool = False
+
+    @property
+    def is_present(self) -> bool:
+        """Whether its problem still holds."""
+        return not (self.resolved_at or self.has_recovered)
 
 
 class AlertChannel(Stored, frozen=True):

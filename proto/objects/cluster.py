@@ -537,7 +537,7 @@ class Service(Stored, frozen=True):
     is_one_off: bool = False
     # The version of a one-off service that counts as completed without a run.
     skipped_version: int = 0
-    # The version that gives way to the previous one if none of its tasks outlives its monitoring.
+    # The version that gives way to the previous one if it fails its monitoring or its probation.
     reverting_version: int = 0
     # Of the job that `swarm run` has made of a service: the ID of that service.
     run_of: ServiceID = ServiceID("")

@@ -60,6 +60,7 @@ class Record(msgspec.Struct):
     failed: int = 0
     answered_at: float = -inf
     failed_at: float = -inf
+    failing_since: float = -inf
     waiting_since: float = -inf
     waiting_at: float = -inf
 
@@ -70,6 +71,7 @@ class Record(msgspec.Struct):
 
     def add(self, counts: Counts, now: float) -> None:
         """Take a report. A task that is avoided would still keep its clients waiting."""
+        self.failing_since = self.failing_since if self.failed >= FAILURES_MIN else now
         self.answered += counts.answered
         self.failed += counts.failed
         self.answered_at = now if counts.answered else self.answered_at
@@ -102,6 +104,10 @@ class _TaskRecord(Record):
         return reduce(Counts.plus, (*ended, *open_), Counts())
 
 
+class _RolloutRecord(Record):
+    failing_predecessor: int = 0
+
+
 class RouteTask(NamedTuple):
     """A route's name and a task; "" for the requests that the proxies have answered themselves."""
 
@@ -124,12 +130,18 @@ class Outcome(NamedTuple):
         is_unanswered: whether the present version has lately had requests, and never answered one.
         failed: how many it has failed, if it never answered one.
         waited_seconds: for how long requests have been waiting at it, if it never answered one.
+        failing_seconds: how long ago `failed` reached `FAILURES_MIN`.
+        has_answered: whether it has answered a request.
+        failing_predecessor: the version before it, if that has failed its last requests; else 0.
     """
 
     answering: frozenset[TaskID] = frozenset()
     is_unanswered: bool = False
     failed: int = 0
     waited_seconds: float = 0.0
+    failing_seconds: float = 0.0
+    has_answered: bool = False
+    failing_predecessor: int = 0
 
 
 class Outcomes:
@@ -138,7 +150,7 @@ class Outcomes:
     def __init__(self) -> None:
         """Start without any."""
         self._tasks: dict[ServiceID, dict[RouteTask, _TaskRecord]] = {}
-        self._rollouts: dict[ServiceID, tuple[Rollout, Record]] = {}
+        self._rollouts: dict[ServiceID, tuple[Rollout, _RolloutRecord]] = {}
         self._swept_at = 0.0
 
     def add(
@@ -157,10 +169,18 @@ class Outcomes:
         if rollout is not None:
             known = self._rollouts.get(service_id)
             if known is None or known[0] != rollout:
-                known = self._rollouts[service_id] = (rollout, Record())
+                record = _RolloutRecord()
+                if known and known[1].failed_at > known[1].answered_at:
+                    record.failing_predecessor = known[0].spec_version
+                known = self._rollouts[service_id] = (rollout, record)
             known[1].add(counts, now)
         if now - self._swept_at > RECENT_SECONDS:
             self._sweep(now)
+
+    def excuse(self, service_id: ServiceID) -> None:
+        """Forget how many requests the present version of a service has failed."""
+        if (known := self._rollouts.get(service_id)) is not None:
+            known[1].failed = 0
 
     def _sweep(self, now: float) -> None:
         self._swept_at = now
@@ -188,12 +208,16 @@ class Outcomes:
             if key.task_id and now - r.answered_at <= ANSWERING_SECONDS
         ) - {key.task_id for key, r in records if now - r.failed_at <= RECENT_SECONDS}
         known, record = self._rollouts.get(service_id, (None, None))
-        if record is None or known != rollout or record.answered:
+        if record is None or known != rollout:
             return Outcome(answering)
+        if record.answered:
+            return Outcome(answering, has_answered=True)
         is_waiting = now - record.waiting_at <= WAITING_SECONDS
         return Outcome(
             answering,
             is_unanswered=is_waiting or now - record.failed_at <= RECENT_SECONDS,
             failed=record.failed,
             waited_seconds=now - record.waiting_since if is_waiting else 0.0,
+            failing_seconds=now - record.failing_since if record.failed >= FAILURES_MIN else 0.0,
+            failing_predecessor=record.failing_predecessor,
         )

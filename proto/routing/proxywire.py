@@ -106,6 +106,7 @@ class WireRoute(_Wire, frozen=True, kw_only=True):
         healthy_tasks: how many tasks get its requests.
         closed_tasks: how many others run, but do not listen on its port.
         error: why it is not served; "" if it is.
+        failure: what is wrong with its requests although it has tasks; "" if nothing.
         tasks: those that serve it or have had requests lately, if the caller may list tasks.
     """
 
@@ -120,6 +121,7 @@ class WireRoute(_Wire, frozen=True, kw_only=True):
     closed_tasks: int = 0
     desired_tasks: int = 0
     error: str = ""
+    failure: str = ""
     traffic: WireTraffic = WireTraffic()
     certificate: WireCertificate | None = None
     tasks: tuple[WireRouteTask, ...] = ()

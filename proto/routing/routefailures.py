@@ -1,7 +1,7 @@
 """Finds the routes on which most requests fail, from the proxies' reports. Pure.
 
 A route has a record only from a failed request until most recent ones succeed, so a healthy route
-costs one lookup for each report. Times are monotonic.
+costs one lookup for each report. Silence ends no failure. Times are monotonic.
 """
 
 from __future__ import annotations
@@ -9,13 +9,14 @@ from __future__ import annotations
 from collections import deque
 from math import inf
 
+from proto.routing.outcomes import FAILURES_MIN
+
 _WINDOW_SECONDS = 20
 _WINDOW_REQUESTS_MIN = 5
 """On a quiet route, the window reaches back to this many requests."""
 _FAILED_MIN = 2
-_FORGET_SECONDS = 360.0
-"""How long a route without requests counts as failing; many monitors call every five minutes."""
-_ASSUMED_SECONDS = 90.0
+_CERTAIN_SECONDS = 30.0
+"""Fewer errors than `FAILURES_MIN`, or clients that give up, count once they span this time."""
 GAPS_MIN, GAPS_SECONDS = 3, 900.0
 """So many separate times without a task within this period are a route that keeps going down."""
 _APART_SECONDS = 10.0
@@ -25,9 +26,9 @@ _APART_SECONDS = 10.0
 class _Window:
     """The recent requests of a route."""
 
-    def __init__(self) -> None:
-        self.requests = self.failed = 0
-        self.failed_at = 0.0
+    def __init__(self, now: float) -> None:
+        self.requests = self.failed = self.errors = 0
+        self.began_at = self.failed_at = now
         self._reports: deque[tuple[int, int, int]] = deque()
 
     def add(self, requests: int, failed: int, now: float) -> None:
@@ -66,15 +67,23 @@ class RouteFailures:
         self._windows: dict[str, _Window] = {}
         self._gaps: dict[str, _Gaps] = {}
 
-    def add(self, route: str, requests: int, failed: int, now: float) -> None:
+    def add(self, route: str, requests: int, errors: int, now: float, abandoned: int = 0) -> None:
         """Take what a proxy has counted."""
+        failed = min(errors + abandoned, requests)
         if not failed and (gaps := self._gaps.get(route)) is not None:
             gaps.has_served = True
         window = self._windows.get(route)
         if window is None and 2 * failed > requests:
-            window = self._windows[route] = _Window()
-        if window is not None:
+            window = self._windows[route] = _Window(now)
+        if window is not None and not failed and now - window.failed_at > _WINDOW_SECONDS:
+            self.forget(route)
+        elif window is not None:
             window.add(requests, failed, now)
+            window.errors += errors
+
+    def forget(self, route: str) -> None:
+        """Forget the failed requests of a route."""
+        self._windows.pop(route, None)
 
     def note_gap(self, route: str, now: float) -> None:
         """Note that a proxy has just found no task for a request."""
@@ -94,17 +103,23 @@ class RouteFailures:
         return {route: gaps.is_flapping for route, gaps in self._gaps.items()}
 
     def assume(self, route: str, now: float) -> None:
-        """Count a route as failing for a while, since the previous leader has found it so."""
+        """Count a route as failing, since the previous leader has found it so."""
         if route not in self._windows:
-            self.add(route, _FAILED_MIN, _FAILED_MIN, now - _FORGET_SECONDS + _ASSUMED_SECONDS)
+            self.add(route, FAILURES_MIN, FAILURES_MIN, now)
 
     def find_failing(self, now: float) -> dict[str, float]:
         """Return the failing routes with the times of their last failures; forget the others."""
         failing = {}
         for route, window in list(self._windows.items()):
-            is_failing = 2 * window.failed > window.requests
-            if now - window.failed_at > (_FORGET_SECONDS if is_failing else _WINDOW_SECONDS):
-                del self._windows[route]
-            elif is_failing and window.failed >= _FAILED_MIN:
+            if 2 * window.failed <= window.requests:
+                if now - window.failed_at > _WINDOW_SECONDS:
+                    self.forget(route)
+            elif window.failed >= _FAILED_MIN:
                 failing[route] = window.failed_at
         return failing
+
+    def is_certain(self, route: str) -> bool:
+        """Tell whether a failing route's record is more than a few clients' bad luck."""
+        window = self._windows[route]
+        is_lasting = window.failed_at - window.began_at >= _CERTAIN_SECONDS
+        return is_lasting or window.errors >= FAILURES_MIN

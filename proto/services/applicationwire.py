@@ -9,6 +9,7 @@ import msgspec
 from proto.services.states import Cause, ServiceState, Tone
 
 APPLICATIONS_PATH = "/applications/v1"
+PROGRESS_PATH = f"{APPLICATIONS_PATH}/progress"
 
 type RemedyKind = Literal[
     "run-again",
@@ -101,3 +102,12 @@ class WireApplication(_Wire, frozen=True, kw_only=True):
     requests_per_second: float = 0.0
     error_ratio: float = 0.0
     backup: WireApplicationBackup | None = None
+
+
+class WireProgress(_Wire, frozen=True, kw_only=True):
+    """Whether a service has reached a goal. If it has failed to, `TaskID` may have the cause."""
+
+    name: str
+    state: Literal["waiting", "done", "failed"]
+    message: str = ""
+    task_id: str = msgspec.field(default="", name="TaskID")

@@ -113,17 +113,39 @@ def measure_stacks(lab):
     times = []
     for _ in range(3):
         started = time.perf_counter()
-        run(manager, "swarm", "stack", "deploy", "--resolve-image", "never", "-c", str(small), "s")
+        run(
+            manager,
+            "swarm",
+            "stack",
+            "deploy",
+            "-d",
+            "--resolve-image",
+            "never",
+            "-c",
+            str(small),
+            "s",
+        )
         wait_for("the stack runs", lambda: states(lab) == ["running"] * 6)
         times.append(time.perf_counter() - started)
         run(manager, "swarm", "stack", "rm", "s")
         wait_for("the stack is gone", lambda: not states(lab))
     config = ("swarm", "stack", "config", "-c", str(middle))
     config_ms = median_ms(lambda: run(manager, *config), ROUNDS)
-    run(manager, "swarm", "stack", "deploy", "--resolve-image", "never", "-c", str(middle), "m")
+    run(
+        manager,
+        "swarm",
+        "stack",
+        "deploy",
+        "-d",
+        "--resolve-image",
+        "never",
+        "-c",
+        str(middle),
+        "m",
+    )
     ls_ms = median_ms(lambda: run(manager, "swarm", "service", "ls"), ROUNDS)
     started = time.perf_counter()
-    run(manager, "swarm", "stack", "deploy", "--resolve-image", "never", "-c", str(big), "b")
+    run(manager, "swarm", "stack", "deploy", "-d", "--resolve-image", "never", "-c", str(big), "b")
     big_deploy_s = time.perf_counter() - started
     clear(str(manager.socket))
     return {

@@ -53,7 +53,9 @@ def time_stack(client, path, name):
 
     times = {}
     for case in ("new", "unchanged"):
-        times[case], _ = run("stack", "deploy", "--resolve-image", "never", "-c", str(path), name)
+        times[case], _ = run(
+            "stack", "deploy", "-d", "--resolve-image", "never", "-c", str(path), name
+        )
         time.sleep(REST_SECONDS)
         while b"0/1" in run("service", "ls")[1]:
             time.sleep(REST_SECONDS)

@@ -45,6 +45,8 @@ def list_steps(up, down):
         ("start", ("start",), ""),
         ("up_edited", up, ""),
         ("exec_edited", ("exec", "-T", "web", "sh", "-c", "echo $EDITION"), r".+"),
+        ("up_detached", (*(word for word in up if word not in {"-d", "--wait"}), "-d"), ""),
+        ("exec_detached", ("exec", "-T", "web", "sh", "-c", "echo $EDITION"), r".+"),
         ("down", down, ""),
         ("up_again", up, ""),
         ("rows_kept", COUNT_ROWS, r".+"),
@@ -60,7 +62,7 @@ def work_day(client, steps, folder, rounds):
     (folder / "compose.yaml").write_text(PROJECT)
     found = {}
     for name, words, pattern in steps:
-        if name in {"up_first", "up_edited"}:
+        if name in {"up_first", "up_edited", "up_detached"}:
             (folder / ".env").write_text(f"EDITION={name}\n")
         times = []
         for _ in range(rounds if name in REPEATED else 1):

@@ -423,7 +423,7 @@ async def test_credentials_go_with_a_service(
     await log_in()
     file = tmp_path / "stack.yml"
     file.write_text(f"version: '3.8'\nservices:\n  web:\n    image: {name}\n")
-    await swarm.ok("stack", "deploy", "--with-registry-auth", "-c", str(file), "app")
+    await swarm.ok("stack", "deploy", "--detach", "--with-registry-auth", "-c", str(file), "app")
     assert swarm.backend.control().services.get("app_web").registry_auth == auth
 
 
@@ -435,7 +435,9 @@ async def test_a_stack_without_replicas_leaves_them_to_the_rule(
     deploy = "{labels: {swarm.autoscale: 'min=2,max=9,cpu=50%'}}"
     file.write_text(f"version: '3.8'\nservices:\n  web: {{image: web, deploy: {deploy}}}\n")
     for replicas in (2, 7):
-        await swarm.ok("stack", "deploy", "--resolve-image", "never", "-c", str(file), "app")
+        await swarm.ok(
+            "stack", "deploy", "--detach", "--resolve-image", "never", "-c", str(file), "app"
+        )
         assert replicas == swarm.backend.control().services.get("app_web").spec.mode.replicas
         await swarm.ok("service", "scale", "-d", "app_web=7")
 

@@ -58,7 +58,7 @@ def deploy_samples(site, folder):
     compose = folder / "compose.yaml"
     for name, text in (("ops", TOOLS), ("shop", SHOP), ("shop", SHOP.replace('"1"', '"2"'))):
         compose.write_text(text)
-        site.swarm("stack", "deploy", "--resolve-image", "never", "-c", str(compose), name)
+        site.swarm("stack", "deploy", "-d", "--resolve-image", "never", "-c", str(compose), name)
     site.swarm("stack", "env", "set", "shop", "TITLE=Shop")
     site.swarm("node", "update", "--label-add", "zone=a", "--label-add", "disk=ssd", "w1")
     site.swarm("container", "run", "--node", "w1", "--name", "debug", "web:1")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import Any
 
 from cli.commands import common
@@ -32,17 +33,23 @@ def container_of(console: Console, reference: str) -> str:
 def _task(console: Console, reference: str) -> Any:
     """Return the task that a user means; it has a container."""
     if service := _get(console, f"/services/{quoted(reference)}"):
-        return running_task(reference, _tasks(console, service))
+        return _choose(console, reference, service)
     name, place = split_place(reference)
     if place and (service := _get(console, f"/services/{quoted(name)}")):
-        tasks = _tasks(console, service)
-        nodes = {} if place.isdigit() else common.node_names(console)
-        return running_task(reference, tasks, place, nodes)
+        return _choose(console, reference, service, place)
     return running_task(reference, [console.engine.get(f"/tasks/{quoted(reference)}")])
 
 
-def _tasks(console: Console, service: Any) -> Any:
-    return console.engine.get("/tasks", {"filters": filters({"service": [service["ID"]]})})
+def _choose(console: Console, reference: str, service: Any, place: str = "") -> Any:
+    """Choose a task of a service; during an update, one of its new version if that has started."""
+    chosen = {"service": [service["ID"]]}
+    nodes = common.node_names(console) if place and not place.isdigit() else {}
+    if (service.get("UpdateStatus") or {}).get("State") in {"updating", "rollback_started"}:
+        present = console.engine.get("/tasks", {"filters": filters(chosen | common.UP_TO_DATE)})
+        with contextlib.suppress(CommandError):  # None has, so the old version is all there is.
+            return running_task(reference, present, place, nodes)
+    tasks = console.engine.get("/tasks", {"filters": filters(chosen)})
+    return running_task(reference, tasks, place, nodes)
 
 
 def _get(console: Console, path: str) -> Any:

@@ -9,12 +9,13 @@ from cli.commands import common
 from cli.commands.project.locating import LOCATING, Project, open_project
 from cli.commands.project.timeout import TIMEOUT, check_timeout
 from cli.commands.services import moving
+from cli.commands.stacks.outcome import Outcome
 from cli.commands.stacks.wait import await_stack
 from cli.consent import with_consent
-from cli.output.failures import update_began
 from cli.parsing.flags import Flag, Flags
 from cli.plans.projects import is_completed, is_job, is_stopped, list_dependencies, order_services
 from cli.program import Console, Run, Spec
+from proto.deployments.outcomes import Goal
 
 _NEW_CONTAINERS = "note: services start again in new containers, and keep only their mounted data"
 
@@ -76,8 +77,9 @@ def start_services(
             spec = moving.START if is_stopped(service) else RESTART_SERVICE
             spec.run(console, Flags(detach=True), [service["Spec"]["Name"]])
     if wanted and not flags.is_on("detach"):
-        earlier = {service["Spec"]["Name"]: update_began(service) for service in wanted}
-        await_stack(console, project.stack, earlier, quiet=flags.is_on("quiet"))
+        names = [service["Spec"]["Name"] for service in wanted]
+        outcome = Outcome(console, project.stack, Goal.SERVING, names)
+        await_stack(console, outcome, quiet=flags.is_on("quiet"))
 
 
 def _declare(run: Run, *own: Flag) -> Spec:

@@ -98,9 +98,11 @@ def _update(console: Console, flags: Flags, arguments: list[str]) -> None:
 
 
 def _refuse_rolled_back(console: Console, before: Any) -> None:
-    from cli.output.failures import rollback_reason, update_began  # noqa: PLC0415 -- only when attached
-
-    if rollback_reason(fetch(console, before["ID"]), update_began(before)):
+    earlier, status = (
+        service.get("UpdateStatus") or {} for service in (before, fetch(console, before["ID"]))
+    )
+    is_new = status.get("StartedAt") != earlier.get("StartedAt")
+    if is_new and status.get("State", "").startswith("rollback"):
         name = before["Spec"]["Name"]
         raise CommandError(
             f"the update of service {name} has failed, and was rolled back: see swarm service ps "

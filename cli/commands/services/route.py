@@ -68,7 +68,7 @@ def _row(route: Any) -> Row:
         "Tasks": f"{route['HealthyTasks']}/{route['DesiredTasks']}",
         "Certificate": certificate["Issuer"] + state,
         "Expires": minute_of(certificate["ExpiresAt"]),
-        "Error": route["Error"] or certificate["Error"],
+        "Error": route["Error"] or route.get("Failure") or certificate["Error"],
         "Rate": rate,
         "Errors": errors,
         "Latency": latency,

@@ -10,7 +10,7 @@ from cli.commands.stacks.files import LoadedStack, load_stack, with_builds
 from cli.commands.stacks.inputs import Inputs
 from cli.commands.stacks.objects import checked_name, stack_path
 from cli.commands.stacks.plan import (
-    planned_services,
+    follow_plan,
     report_plan,
     send_plan,
 )
@@ -49,23 +49,19 @@ def deploy(console: Console, flags: Flags, stack: str) -> None:
 
 
 def _watch(console: Console, flags: Flags, stack: str) -> None:
-    from cli.commands.stacks.wait import convergence_of  # noqa: PLC0415 -- only for watching
-    from cli.commands.stacks.watch import watch  # noqa: PLC0415 -- the same
+    from cli.commands.stacks.watch import watch  # noqa: PLC0415 -- only for watching
 
     if flags.is_on("dry-run"):
         raise CommandError("--watch cannot be combined with --dry-run")
     if any(STDIN in given.split(",") for given in flags.many("compose-file")):
         raise CommandError("--watch needs compose files that it can read again, not standard input")
-    detached = Flags({**flags, "wait": False, "detach": True})
-    watch(
-        console, lambda inputs: convergence_of(console, *_deploy(console, detached, stack, inputs))
-    )
+    watch(console, lambda inputs: follow_plan(console, *_deploy(console, flags, stack, inputs)))
 
 
 def _deploy(
     console: Console, flags: Flags, stack: str, inputs: Inputs
-) -> tuple[str, Mapping[str, str]]:
-    """Deploy once; return the stack's name, and its services as `await_stack` takes them."""
+) -> tuple[str, Mapping[str, Any]]:
+    """Deploy once; return the stack's name and the plan."""
     stack, loaded = _load(console, flags, stack, inputs)
     loaded, builds = with_builds(stack, loaded)
     allowed: list[str] = []
@@ -92,8 +88,8 @@ def _deploy(
         plan["Warnings"] = [w for w in plan["Warnings"] if not is_about_build(w, build().values())]
     reported = report_plan(console, flags, stack, plan, is_up=is_up)
     if loaded.project and not flags.is_on("dry-run"):
-        report_services(console, stack, planned_services(plan), reported)
-    return stack, planned_services(plan)
+        report_services(console, stack, [row["Name"] for row in plan["Services"]], reported)
+    return stack, plan
 
 
 def _build(

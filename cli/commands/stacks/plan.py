@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cli.commands import common
 from cli.commands.stacks.objects import stack_path
@@ -12,6 +12,10 @@ from cli.errors import CommandError, DaemonError, DeclinedError
 from cli.formats.stack import applied_lines, plan_lines
 from cli.parsing.flags import Flags
 from cli.program import Console
+from proto.deployments.outcomes import Goal
+
+if TYPE_CHECKING:
+    from cli.commands.stacks.outcome import Outcome
 
 CHANGES_EXIT_CODE = 2
 
@@ -60,7 +64,7 @@ def request_plan(console: Console, flags: Flags, stack: str, body: object) -> An
 def report_plan(
     console: Console, flags: Flags, stack: str, plan: Mapping[str, Any], *, is_up: bool = False
 ) -> set[str]:
-    """Print what was done or would be done, and wait for the tasks if the flags ask for that.
+    """Print what was done or would be done, and wait for its outcome unless detached.
 
     With `is_up`, leave out what has not changed, and print addresses as they answer. Return the
     services whose ports were printed.
@@ -75,18 +79,26 @@ def report_plan(
     lines = applied_lines(stack, plan, has_unchanged=not is_up)
     console.write("".join(f"{line}\n" for line in lines))
     console.flush()
-    if flags.get("detach", True) and not flags.is_on("wait"):
+    is_detached = flags.is_on("detach") and not flags.is_on("wait")
+    if (is_detached and not is_up) or flags.is_on("watch"):
         return set()
-    from cli.commands.stacks.rollout import RolloutReport  # noqa: PLC0415 -- only for waiting
-    from cli.commands.stacks.wait import await_stack  # noqa: PLC0415
+    from cli.commands.stacks.wait import await_stack  # noqa: PLC0415 -- only for waiting
 
-    report = RolloutReport(console, stack, plan, has_addresses=is_up)
-    settled = [row["Name"] for row in plan["Services"] if is_up and row.get("IsSettled")]
-    services, quiet = planned_services(plan), flags.is_on("quiet")
-    await_stack(console, stack, services, quiet=quiet, report=report, settled=settled)
-    return report.with_ports
+    outcome = follow_plan(console, stack, plan, is_detached=is_detached)
+    quiet = is_detached or flags.is_on("quiet")
+    return await_stack(console, outcome, quiet=quiet, has_addresses=is_up)
 
 
-def planned_services(plan: Mapping[str, Any]) -> dict[str, str]:
-    """Return the services of a plan as `await_stack` takes them."""
-    return {service["Name"]: service["EarlierUpdate"] for service in plan["Services"]}
+def follow_plan(
+    console: Console, stack: str, plan: Mapping[str, Any], *, is_detached: bool = False
+) -> Outcome:
+    """Return the outcome of a plan. A detached command awaits only the start of its own tasks."""
+    from cli.commands.stacks.outcome import Outcome  # noqa: PLC0415 -- only for waiting
+
+    changed = {change["Name"] for change in plan["Changes"] if change["Kind"] == "service"}
+    awaited = [
+        row["Name"]
+        for row in plan["Services"]
+        if (row["Name"] in changed if is_detached else not row.get("IsSettled"))
+    ]
+    return Outcome(console, stack, Goal.STARTED if is_detached else Goal.SETTLED, awaited, plan)

@@ -1,62 +1,50 @@
-"""Reports on a rollout while a command waits for it: failures, addresses, and its outcome."""
+"""Reports on a rollout while a command waits for it: its failures and addresses."""
 
 from __future__ import annotations
 
-import time
 from collections.abc import Mapping
 from functools import cache, partial
-from http import HTTPStatus
 from typing import Any
 
-from cli.commands import common
 from cli.commands.stacks.addresses import describe_ports, find_address
 from cli.commands.stacks.evidence import read_last_lines
-from cli.commands.stacks.objects import stack_path
-from cli.errors import CommandError, DaemonError
-from cli.formats.deployment import describe_aftermath, describe_failure, is_open
+from cli.commands.stacks.outcome import Ending, Outcome
+from cli.errors import CommandError
+from cli.formats.deployment import describe_failure
 from cli.output.convergence import ServiceSnapshot
 from cli.program import Console
 from cli.specs.routes import has_routes
-from proto.deployments.outcomes import DeploymentOutcome
 from proto.routing.proxywire import ROUTES_PATH
 from proto.text import printable
 
 _SECONDS_END = len("2006-01-02T15:04:05")
 """Up to there, times in UTC compare as texts."""
-_RECORD_SECONDS = 1.0
-_VERDICT_SECONDS_MAX = 3.0
-"""How long the leader is given to see what this client has seen."""
-_RETURN_SECONDS_MAX = 60.0
 
 
 class RolloutReport:
     """What a waiting command prints besides the progress of its services."""
 
-    def __init__(
-        self, console: Console, stack: str, plan: Mapping[str, Any], *, has_addresses: bool
-    ) -> None:
-        """Follow the deployment of a plan; an empty plan stands for another kind of change."""
+    def __init__(self, console: Console, outcome: Outcome, *, has_addresses: bool) -> None:
+        """Report on the change that `outcome` follows."""
         self._console = console
-        self._stack = stack
-        self._number: int = plan.get("Deployment", 0)
-        self._applied_at: str = plan.get("AppliedAt", "")[:_SECONDS_END]
+        self._awaited = outcome.awaited
+        self._applied_at = outcome.since[:_SECONDS_END]
         self._has_addresses = has_addresses
-        self._read_at = console.monotonic
         self._find_node = cache(partial(find_address, console))
         self._explained: set[str] = set()
         self.with_ports: set[str] = set()
         self.with_routes: set[str] = set()
 
-    def observe(self, views: Mapping[str, ServiceSnapshot], settled: set[str]) -> bool:
+    def observe(self, views: Mapping[str, ServiceSnapshot]) -> bool:
         """Print what is new about the services; tell whether there was anything."""
         has_printed = False
         for name, view in views.items():
             failed = list(filter(self._has_failed_since, view.tasks))
-            if failed and name not in self._explained and name not in settled:
+            if failed and name not in self._explained and name in self._awaited:
                 self._explain(name, max(failed, key=lambda task: task["CreatedAt"]))
                 has_printed = True
         if self._has_addresses:
-            has_printed |= self._print_addresses(views, settled)
+            has_printed |= self._print_addresses(views)
         return has_printed
 
     def _has_failed_since(self, task: Mapping[str, Any]) -> bool:
@@ -75,11 +63,11 @@ class RolloutReport:
         for line in read_last_lines(self._console, name, task_id):
             self._console.warn(line)
 
-    def _print_addresses(self, views: Mapping[str, ServiceSnapshot], settled: set[str]) -> bool:
+    def _print_addresses(self, views: Mapping[str, ServiceSnapshot]) -> bool:
         running = {
             name: view.service
             for name, view in views.items()
-            if _runs_as_asked(view, is_settled=name in settled)
+            if _runs_as_asked(view, is_settled=name not in self._awaited)
         }
         lines = []
         for name in sorted(running.keys() - self.with_ports):
@@ -97,68 +85,25 @@ class RolloutReport:
             self._console.line(line)
         return bool(lines)
 
-    def find_failure(self) -> str:
-        """Return why the leader has found the deployment failed, as when it is stuck; else ""."""
-        if self._console.monotonic - self._read_at < _RECORD_SECONDS:
-            return ""
-        self._read_at = self._console.monotonic
-        return _summarize_failure(self._read_record())
-
-    def conclude(self) -> None:
-        """Let the record confirm a success, and raise an error if it does not."""
-        if reason := _summarize_failure(self._await_record()):
-            raise CommandError(reason)
-
-    def explain_failure(self) -> None:
-        """Print the evidence that is still missing, and what the cluster does about the failure.
-
-        Raises:
-            CommandError: under `up`, something has gone back, so the tasks say nothing more.
-        """
-        record = self._await_record()
-        if record is None or record["Outcome"] != DeploymentOutcome.FAILED:
-            return
+    def explain_failure(self, ending: Ending, views: Mapping[str, ServiceSnapshot]) -> CommandError:
+        """Print the evidence that is still missing and what the cluster does; return the error."""
         self._console.flush()
-        for failure in record["Failures"]:
-            if failure["Service"] not in self._explained:
-                self._console.warn(describe_failure(failure))
-                if failure["TaskID"]:
-                    self._print_lines(failure["Service"], failure["TaskID"])
-        for line in describe_aftermath(self._stack, record):
+        errors = {t["ID"]: t["Status"].get("Err") for view in views.values() for t in view.tasks}
+        for failure in ending.failures:
+            name, task_id = failure["Service"], failure["TaskID"]
+            if name not in self._explained:
+                error = printable(errors.get(task_id) or "")
+                self._console.warn(describe_failure({"TaskError": error, "Node": ""} | failure))
+                if task_id:
+                    self._print_lines(name, task_id)
+        for line in ending.aftermath:
             self._console.warn(line)
-        if self._has_addresses and (
-            record["ReturnedTo"] or any(failure["RolledBack"] for failure in record["Failures"])
-        ):
-            raise CommandError(f"deployment {self._number} of stack {self._stack} has failed")
-
-    def _await_record(self) -> Any:
-        began = self._console.monotonic
-        while (record := self._read_record()) is not None and is_open(record):
-            seconds = _RETURN_SECONDS_MAX if record["IsReturning"] else _VERDICT_SECONDS_MAX
-            if self._console.monotonic - began > seconds:
-                break
-            time.sleep(common.POLL_SECONDS)
-        return record
-
-    def _read_record(self) -> Any:
-        if not self._number:
-            return None
-        try:
-            return self._console.engine.get(stack_path(self._stack, f"deployments/{self._number}"))
-        except DaemonError as error:
-            if not error.is_not_found and error.status != HTTPStatus.FORBIDDEN:
-                raise
-            return None  # The stack was removed, or the user may only deploy it.
-
-
-def _summarize_failure(record: Any) -> str:
-    if record is None or record["Outcome"] != DeploymentOutcome.FAILED:
-        return ""
-    return "\n".join(
-        f"service {failure['Service']} failed to start: {failure['Message']}"
-        + (f": {failure['TaskError']}" if failure["TaskError"] else "")
-        for failure in record["Failures"]
-    )
+        advice = [
+            f"Use `swarm service ps --no-trunc {name}` to see its tasks, and "
+            f"`swarm service logs {name}` for their output."
+            for name in [failure["Service"] for failure in ending.failures[:1]]
+        ]
+        return CommandError("\n".join([ending.error, *advice]))
 
 
 def _runs_as_asked(view: ServiceSnapshot, *, is_settled: bool) -> bool:

@@ -229,12 +229,10 @@ _ENV_FILE = Flag(
 )
 _PROFILE = Flag("profile", "strings", "Enable the services of a profile", many=True)
 DEPLOYING = (
-    Flag("detach", "", "Exit immediately instead of waiting (default true)", "d"),
+    Flag("detach", "", "Exit immediately instead of waiting for the outcome", "d"),
     Flag("dry-run", "", "Show what would change; exit with status 2 if there are changes"),
     Flag("quiet", "", "Suppress progress output", "q"),
-    Flag(
-        "wait", "", "Wait until all tasks are running, or report failures; same as --detach=false"
-    ),
+    Flag("wait", "", "Wait for the outcome of the deployment (default)"),
 )
 """The flags that a deployment and a rollback share."""
 WITH_REGISTRY_AUTH = Flag(
@@ -271,7 +269,7 @@ UP = with_collection(
             (
                 *_FROM_FILES,
                 *DEPLOYING[1:],
-                Flag("detach", "", "Exit immediately instead of waiting", "d"),
+                Flag("detach", "", "Wait only until the new tasks have started", "d"),
                 Flag("file", "strings", "Same as --compose-file", "f", many=True),
                 Flag("force-recreate", "", "Not supported: use swarm restart"),
                 ON_FAILURE,

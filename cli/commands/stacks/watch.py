@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 from cli.commands.stacks.files import working_directory
 from cli.commands.stacks.inputs import Inputs, WatchedInputs
+from cli.commands.stacks.outcome import Outcome
 from cli.program import Console
 from proto.errors import SwarmError
 
@@ -22,33 +23,30 @@ SETTLE_ROUNDS_MAX = 50
 _PAUSE_PER_SCAN = 4
 
 
-def watch(console: Console, deploy: Callable[[Inputs], Callable[[], bool]]) -> None:
+def watch(console: Console, deploy: Callable[[Inputs], Outcome]) -> None:
     """Deploy after each change until the user interrupts; an error only ends its own round.
 
     Args:
         console: where the user is.
-        deploy: deploys once, notes what it reads, and returns a function that tells whether the
-            stack has converged.
+        deploy: deploys once, notes what it reads, and returns the deployment's outcome.
     """
     directory = working_directory()
     try:
         while True:
             inputs = WatchedInputs(directory)
-            has_converged = None
+            outcome = None
             try:
-                has_converged = deploy(inputs)
+                outcome = deploy(inputs)
             except SwarmError as error:
                 console.warn(error.message)
             console.line("Watching for changes. Press Ctrl-C to stop.")
             console.flush()
-            _await_change(console, inputs, has_converged)
+            _await_change(console, inputs, outcome)
     except KeyboardInterrupt:
         console.line("Stopped watching. The stack keeps running.")
 
 
-def _await_change(
-    console: Console, inputs: WatchedInputs, has_converged: Callable[[], bool] | None
-) -> None:
+def _await_change(console: Console, inputs: WatchedInputs, outcome: Outcome | None) -> None:
     """Return after the next change, and meanwhile report how the deployment has ended."""
     while True:
         started = console.monotonic
@@ -57,12 +55,15 @@ def _await_change(
             break
         pause = max(POLL_SECONDS, _PAUSE_PER_SCAN * (console.monotonic - started))
         try:
-            if has_converged is not None and has_converged():
-                has_converged = None
-                console.line("All services are running.")
+            if outcome is not None and (ending := outcome.poll()) is not None:
+                outcome = None
+                if ending.error:
+                    console.warn("\n".join([ending.error, *ending.aftermath]))
+                else:
+                    console.line("All services are running.")
                 console.flush()
         except SwarmError as error:
-            has_converged = None
+            outcome = None
             console.warn(error.message)
         time.sleep(pause)
     for _ in range(SETTLE_ROUNDS_MAX):

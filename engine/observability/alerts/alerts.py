@@ -8,7 +8,8 @@ from engine.gate.rights import rights_of
 from engine.gate.state import transact, view_of
 from engine.http.requests import CLOCK, attempt_of, backend_of, body_decoder, flag, json_response
 from manager.alerts.messages import convert_alert, format_time
-from manager.alerts.silences import add_silence, find_silence_end, remove_silence
+from manager.alerts.silences import add_silence, remove_silence
+from manager.store.silences import find_silence_end
 from proto.errors import NotFoundError
 from proto.monitoring.alertwire import SilenceSpec, WireSilence
 from proto.objects import Alert, AlertSilence

@@ -69,8 +69,9 @@ class _Survey:
         describe = partial(resource_of, "service")
         self.services = list(self.visibility.rows_in(services, describe, collection_of_service))
         routed = self.view.services.find_ids("routed", True)
+        failing = control.list_failing_routes()
         self.requests = {
-            s.id: RecentRequests(control.recent_traffic(s.id), control.count_requests(s.id), False)
+            s.id: RecentRequests(control.recent_traffic(s.id), {}, failing, shows_tasks=False)
             for s in self.services
             if s.id in routed
         }
@@ -84,7 +85,7 @@ class _Survey:
 
     def list_applications(self) -> list[WireApplication]:
         for alert in self.view.table(Alert):
-            if not alert.resolved_at:
+            if alert.is_present:
                 self.alerts[alert.subject].append(alert)
         is_on = proxy_settings(self.view) is not None
         for route in describe_routes(self.view, self.requests, self.now, is_admin=False):
@@ -161,7 +162,7 @@ class _Survey:
         signals = Signals(
             alerts=[alert for alert in alerts if alert.collection == collection],
             route_errors=[route.error for route in routes if route.error],
-            counts=self.requests[service.id].counts if service.id in self.requests else {},
+            route_failures=[f"{r.host}{r.path}: {r.failure}" for r in routes if r.failure],
             shows_alerts=self.rights.allows("alert.list", collection),
             shows_tasks=self.visibility.shows(
                 Resource("task", "", "", service.spec.labels, collection)

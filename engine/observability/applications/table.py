@@ -1,4 +1,4 @@
-"""The route that lists applications. Its handler is loaded at first use."""
+"""The routes about applications. Their handlers are loaded at first use."""
 
 from __future__ import annotations
 
@@ -8,10 +8,16 @@ from engine.consistency.attempts import Kind
 from engine.gate.route import Consistency, Doc, Place, Route
 from engine.gate.targets import listed
 from proto.late import LateName, call_late
-from proto.services.applicationwire import APPLICATIONS_PATH, WireApplication
+from proto.services.applicationwire import (
+    APPLICATIONS_PATH,
+    PROGRESS_PATH,
+    WireApplication,
+    WireProgress,
+)
 
 if TYPE_CHECKING:
     import engine.observability.applications.listing
+    import engine.observability.applications.progress
 else:
     engine = LateName("engine")
 
@@ -33,6 +39,23 @@ ROUTES = (
                 "service": "Without `stack`: only the application of the service with this ID.",
             },
             response=list[WireApplication],
+        ),
+    ),
+    Route(
+        "GET",
+        PROGRESS_PATH,
+        call_late(engine.observability.applications.progress.list_progress),
+        "service.list",
+        listed("service"),
+        consistency=Consistency.FRESH,
+        doc=Doc(
+            "Say of each service of a stack whether it has come far enough, or has failed to.",
+            query={
+                "stack": "The stack's name.",
+                "until": "`started`, `serving`, or `settled` (default) after the monitoring time.",
+                "since": "Crashes and rollbacks from before this time do not count.",
+            },
+            response=list[WireProgress],
         ),
     ),
 )

@@ -24,7 +24,7 @@ from manager.control import AuthSource
 from manager.control.deployments.request import Deployment, WantedService, refuse
 from manager.control.stacks.apply import service_named
 from manager.control.stacks.control import Outcome
-from manager.control.stacks.verdicts import is_settled
+from manager.control.stacks.progress import is_settled
 from manager.store import View
 from manager.store.stacks.state import ObjectChange, StackState, changes_between
 from proto.deployments.projects import MOUNTS_MAX, WireProject

@@ -90,7 +90,7 @@ def _origin(request: web.Request) -> Origin:
 
 
 def _read_on_failure(request: web.Request) -> OnFailure:
-    text = request.query.get("onFailure") or OnFailure.PAUSE
+    text = request.query.get("onFailure") or OnFailure.REVERT
     if text not in set(OnFailure):
         raise InvalidError(f"invalid onFailure {printable(text, 40)}: use {', '.join(OnFailure)}")
     return OnFailure(text)
@@ -297,8 +297,8 @@ async def diff(request: web.Request) -> web.StreamResponse:
 _DRY_RUN = {"dryRun": "With 1, return the plan and change nothing."}
 _UPLOADED = {"uploadedTo": "The IDs of the nodes that have the `Uploads`, separated by commas."}
 _ON_FAILURE = {
-    "onFailure": "What follows a failed rollout: `pause` (default), `revert` for the old version "
-    "of a service without data, or `rollback` for the whole stack."
+    "onFailure": "What follows a failed rollout: `revert` (default) for the old version "
+    "of a service without data, `rollback` for the whole stack, or `pause`."
 }
 _ORPHANS = {"removeOrphans": "With 1, remove the services that the same files no longer have."}
 _VOLUMES = {"volumes": "With 1, replicated volumes return to their data of that revision."}

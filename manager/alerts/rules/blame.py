@@ -8,9 +8,9 @@ from collections.abc import Iterator, Mapping
 from manager.access.places import collection_of_service
 from manager.alerts.conditions import HOLD_SECONDS
 from manager.alerts.rules.problems import Incident, Kind, list_effects
-from manager.alerts.rules.related import find_named, list_dependencies, list_related
-from manager.alerts.silences import find_silence_end
 from manager.alerts.situation import Situation
+from manager.health.related import find_named, list_dependencies, list_related
+from manager.store.silences import find_silence_end
 from proto.ids import ServiceID
 from proto.objects import Alert, AlertSilence, is_job
 from proto.services.restarts import DELAY_SECONDS_MAX, JITTER, STABLE_SECONDS

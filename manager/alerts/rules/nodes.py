@@ -9,9 +9,9 @@ from gotext.units import binary_size
 from manager.alerts.conditions import HOLD_SECONDS, Condition, Cover, choose_hold
 from manager.alerts.health import Health, is_away, is_in_maintenance
 from manager.alerts.rules.problems import list_effects
-from manager.alerts.rules.related import list_related
 from manager.alerts.situation import Facts, Situation
 from manager.doctor.cluster import describe_node_removal, names_of, quorum_checks
+from manager.health.related import list_related
 from proto.monitoring.checks import Check, some_of
 from proto.objects import DiskState, DiskStatus, Node, ReplicatedVolume
 from proto.objects.alerts import CRITICAL, WARNING

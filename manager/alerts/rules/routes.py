@@ -14,9 +14,9 @@ from manager.alerts.health import (
     is_stopped_on_purpose,
 )
 from manager.alerts.rules.problems import Kind, Problem
-from manager.alerts.rules.related import list_related
 from manager.alerts.situation import Situation
-from manager.control.specs.service_changes import is_paused_by_failure
+from manager.health.judge import is_paused_by_failure
+from manager.health.related import list_related
 from manager.orchestrator.reaper import list_failure_series
 from manager.proxy.table import route_table
 from manager.store import View

@@ -5,25 +5,24 @@ A service may meet several rules for one reason. `incidents.py` chooses the aler
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from manager.alerts.conditions import HOLD_SECONDS, Condition, choose_hold
-from manager.alerts.health import FAILED_STATES, Health, is_stable
+from manager.alerts.health import FAILED_STATES, Health
 from manager.alerts.rules import routes
 from manager.alerts.rules.problems import Incident, Kind, Problem
 from manager.alerts.situation import Situation
+from manager.health.judge import RECENT_SECONDS, judge_replica
 from manager.orchestrator.jobs.runs import windows_of
 from manager.orchestrator.reaper import list_failure_series
 from manager.store import View
 from manager.store.tasks.completion import find_final_failure, is_awaited
 from manager.store.tasks.slots import is_wanted
 from proto.objects import (
-    NANOSECONDS,
     Alert,
     FailureCause,
     RunOutcome,
     Service,
-    Task,
     UpdateCause,
     UpdateState,
     WaitKind,
@@ -33,16 +32,10 @@ from proto.services.causes import (
     is_out_of_memory,
     read_update_report,
 )
-from proto.services.restarts import STABLE_SECONDS, is_ended_by_itself, is_replaced, policy_of_job
+from proto.services.restarts import is_replaced, policy_of_job
 from proto.states import TaskState
 from proto.system.storedtimes import has_elapsed
 
-QUICK_FAILURES_MIN = 4
-"""So many failures in a row, each within a minute of the start, are a crash loop."""
-SLOW_FAILURES_MIN = 3
-"""So are this many later ones within `RECENT_SECONDS`."""
-RECENT_SECONDS = 900.0
-"""Also how long a task that was killed for memory is an alert."""
 ROLLBACK_SECONDS = 86_400.0
 """How long a rollback or a failed job without a schedule is an alert, unless it is deployed."""
 AFTERMATH_SECONDS = 120.0
@@ -163,12 +156,6 @@ def _find_stuck_run(view: View, service: Service, now: float) -> Problem | None:
     )
 
 
-def _count_failures(newest: Task) -> int:
-    """Return how many tasks of a slot have failed in a row, soon after their start."""
-    earlier = newest.attempts.failures if newest.attempts else 0
-    return earlier + (newest.status.state in FAILED_STATES)
-
-
 def _find_failed_update(service: Service, now: float) -> Problem | None:
     status, name = service.update_status, service.spec.name
     if status is None:
@@ -256,9 +243,10 @@ def _find_crash_loop(health: Health, now: float) -> Problem | None:
             task_id=(failed or tasks[-2:])[0].id,
             is_of_old_version=bool(failed) and failed[-1] not in health.failed,
         )
-        if (is_lacking or is_wanted(tasks[-1])) and _is_looping(tasks, now):
-            return problem
-        if _keeps_exiting(health.service, tasks, now):
+        replica = judge_replica(health.service, tasks, now)
+        if (is_lacking or is_wanted(tasks[-1])) and replica.is_looping:
+            if all(task.status.state is not TaskState.COMPLETE for task in replica.crashes):
+                return problem
             advice += " If it is meant to end, use --restart-condition on-failure, or a job."
             return problem._replace(summary=f"Service {name} keeps exiting", advice=advice)
         if is_lacking and not is_wanted(tasks[-1]) and tasks[-1] in failed:
@@ -268,46 +256,6 @@ def _find_crash_loop(health: Health, now: float) -> Problem | None:
                 causes=health.causes.get(slot, ()),
             )
     return None
-
-
-def _is_looping(tasks: Sequence[Task], now: float) -> bool:
-    newest = tasks[-1]
-    if newest.status.state is TaskState.COMPLETE:
-        return False
-    slow = sum(
-        task.spec_version == newest.spec_version
-        and task.status.state is TaskState.FAILED
-        and 0 < task.status.running_at <= task.status.timestamp - STABLE_SECONDS
-        and now - task.status.timestamp < RECENT_SECONDS
-        for task in tasks
-    )
-    is_quick = _count_failures(newest) >= QUICK_FAILURES_MIN and not is_stable(newest, now)
-    return is_quick or slow >= SLOW_FAILURES_MIN
-
-
-def _keeps_exiting(service: Service, tasks: Sequence[Task], now: float) -> bool:
-    """Tell whether a slot's tasks end soon after their start, some with the exit code 0.
-
-    With a long restart delay, that is how users run a command periodically.
-    """
-    newest, delay_seconds = tasks[-1], service.spec.task.restart.delay_ns / NANOSECONDS
-    if is_job(service.spec.mode) or delay_seconds >= STABLE_SECONDS or not is_wanted(newest):
-        return False
-    # A task on a node that is down stays in the history, and has not ended.
-    earlier = [task for task in tasks[:-1] if task.status.state.is_terminal][-QUICK_FAILURES_MIN:]
-    return (
-        newest.attempts is not None
-        and newest.attempts.restarts >= QUICK_FAILURES_MIN
-        and not is_stable(newest, now)
-        and all(map(_has_ended_early, earlier))
-        and any(task.status.state is TaskState.COMPLETE for task in earlier)
-    )
-
-
-def _has_ended_early(task: Task) -> bool:
-    status = task.status
-    seconds = status.timestamp - (status.running_at or status.timestamp)
-    return is_ended_by_itself(task) and seconds < STABLE_SECONDS
 
 
 def _find_pending_task(health: Health) -> Problem | None:

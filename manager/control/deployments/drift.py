@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from manager.control.specs.service_changes import is_paused_by_failure
+from manager.health.judge import is_paused_by_failure
 from manager.store import View
 from manager.store.git_sources import list_all_deployments
 from manager.store.stacks.revisions import revisions_of

@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
 
-from manager.control.specs.service_changes import is_up_to_date
 from manager.store import Transaction, View
 from manager.store.tasks.occupancy import usage_in
+from manager.store.tasks.spec_versions import is_up_to_date
 from proto.errors import PreconditionError
 from proto.objects import Rebalance, Service, Task
 from proto.states import TaskState

@@ -113,6 +113,9 @@ def create_run(
     )
     run = tx.create(replace(run, run_of=service.id))
     tx.create(service_changes.spec_version_of(run))
+    if service.reverting_version == service.spec_version:
+        # The command may be a migration, after which the old version must not return.
+        tx.update(replace(service, reverting_version=0))
     return run
 
 

@@ -29,9 +29,10 @@ import msgspec
 from manager.allocator.endpoints import allocate_endpoint, with_network_ids
 from manager.control.specs.file_references import with_file_ids
 from manager.control.specs.registry_auth import AuthSource
+from manager.health.judge import is_paused_by_failure
 from manager.store import View
 from manager.store.tasks.completion import has_completed
-from manager.store.tasks.spec_versions import lasting_contents, present_version
+from manager.store.tasks.spec_versions import is_up_to_date, lasting_contents, present_version
 from manager.store.volumes.locations import inherit_data
 from proto.errors import NotImplementedYetError, PreconditionError
 from proto.ids import ServiceID
@@ -52,16 +53,14 @@ from proto.objects import (
     UpdateStatus,
     contents_of,
     is_job,
-    spec_version_id,
     with_contents,
 )
-from proto.services.causes import read_update_report
 from proto.services.restarts import is_replaced, restart_delay_seconds
 from proto.services.schedules import is_in_progress
 from proto.services.updatereports import with_report
 from proto.sessions.assignments import may_share_auth
 from proto.states import TaskState
-from scheduler import Difference, difference_of, differs_in_contents, eligible, must_be_replaced
+from scheduler import Difference, difference_of, differs_in_contents, eligible
 
 _FAILED = frozenset({TaskState.FAILED, TaskState.REJECTED})
 
@@ -227,12 +226,6 @@ def deployed(former: Service, service: Service) -> Service:
     return msgspec.structs.replace(service, deployed_contents=contents, update_status=status)
 
 
-def is_paused_by_failure(service: Service) -> bool:
-    """Tell whether failed tasks have paused a service's update, and not a user."""
-    status = service.update_status
-    return bool(status and status.state.is_paused and read_update_report(status).cause.is_failure)
-
-
 def _keeps_tasks(old: ServiceSpec | None, new: ServiceSpec) -> bool:
     """Tell whether two specs differ in the contents of secrets and configs at most."""
     if old is None or difference_of(old, new) is Difference.NONE:
@@ -313,24 +306,6 @@ def _with_way_back(changed: Service, service: Service) -> Service:
         rollback=previous.rollback if spec.rollback == old.rollback else spec.rollback,
     )
     return msgspec.structs.replace(changed, previous_spec=way_back, previous_registry_auth=auth)
-
-
-def is_up_to_date(view: View, task: Task) -> bool:
-    """Tell whether a task fits the present spec of its service, so that no update replaces it.
-
-    A task whose service was removed does not.
-    """
-    service = view.services.get(task.service_id)
-    if service is None:
-        return False
-    if task.spec_version == service.spec_version:
-        return not task.status.is_outdated
-    row = view.spec_versions.get(spec_version_id(task.service_id, task.spec_version))
-    if row is None:
-        return False
-    difference = difference_of(row.spec, service.spec)
-    node = view.nodes.get(task.node_id)
-    return not must_be_replaced(task, difference, service.spec.task, node)
 
 
 def rolled_back(view: View, service: Service, *, now: float, version: int) -> Service:

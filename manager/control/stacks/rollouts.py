@@ -8,8 +8,10 @@ from manager.access.caller import rights_in
 from manager.control.admission import require_on_stack
 from manager.control.deployments.request import Deployment
 from manager.control.stacks.outcomes import find_commit, iterate_good_revisions
+from manager.control.stacks.progress import is_settled
 from manager.control.stacks.revisions import Origin
-from manager.control.stacks.verdicts import is_settled
+from manager.control.stacks.verdicts import is_on_probation
+from manager.health.judge import judge_replicas
 from manager.store import Transaction, View
 from manager.store.git_sources import (
     add_deployment,
@@ -22,6 +24,7 @@ from proto.deployments.gitwire import DEPLOYED, FAILED
 from proto.deployments.outcomes import DEPLOY, ROLLBACK, DeploymentOutcome, OnFailure
 from proto.errors import PreconditionError
 from proto.objects import GitDeployment, Rollout, Service
+from proto.services.choices import is_stopped
 from proto.text import printable
 
 ERROR_CHARACTERS_MAX = 1_000
@@ -83,29 +86,37 @@ def begin_rollout(
 
 
 def _is_changed(old: Service | None, new: Service) -> bool:
-    return old is None or (old.spec_version, old.spec.mode) != (new.spec_version, new.spec.mode)
+    return old is None or _describe_tasks(old) != _describe_tasks(new)
+
+
+def _describe_tasks(service: Service) -> tuple[object, ...]:
+    return service.spec_version, service.spec.mode, is_stopped(service.spec.labels)
 
 
 def _list_unfinished(tx: Transaction, stack: str, services: list[Service]) -> dict[str, int]:
-    """Return the unchanged services that an earlier deployment has left unsettled."""
-    rollouts = (row.rollout for row in list_all_deployments(tx, stack) if row.rollout)
+    """Return the unchanged services that an earlier deployment has left unsettled, or on trial."""
+    rollouts = [row.rollout for row in list_all_deployments(tx, stack) if row.rollout]
     earlier = {
         service_id
         for rollout in rollouts
         if rollout.outcome is not DeploymentOutcome.SUCCEEDED
         for service_id in rollout.versions
     }
+    watched = {
+        key for found in rollouts if is_on_probation(found, tx.now) for key in found.versions
+    }
     return {
         row.id: row.spec_version
         for row in services
-        if row.id in earlier and not is_settled(tx, row, tx.now)
+        if (row.id in earlier and not is_settled(tx, row, tx.now))
+        or (row.id in watched and row.reverting_version == row.spec_version)
     }
 
 
 def _put_on_trial(
     tx: Transaction, before: View, deployment: Deployment, services: list[Service]
 ) -> None:
-    """Let the new versions give way to the old ones, unless those would meet a newer schema."""
+    """Let the new versions give way to the old ones, if those work and meet no newer schema."""
     one_offs = [row for row in services if row.is_one_off and not row.is_skipped]
     newest_run = max((row.spec_version for row in one_offs), default=0)
     named = {wanted.spec.name for wanted in deployment.services if wanted.names_failure_action}
@@ -116,7 +127,10 @@ def _put_on_trial(
         # Spec versions are versions of the store, so they order the changes of all services.
         is_updating = old.update_status is not None and old.update_status.state.is_paused
         since = service.previous_spec_version + 1 if is_updating else service.spec_version
-        if newest_run < since:
+        replicas = judge_replicas(before, old, tx.now).values()
+        is_crashing = not is_updating and replicas and all(row.failures > 1 for row in replicas)
+        has_served = service.served_version == service.previous_spec_version
+        if newest_run < since and has_served and not is_crashing:
             tx.update(replace(service, reverting_version=service.spec_version))
 
 

@@ -8,16 +8,28 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from manager.control.specs.service_changes import is_up_to_date
+from manager.health.judge import (
+    QUICK_CRASHES_MIN,
+    ReplicaHealth,
+    is_meant_to_end,
+    is_paused_by_failure,
+    judge_replicas,
+    list_updated,
+)
+from manager.health.probation import PROBATION_SECONDS, Moment, find_creation, find_fault
 from manager.store import View
-from manager.store.tasks.completion import find_final_failure, has_completed, is_global_run_due
+from manager.store.tasks.completion import (
+    find_final_failure,
+    has_completed,
+    is_awaited,
+    is_global_run_due,
+)
 from manager.store.tasks.slots import is_wanted, slot_of
-from manager.store.tasks.spec_versions import has_served
-from proto.deployments.outcomes import FAILURES_MAX, DeploymentOutcome, RolloutCause
+from manager.store.tasks.spec_versions import is_up_to_date
+from proto.deployments.outcomes import DeploymentOutcome, RolloutCause
 from proto.objects import (
     NANOSECONDS,
     ReplicatedMode,
-    RestartCondition,
     Rollout,
     RolloutFailure,
     Service,
@@ -28,17 +40,22 @@ from proto.objects import (
     UpdateStatus,
     is_job,
 )
+from proto.routing.outcomes import Outcomes
 from proto.services.causes import read_update_report
 from proto.services.choices import UPDATE_TIMEOUT
 from proto.services.restarts import is_ended_by_itself
 from proto.services.schedules import schedule_of
 from proto.states import TaskState
-from proto.system.storedtimes import discard_future, has_elapsed, is_future
+from proto.system.storedtimes import discard_future, has_elapsed
 from proto.text import printable
 
 FAILURES_KEPT_MAX = 20
 TEXT_CHARACTERS_MAX = 1_000
 
+_EXITS = (
+    "its tasks exit with 0 and are restarted: for a one-off task, set the restart condition to "
+    "on-failure"
+)
 _CAUSES = {
     UpdateCause.TASK_STUCK: RolloutCause.STUCK,
     UpdateCause.HELD_TOO_LONG: RolloutCause.STUCK,
@@ -76,7 +93,10 @@ def judge_service(view: View, service: Service, version: int, since: float, now:
             return _judge_failed_update(view, service, status, version)
         return Verdict(service, Progress.WITHDRAWN)
     if service.is_one_off or is_job(service.spec.mode):
-        return _judge_run(view, service)
+        return _judge_run(view, service, since, now)
+    is_earlier = status is not None and (status.started_at or 0.0) < since and not status.failure
+    if is_earlier and is_paused_by_failure(service) and list_updated(view, service, now):
+        return Verdict(service, Progress.WORKING)  # It is about to recover, or to crash again.
     verdict = None if status is None else _judge_update(view, service, status, version)
     return verdict or _judge_tasks(view, service, since, now)
 
@@ -94,22 +114,24 @@ def _judge_update(
     return Verdict(service, Progress.SETTLED) if cause is UpdateCause.LEFT_PENDING else None
 
 
-def is_settled(view: View, service: Service, now: float) -> bool:
-    """Tell whether nobody has to wait for a service: its tasks have outlived their monitoring."""
-    verdict = judge_service(view, service, service.spec_version, service.updated_at, now)
-    return verdict.progress is Progress.SETTLED
-
-
-def _judge_run(view: View, service: Service) -> Verdict:
+def _judge_run(view: View, service: Service, since: float, now: float) -> Verdict:
     if schedule_of(service.spec.labels) is not None or has_completed(view, service):
         return Verdict(service, Progress.SETTLED)
-    if task := find_final_failure(view, service):
+    task = find_final_failure(view, service)
+    if task is None and not service.spec.task.restart.max_attempts:
+        task = _find_loop(service, judge_replicas(view, service, now).values(), since, now)
+    if task is not None:
         cause = RolloutCause.MIGRATION_FAILED if service.is_one_off else RolloutCause.TASK_FAILED
-        return _fail(view, service, cause, "its run has failed", task)
+        return fail(view, service, cause, "its run has failed", task)
     tasks = list(view.tasks.find("service_id", service.id))
     is_replicated = isinstance(service.spec.mode, ReplicatedMode) or is_job(service.spec.mode)
     if not (tasks or is_replicated or is_global_run_due(view, service)):
         return Verdict(service, Progress.SETTLED)
+    if not is_job(service.spec.mode) and not is_awaited(view, service):
+        # With `restart: "no"`, it may well be a server.
+        running = [row for row in judge_replicas(view, service, now).values() if row.is_running]
+        if running and all(row.is_proven for row in running):
+            return Verdict(service, Progress.SETTLED)
     is_running = any(task.status.state is TaskState.RUNNING for task in tasks)
     return Verdict(service, Progress.WORKING if is_running else Progress.STARTING)
 
@@ -120,7 +142,7 @@ def _judge_failed_update(
     cause = _CAUSES.get(read_update_report(status).cause, RolloutCause.TASK_FAILED)
     tasks = (t for t in view.tasks.find("service_id", service.id) if t.spec_version >= version)
     task = None if cause is RolloutCause.MIGRATION_FAILED else _choose_evidence(tasks)
-    verdict = _fail(view, service, cause, status.rollback_cause or status.message, task)
+    verdict = fail(view, service, cause, status.rollback_cause or status.message, task)
     assert verdict.failure is not None
     is_back = service.spec_version < version and status.state is not UpdateState.ROLLBACK_PAUSED
     return verdict._replace(failure=replace(verdict.failure, is_rolled_back=is_back))
@@ -128,38 +150,81 @@ def _judge_failed_update(
 
 def _judge_tasks(view: View, service: Service, since: float, now: float) -> Verdict:
     """Judge a service that no update watches: it is new or scaled, or its update has completed."""
-    spec = service.spec
-    tasks = [t for t in view.tasks.find("service_id", service.id) if is_up_to_date(view, t)]
-    may_end = spec.task.restart.condition is not RestartCondition.ANY
-    running = [t for t in tasks if t.status.state is TaskState.RUNNING and is_wanted(t)]
-    proven = [
-        t for t in running if has_served(service, t, now) or is_future(t.status.running_at, now)
-    ]
+    spec, replicas = service.spec, judge_replicas(view, service, now)
+    running = [row.newest for row in replicas.values() if row.is_running]
+    proven = [row.newest for row in replicas.values() if row.is_proven]
     if proven and all(task.status.closed_ports for task in running):
         message = "no task listens on the port of its route"
-        return _fail(view, service, RolloutCause.REQUESTS_FAILED, message, proven[0])
+        return fail(view, service, RolloutCause.REQUESTS_FAILED, message, proven[0])
+    tasks = [t for t in view.tasks.find("service_id", service.id) if is_up_to_date(view, t)]
     done = set(map(slot_of, proven))
-    done |= {slot_of(t) for t in tasks if may_end and t.status.state is TaskState.COMPLETE}
+    if is_meant_to_end(service):
+        done |= {slot_of(task) for task in tasks if task.status.state is TaskState.COMPLETE}
     if isinstance(spec.mode, ReplicatedMode):
         is_whole = len(done) >= spec.mode.replicas
     else:
-        monitor_seconds = (spec.update or UpdateConfig()).monitor_ns / NANOSECONDS
-        is_whole = bool(done) or (not tasks and has_elapsed(since, monitor_seconds, now))
+        seconds = (spec.update or UpdateConfig()).monitor_ns / NANOSECONDS
+        is_whole = bool(done) or (not tasks and has_elapsed(service.updated_at, seconds, now))
         is_whole = is_whole and done >= {slot_of(task) for task in tasks if is_wanted(task)}
     if is_whole:
         return Verdict(service, Progress.SETTLED)
-    # The history may be too short to have a failed task, but its successor counts it.
+    unproven = (row for slot, row in replicas.items() if slot not in done)
+    task = find_final_failure(view, service) or _find_loop(service, unproven, since, now)
+    if task is None:
+        return Verdict(service, Progress.STARTING)
+    message = _EXITS if task.status.state is TaskState.COMPLETE else "its tasks keep ending"
+    return fail(view, service, RolloutCause.TASK_FAILED, message, task)
+
+
+def _find_loop(
+    service: Service, replicas: Iterable[ReplicaHealth], since: float, now: float
+) -> Task | None:
+    """Return a task of a replica that keeps crashing, and has done so again `since`."""
     since = discard_future(since, now)
-    recent = [t for t in tasks if slot_of(t) not in done and t.status.timestamp >= since]
-    is_looping = any(_count_failures(task) >= FAILURES_MAX for task in recent)
-    if (final := find_final_failure(view, service)) or is_looping:
-        task = final or _choose_evidence(recent)
-        return _fail(view, service, RolloutCause.TASK_FAILED, "its tasks keep ending", task)
-    return Verdict(service, Progress.STARTING)
+    for row in replicas:
+        # Without a history, only the restarts of a new service show that its tasks exit with 0.
+        restarts = row.newest.attempts.restarts if row.newest.attempts else 0
+        is_new = service.created_at >= since > 0 and not is_meant_to_end(service)
+        is_looping = row.is_looping or (is_new and restarts >= QUICK_CRASHES_MIN)
+        last = row.crashes[-1] if row.crashes else row.newest
+        if is_looping and last.status.timestamp >= since:
+            return last
+    return None
 
 
-def _count_failures(task: Task) -> int:
-    return (task.attempts.failures if task.attempts else 0) + is_ended_by_itself(task)
+def judge_probation(
+    view: View, rollout: Rollout, service: Service, outcomes: Outcomes, now: Moment
+) -> Verdict:
+    """Judge a service again whose rollout has succeeded."""
+    version = rollout.versions[service.id]
+    if service.spec_version < version:
+        return judge_service(view, service, version, rollout.started_at, now.wall)
+    is_new = service.spec_version == version and find_creation(view, service) >= rollout.started_at
+    is_watched = is_new and is_on_probation(rollout, now.wall)
+    if is_watched and service.is_one_off and (task := find_final_failure(view, service)):
+        return fail(view, service, RolloutCause.MIGRATION_FAILED, "its run has failed", task)
+    if is_watched and (fault := find_fault(view, service, outcomes, now)):
+        cause = _CAUSES.get(fault.cause, RolloutCause.TASK_FAILED)
+        return fail(view, service, cause, fault.detail, fault.task)
+    return Verdict(service, Progress.SETTLED)
+
+
+def is_on_probation(rollout: Rollout, now: float) -> bool:
+    """Tell whether a rollout that has succeeded may still fail."""
+    is_recent = not has_elapsed(rollout.ended_at, PROBATION_SECONDS, now)
+    return is_recent and rollout.outcome is DeploymentOutcome.SUCCEEDED
+
+
+def find_unanswered(rollout: Rollout, service: Service) -> Verdict | None:
+    """Return the failure of a version whose tasks run, and that has answered no request."""
+    is_same = rollout.versions.get(service.id) == service.spec_version
+    if not is_same or rollout.outcome is not DeploymentOutcome.FAILED:
+        return None
+    for failure in rollout.failures:
+        is_of_requests = failure.cause is RolloutCause.REQUESTS_FAILED and not failure.task_id
+        if is_of_requests and failure.service_id == service.id:
+            return Verdict(service, Progress.FAILED, failure)
+    return None
 
 
 def _choose_evidence(tasks: Iterable[Task]) -> Task | None:
@@ -171,9 +236,10 @@ def _choose_evidence(tasks: Iterable[Task]) -> Task | None:
     return max(tasks, key=rank, default=None)
 
 
-def _fail(
+def fail(
     view: View, service: Service, cause: RolloutCause, message: str, task: Task | None
 ) -> Verdict:
+    """Return the verdict on a service that has failed, with a task as its evidence."""
     failure = RolloutFailure(
         service.spec.name, service.id, cause, printable(message, TEXT_CHARACTERS_MAX)
     )
@@ -189,7 +255,7 @@ def _fail(
     return Verdict(service, Progress.FAILED, failure)
 
 
-def _find_stuck(view: View, verdicts: Sequence[Verdict], since: float, now: float) -> list[Verdict]:
+def find_stuck(view: View, verdicts: Sequence[Verdict], since: float, now: float) -> list[Verdict]:
     """Fail the services that have not started, once no task has changed for their timeout."""
     if any(found.progress not in {Progress.SETTLED, Progress.STARTING} for found in verdicts):
         return []
@@ -204,7 +270,7 @@ def _find_stuck(view: View, verdicts: Sequence[Verdict], since: float, now: floa
     for service in starting:
         own = filter(is_wanted, view.tasks.find("service_id", service.id))
         task = min(own, key=lambda row: (row.status.state, row.id), default=None)
-        stuck.append(_fail(view, service, RolloutCause.STUCK, message, task))
+        stuck.append(fail(view, service, RolloutCause.STUCK, message, task))
     return stuck
 
 
@@ -213,14 +279,11 @@ def advance_rollout(
 ) -> Rollout:
     """Return a rollout with the verdicts on those of its services that still exist.
 
-    A failed one succeeds if its services recover. One that has succeeded fails only if an update
-    is rolled back late.
+    A failed one succeeds if its services recover, and one that has succeeded may fail on probation.
     """
     failures = [found.failure for found in verdicts if found.failure]
-    if rollout.outcome is DeploymentOutcome.SUCCEEDED:
-        failures = [failure for failure in failures if failure.is_rolled_back]
-    elif not rollout.ended_at:
-        stuck = _find_stuck(view, verdicts, rollout.started_at, now)
+    if not rollout.ended_at:
+        stuck = find_stuck(view, verdicts, rollout.started_at, now)
         failures += [found.failure for found in stuck if found.failure]
     states = {found.progress for found in verdicts}
     present = {found.service.id for found in verdicts}

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from manager.alerts.rules.routes import find_rejected_routes
 from manager.alerts.situation import Facts
 from manager.controllers.context import Context
+from manager.health.judge import select_failing_routes
 from manager.proxy.reports import find_rollout
 from manager.proxy.table import KINDS
 from manager.store import View
@@ -32,7 +33,7 @@ class RouteObserver:
         self._tables: list[object] = [None] * len(KINDS)
         self._judged_at = -math.inf
         self._rejected: Mapping[ServiceID, Mapping[str, str]] = {}
-        alerts = (r for r in view.table(Alert) if r.rule == ERRORS_RULE and not r.resolved_at)
+        alerts = (r for r in view.table(Alert) if r.rule == ERRORS_RULE and r.is_present)
         for service in filter(None, (view.services.get(key) for r in alerts for key in r.items)):
             for route in read_routes(service.spec.labels)[0]:
                 self._failures.assume(route.name, self._clock.monotonic())
@@ -47,6 +48,8 @@ class RouteObserver:
                 self._rejected = await asyncio.to_thread(find_rejected_routes, view)
             self._tables, self._judged_at = tables, now
         failing = {key: round(at + offset) for key, at in self._failures.find_failing(now).items()}
+        for route in failing.keys() - select_failing_routes(view, failing).keys():
+            self._failures.forget(route)
         services = (row for route in failing for row in view.services.find("route", route))
         return facts._replace(
             failing_routes=failing,

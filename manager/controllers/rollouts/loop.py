@@ -14,8 +14,19 @@ from manager.access.resolve import checked_account, rights_of_account
 from manager.access.rights import ADMINISTRATOR
 from manager.control.stacks import rollouts
 from manager.control.stacks.revisions import Origin
-from manager.control.stacks.verdicts import Progress, advance_rollout, judge_service
+from manager.control.stacks.verdicts import (
+    Progress,
+    Verdict,
+    advance_rollout,
+    find_unanswered,
+    is_on_probation,
+    judge_probation,
+    judge_service,
+)
 from manager.controllers.context import Context
+from manager.health.probation import Moment
+from manager.orchestrator.rollout import UNHEARD_SECONDS
+from manager.proxy.reports import find_rollout
 from manager.reconciler.loop import Reconciler, Retry, WorkQueue
 from manager.reconciler.schedule import DONE, IDLE, Result
 from manager.store import Transaction, View
@@ -23,6 +34,8 @@ from proto.deployments.outcomes import DeploymentOutcome
 from proto.errors import SwarmError, UnavailableError
 from proto.ids import ServiceID
 from proto.objects import GitDeployment, Rollout, Service
+from proto.sessions.spread import return_seconds
+from proto.system.storedtimes import has_elapsed
 from proto.system.waiting import until_first
 from proto.text import printable
 
@@ -32,7 +45,7 @@ if TYPE_CHECKING:
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 _CHECK_SECONDS = 0.25
-_FAILED_CHECK_SECONDS = 2.0
+_ENDED_CHECK_SECONDS = 2.0
 _SECONDS_PER_SERVICE = 0.002
 """Makes the pause longer for a large rollout, which then takes a few percent of the event loop."""
 _JUDGED_PER_TURN = 20
@@ -71,11 +84,12 @@ async def _judge(context: Context, row: GitDeployment) -> float:
     view, now = store.view(), context.clock.wall()
     services = _list_services(view, rollout)
     is_back = any(service.spec_version < version for service, version in services)
-    if rollout.outcome is DeploymentOutcome.SUCCEEDED and not is_back:
+    is_watched = is_back or is_on_probation(rollout, now)
+    if rollout.outcome is DeploymentOutcome.SUCCEEDED and not is_watched:
         return 0.0
     verdicts = []
-    for count, (service, version) in enumerate(services, 1):
-        verdicts.append(judge_service(view, service, version, rollout.started_at, now))
+    for count, (service, _) in enumerate(services, 1):
+        verdicts.append(_judge_service(context, view, rollout, service))
         if count % _JUDGED_PER_TURN == 0:
             await asyncio.sleep(0)
     judged = advance_rollout(view, rollout, verdicts, now)
@@ -84,10 +98,31 @@ async def _judge(context: Context, row: GitDeployment) -> float:
     if judged.outcome is not rollout.outcome:
         log.info("rollout_judged", stack=row.stack, number=row.number, outcome=judged.outcome.value)
     final = {Progress.SETTLED, Progress.PAUSED, Progress.WITHDRAWN}
-    if all(v.progress in final or (v.failure and v.failure.is_rolled_back) for v in verdicts):
+    is_over = all(v.progress in final or (v.failure and v.failure.is_rolled_back) for v in verdicts)
+    if is_over and not (judged.versions and is_on_probation(judged, now)):
         return 0.0
-    pause = _FAILED_CHECK_SECONDS if judged.ended_at else _CHECK_SECONDS
+    pause = _ENDED_CHECK_SECONDS if judged.ended_at else _CHECK_SECONDS
     return pause + len(verdicts) * _SECONDS_PER_SERVICE
+
+
+def _judge_service(context: Context, view: View, rollout: Rollout, service: Service) -> Verdict:
+    """Add to a service's verdict what only this leader knows: its requests, and its own age."""
+    manager, clock = context.manager, context.clock
+    now = Moment(clock.wall(), clock.monotonic(), manager.leading_since)
+    if rollout.outcome is DeploymentOutcome.SUCCEEDED:
+        return judge_probation(view, rollout, service, manager.outcomes, now)
+    version = rollout.versions[service.id]
+    verdict = judge_service(view, service, version, rollout.started_at, now.wall)
+    if verdict.progress is not Progress.SETTLED:
+        return verdict
+    # A task that a new leader finds running may have crashed while its node had nobody to tell.
+    seconds = UNHEARD_SECONDS + return_seconds(len(view.nodes))
+    is_inherited = rollout.started_at < now.leading_since
+    if is_inherited and not has_elapsed(now.leading_since, seconds, now.wall):
+        return Verdict(service, Progress.WORKING)
+    if manager.outcomes.read(service.id, find_rollout(service), now.monotonic).has_answered:
+        return verdict
+    return find_unanswered(rollout, service) or verdict
 
 
 def _store_rollout(tx: Transaction, row: GitDeployment, rollout: Rollout) -> None:

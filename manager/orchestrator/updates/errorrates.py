@@ -9,21 +9,16 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
-from manager.orchestrator.rollout import config_of, is_judged
-from manager.store import View
+from manager.health.probation import describe_unanswered
+from manager.orchestrator.rollout import is_judged
 from proto.objects import Service, Task, UpdateState, UpdateStatus
-from proto.parsing.names import NAMESPACE_LABEL
 from proto.routing.outcomes import FAILURES_MIN, Outcome
 from proto.routing.routes import TIMEOUT_SECONDS_DEFAULT, read_routes
 from proto.routing.traffic import KEPT_SECONDS, Traffic, TrafficLog
 from proto.services.choices import MAX_ERROR_RISE, UPDATE_TIMEOUT
-from proto.services.dependencies import Condition, dependencies_of
 from proto.states import TaskState
-from scheduler import Difference, difference_of
 
 ERRORS_MIN = FAILURES_MIN
-LATE_SECONDS_MAX = 600.0
-"""For how long after its end an update is rolled back if its version fails every request."""
 _TIMEOUT_MARGIN_SECONDS = 30.0
 DEVIATIONS_MIN = 2.0
 """By how many standard deviations the errors must exceed those that the allowed rate explains."""
@@ -73,7 +68,7 @@ def explain_silence(service: Service, outcome: Outcome) -> str:
     if _judged_status(service) is None or not is_judged(service):
         return ""
     if outcome.failed >= ERRORS_MIN:
-        return _describe_failures(outcome)
+        return describe_unanswered(outcome.failed)
     # By then the proxies would have timed a request out, had its client not left before.
     routes = read_routes(service.spec.labels)[0]
     timeouts = (route.options.timeout_seconds or TIMEOUT_SECONDS_DEFAULT for route in routes)
@@ -82,35 +77,6 @@ def explain_silence(service: Service, outcome: Outcome) -> str:
     if outcome.waited_seconds < seconds:
         return ""
     return f"the new version has left its requests waiting for {seconds:g} s, and answered none"
-
-
-def _describe_failures(outcome: Outcome) -> str:
-    return f"the new version failed {outcome.failed} requests, and answered none"
-
-
-def may_roll_back_late(view: View, service: Service, *, since: float, wall: float) -> bool:
-    """Tell whether a completed update is still watched; this leader has counted from `since`.
-
-    The former code may not work with what a migration has left.
-    """
-    status, previous = service.update_status, service.previous_spec
-    if status is None or status.state is not UpdateState.COMPLETED or previous is None:
-        return False
-    if config_of(service).failure_action != "rollback" or not is_judged(service):
-        return False
-    is_recent = 0 <= wall - (status.completed_at or 0.0) <= LATE_SECONDS_MAX
-    if not is_recent or (status.started_at or 0.0) < since:
-        return False
-    stack = service.spec.labels.get(NAMESPACE_LABEL, "")
-    has_migration = Condition.COMPLETED in dependencies_of(service.spec.labels).values() or any(
-        other.is_one_off for other in (view.services.find("stack", stack) if stack else ())
-    )
-    return not has_migration and difference_of(previous, service.spec) is Difference.TEMPLATE
-
-
-def explain_late_failure(outcome: Outcome) -> str:
-    """Return why such an update is rolled back; "" if it is not."""
-    return _describe_failures(outcome) if outcome.failed >= ERRORS_MIN else ""
 
 
 def _baseline(versions: list[Traffic]) -> float:

@@ -1,82 +1,87 @@
-"""On the leader, marks the updates that `errorrates` finds failing; the updater then acts on it."""
+"""On the leader, stores what requests and time show of an update; the updater then acts on it."""
 
 from __future__ import annotations
 
 from functools import partial
 
-import msgspec
 import structlog
+from msgspec.structs import replace
 
+from manager.access.quotas import check_services
+from manager.health.judge import is_paused_by_failure
+from manager.health.probation import Moment, find_fault
 from manager.orchestrator.rollout import is_active
-from manager.orchestrator.updates.errorrates import (
-    closed_port,
-    error_rise,
-    explain_late_failure,
-    explain_silence,
-    may_roll_back_late,
-)
+from manager.orchestrator.updates.aftermath import end_pause, mark_failed, may_return
+from manager.orchestrator.updates.errorrates import closed_port, error_rise, explain_silence
 from manager.proxy.reports import read_outcome
 from manager.reconciler.loop import Reconciler, Retry
 from manager.reconciler.schedule import IDLE, Result
 from manager.store import Store, Transaction, View
 from proto.clock import Clock
-from proto.errors import SwarmError
-from proto.objects import ProxySettings, Service, UpdateReport, UpdateState
+from proto.errors import DeniedError, SwarmError
+from proto.objects import ProxySettings, Service, UpdateCause
 from proto.routing.traffic import TrafficLog
-from proto.services.updatereports import with_report
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
 
 CHECK_SECONDS = 0.5
+_SECONDS_PER_SERVICE = 0.002
 
 
 async def watch_error_rates(store: Store, traffic: TrafficLog, clock: Clock) -> None:
-    """Judge the routed services during and soon after their updates, until cancelled."""
+    """Judge the services during their updates, probations and pauses, until cancelled."""
     since = clock.wall()
 
-    def judge(view: View, service: Service) -> str:
-        now = clock.monotonic()
-        outcome = read_outcome(traffic, service, now)
-        if not is_active(service):
-            return explain_late_failure(outcome)
-        return (
-            error_rise(service, traffic, now=now, wall=clock.wall())
+    def is_routed(view: View, service: Service) -> bool:
+        has_proxy = is_active(service) and len(view.table(ProxySettings)) > 0
+        return has_proxy and service.id in view.services.find_ids("routed", True)
+
+    def judge(view: View, service: Service, now: Moment) -> Service | None:
+        outcome = read_outcome(traffic, service, now.monotonic)
+        if is_paused_by_failure(service):
+            return end_pause(view, service, outcome, now.wall)
+        if is_routed(view, service) and (
+            reason := error_rise(service, traffic, now=now.monotonic, wall=now.wall)
             or closed_port(service, view.tasks.find("service_id", service.id))
             or explain_silence(service, outcome)
-        )
+        ):
+            return mark_failed(service, UpdateCause.REQUESTS_FAILED, reason, is_late=False)
+        if may_return(view, service, now.wall) and (
+            fault := find_fault(view, service, traffic.outcomes, now)
+        ):
+            return mark_failed(service, fault.cause, fault.detail, is_late=True)
+        return None
 
     async def reconcile() -> Result:
-        view = store.view()
-        routed = view.services.find("routed", True) if len(view.table(ProxySettings)) else ()
-        is_late = partial(may_roll_back_late, view, since=since, wall=clock.wall())
-        watched = [service for service in routed if is_active(service) or is_late(service)]
+        view, now = store.view(), Moment(clock.wall(), clock.monotonic(), since)
+        watched = [
+            row
+            for row in view.services
+            if row.update_status is not None
+            if is_routed(view, row) or is_paused_by_failure(row) or may_return(view, row, now.wall)
+        ]
         for service in watched:
-            if reason := judge(view, service):
+            if (changed := judge(view, service, now)) is not None:
                 try:
-                    await store.update(partial(_mark, judged=service, reason=reason))
+                    await store.update(partial(_store_verdict, judged=service, changed=changed))
                 except SwarmError as error:
-                    log.warning("update_not_failed", service_id=service.id, error=error.message)
-        return CHECK_SECONDS if watched else IDLE
+                    log.warning("update_not_judged", service_id=service.id, error=error.message)
+        return CHECK_SECONDS + len(watched) * _SECONDS_PER_SERVICE if watched else IDLE
 
     retry = Retry("error_rates_not_judged", CHECK_SECONDS)
     loop = Reconciler(reconcile, retry, pause_seconds=CHECK_SECONDS)
     await loop.run(store.watch(Service, ProxySettings))
 
 
-def _mark(tx: Transaction, judged: Service, reason: str) -> None:
-    """Store the failure, unless the update is not the judged one any more.
-
-    One that has completed begins again, so that the updater rolls it back.
-    """
-    service, before = tx.services.get(judged.id), judged.update_status
-    status = None if service is None else service.update_status
-    if service is None or status is None or before is None:
+def _store_verdict(tx: Transaction, judged: Service, changed: Service) -> None:
+    """Store nothing if the service has changed meanwhile; it is judged again."""
+    if tx.services.get(judged.id) != judged:
         return
-    is_same = (status.state, status.started_at) == (before.state, before.started_at)
-    if is_same and service.spec_version == judged.spec_version:
-        if status.state is UpdateState.COMPLETED:
-            status = msgspec.structs.replace(status, state=UpdateState.UPDATING, completed_at=None)
-            status = with_report(status, UpdateReport())
-        status = msgspec.structs.replace(status, failure=reason)
-        tx.update(msgspec.structs.replace(service, update_status=status))
+    stored = tx.update(changed)
+    if judged.reverting_version == judged.spec_version:
+        try:
+            check_services(tx, [(judged, stored)])
+        except DeniedError as error:  # Others have taken the old version's share of a quota.
+            log.warning("version_kept", service_id=judged.id, error=error.message)
+            tx.update(replace(judged, version=stored.version, reverting_version=0))

@@ -18,7 +18,7 @@ from manager.orchestrator.rollout import (
     is_of_this_update,
     is_unanswered,
 )
-from manager.orchestrator.updates.status import get_status, set_state
+from manager.orchestrator.updates.status import get_status, read_report, set_state
 from manager.store.tasks.slots import slot_of
 from manager.store.tasks.spec_versions import has_served, is_revertible
 from proto.objects import RestartCondition, Task, UpdateCause, UpdateState
@@ -65,7 +65,7 @@ def stop_if_failed(draft: Draft, failed: list[Task], stuck: list[Task], slot_cou
     cause, detail = _find_cause(draft, failed, stuck)
     if status.state is UpdateState.ROLLBACK_STARTED:
         set_state(draft, UpdateState.ROLLBACK_PAUSED, cause, detail)
-    elif service.previous_spec and (config.failure_action == "rollback" or _reverts(draft, cause)):
+    elif service.previous_spec and (config.failure_action == "rollback" or _reverts(draft)):
         draft.service = replace(
             service,
             spec=service.previous_spec,
@@ -82,14 +82,14 @@ def stop_if_failed(draft: Draft, failed: list[Task], stuck: list[Task], slot_cou
     return True
 
 
-def _reverts(draft: Draft, cause: UpdateCause) -> bool:
+def _reverts(draft: Draft) -> bool:
     """Tell whether a version that its deployment has put on trial has never worked."""
     service, status = draft.service, get_status(draft)
     assert service is not None
     if not is_revertible(service) or not status.is_first_batch:
         return False
-    if cause is UpdateCause.REQUESTS_FAILED or is_unanswered(draft):
-        return True  # Its tasks run, but their monitoring does not end without an answer.
+    if status.failure or is_unanswered(draft):
+        return True  # Its tasks have outlived their monitoring time, which then proves nothing.
     tasks = chain(draft.tasks(), draft.closed.quiet.values())
     return not any(draft.is_present(t) and has_served(service, t, draft.now) for t in tasks)
 
@@ -97,7 +97,8 @@ def _reverts(draft: Draft, cause: UpdateCause) -> bool:
 def _find_cause(draft: Draft, failed: list[Task], stuck: list[Task]) -> tuple[UpdateCause, str]:
     assert draft.service is not None
     if failure := get_status(draft).failure:
-        return UpdateCause.REQUESTS_FAILED, failure
+        has_crashed = read_report(draft).cause is UpdateCause.TASK_FAILED
+        return UpdateCause.TASK_FAILED if has_crashed else UpdateCause.REQUESTS_FAILED, failure
     if failed:
         detail = f"failure or early termination of task {failed[0].id}"
         if failed[0].status.state is TaskState.REJECTED and failed[0].status.err:

@@ -29,6 +29,7 @@ from proto.objects import (
 )
 from proto.services.choices import SPECS_KEPT
 from proto.states import TaskState
+from scheduler import difference_of, must_be_replaced
 
 
 def present_version(service: Service, *, is_derived: bool = False) -> ServiceSpecVersion:
@@ -47,6 +48,24 @@ def is_in_use(view: View, row: ServiceSpecVersion) -> bool:
     service = view.services.get(row.service_id)
     kept = (service.spec_version, service.served_version) if service is not None else ()
     return row.spec_version in kept or view.tasks.count("spec_version", row.id) > 0
+
+
+def is_up_to_date(view: View, task: Task) -> bool:
+    """Tell whether a task fits the present spec of its service, so that no update replaces it.
+
+    A task whose service was removed does not.
+    """
+    service = view.services.get(task.service_id)
+    if service is None:
+        return False
+    if task.spec_version == service.spec_version:
+        return not task.status.is_outdated
+    row = view.spec_versions.get(spec_version_id(task.service_id, task.spec_version))
+    if row is None:
+        return False
+    difference = difference_of(row.spec, service.spec)
+    node = view.nodes.get(task.node_id)
+    return not must_be_replaced(task, difference, service.spec.task, node)
 
 
 def has_served(service: Service, task: Task, now: float) -> bool:

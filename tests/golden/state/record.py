@@ -191,7 +191,7 @@ class Recorder:
             document = {"services": {"app": app}, "secrets": {"key": {"file": "key"}}}
             (self.folder / "stack.yml").write_text(json.dumps(document))
             former = self.cluster.list_running("shop_app") if version == "2" else ()
-            self.swarm(f"stack deploy --resolve-image=never -c {self.folder}/stack.yml shop")
+            self.swarm(f"stack deploy -d --resolve-image=never -c {self.folder}/stack.yml shop")
             self.await_task("shop_app", former)
 
     def add_access(self):

@@ -321,7 +321,15 @@ def test_a_volume_keeps_its_collection_and_can_be_moved(cluster, admin, alice, b
     service = {"image": IMAGE, "command": ["true"], "volumes": ["data:/data"]}
     compose = {"version": "3.8", "services": {"db": service}, "volumes": {"data": {}}}
     admin(
-        "stack", "deploy", "--resolve-image", "never", "-c", "-", "core", data=json.dumps(compose)
+        "stack",
+        "deploy",
+        "-d",
+        "--resolve-image",
+        "never",
+        "-c",
+        "-",
+        "core",
+        data=json.dumps(compose),
     )
     assert "name core_data is taken" in task_error(admin, "core_db")
     admin("stack", "rm", "core")

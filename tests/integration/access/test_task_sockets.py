@@ -206,7 +206,7 @@ def test_the_socket_ends_with_its_task_and_streams_with_the_grant(cluster):
     deploy = {"placement": {"constraints": ["node.hostname==w1"]}}
     service = {"image": SLEEP[0], "command": SLEEP[1:], "labels": labels, "deploy": deploy}
     compose = json.dumps({"version": "3.8", "services": {"ui": service | {"init": True}}})
-    admin("stack", "deploy", "--resolve-image", "never", "-c", "-", "dash", data=compose)
+    admin("stack", "deploy", "-d", "--resolve-image", "never", "-c", "-", "dash", data=compose)
     path = socket_of(cluster, "w1", "dash_ui", "/api.sock")
     running_task(cluster, "shop")
     follow = ["docker", "-H", f"unix://{path}", "service", "logs", "--raw", "-f", "shop"]

@@ -26,7 +26,7 @@ def deploy(cluster, stack, services, *options):
     """Deploy services that may mount the volume `data`; return all that the command prints."""
     services = {name: {"image": "web:1", "init": True, **more} for name, more in services.items()}
     done = cluster.swarm(
-        *("m1", "stack", "deploy", "--prune", "--resolve-image", "never", *options),
+        *("m1", "stack", "deploy", "-d", "--prune", "--resolve-image", "never", *options),
         *("-c", "-", stack),
         data=json.dumps({"services": services, "volumes": {"data": {}}}),
         check=False,

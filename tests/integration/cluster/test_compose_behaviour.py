@@ -105,7 +105,8 @@ def test_absolute_path_is_created_once(cluster, tmp_path):
     assert (path / "row").is_file()
     path.rename(tmp_path / "unmounted")
     said = cluster.swarm(
-        "m1", "up", "-d", "--resolve-image=never", "-c", str(tmp_path / "paths.yaml"), "paths"
+        *("m1", "up", "-d", "--resolve-image=never", "-c", str(tmp_path / "paths.yaml"), "paths"),
+        check=False,
     )
     assert "is gone from node m1" in said.stderr
     assert not path.exists()

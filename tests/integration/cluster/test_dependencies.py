@@ -98,10 +98,7 @@ def test_a_deployment_says_which_service_is_rolled_back(cluster, tmp_path):
     assert deploy("sleep 1000").returncode == 0
     done = deploy("'false'")
     assert done.returncode == 1
-    assert (
-        "service rb_web is rolling back to its previous version: update rolled back due"
-        in done.stderr
-    )
+    assert "Service rb_web gets its previous version back" in done.stderr
     assert deploy("sleep 1000").returncode == 0
     cluster.docker("m1", "stack", "rm", "rb")
 
@@ -118,7 +115,7 @@ def test_a_wait_outlives_the_leader_and_a_removal_has_an_end(cluster, eventually
         return [(status["State"], status.get("Err", "")) for status in found]
 
     cluster.host(asked).exec(
-        "swarm", "stack", "deploy", "--resolve-image=never", "-c", str(path), "app"
+        "swarm", "stack", "deploy", "-d", "--resolve-image=never", "-c", str(path), "app"
     )
     eventually(lambda: states("app_early") == [("running", "")] * 3, what="what need not wait runs")
     pid = eventually(

@@ -294,7 +294,7 @@ def test_the_stock_client_deploys_a_stack_again_and_again(cluster, tmp_path, eve
     cluster.docker("m1", *deploy)
     # Our client goes on with it, and the other one with what ours left.
     ours = cluster.host("m1").exec(
-        *("swarm", "stack", "deploy", "-c", str(tmp_path / "stack.yml"), "app")
+        *("swarm", "stack", "deploy", "-d", "-c", str(tmp_path / "stack.yml"), "app")
     )
     assert "Updating service app_web" in ours.stdout
     again = ("swarm", "stack", "deploy", "--dry-run", "-c", str(tmp_path / "stack.yml"), "app")

@@ -84,7 +84,7 @@ def cluster(rootfs):
         made.swarm("m1", "image", "move", "--collection", COLLECTION, "web:1")
         made.swarm("m1", "image", "publish", "web:1")
         text = format_file("owner", {"volumes": ["production:/data"]})
-        made.stack("deploy", "--collection", COLLECTION, "-c", "-", "owner", data=text)
+        made.stack("deploy", "-d", "--collection", COLLECTION, "-c", "-", "owner", data=text)
         yield made
 
 

@@ -135,7 +135,7 @@ def test_ps_says_why_and_another_project_is_refused(cluster, tmp_path):
         "stuck": {"deploy": {"placement": {"constraints": ["node.hostname==none"]}}},
     }
     site = _Folder(cluster, tmp_path / "a/site", services)
-    site.up("-d")
+    assert "no suitable node" in site("up", "-d", "--resolve-image=never", code=1)
     until(lambda: site.ps() == {"crash": "Failing", "stuck": "Waiting"})
     until(lambda: "(7)" in site.ps("Reason")["crash"])
     assert "no suitable node" in site.ps("Reason")["stuck"]

@@ -188,7 +188,7 @@ def test_a_stack_keeps_its_tasks_if_its_registry_tells_nothing(cluster, image, t
     path = tmp_path / "stack.yml"
     path.write_text(f"services: {{web: {{image: '{image}', command: sleep 1000}}}}")
     config = f"DOCKER_CONFIG={cluster.lab.data / 'docker-config'}"
-    deploy = ("env", config, "swarm", "stack", "deploy", *mode, "-c", str(path), "kept")
+    deploy = ("env", config, "swarm", "stack", "deploy", "-d", *mode, "-c", str(path), "kept")
     host = cluster.host("m1")
     host.exec(*deploy, "--with-registry-auth", "--wait")
     before = [task["ID"] for task in tasks_of(cluster, "kept_web")]
@@ -215,7 +215,17 @@ def test_a_dry_run_tells_of_a_new_version_of_an_image(cluster, image, rootfs, tm
     path = tmp_path / "stack.yml"
     path.write_text(f"services: {{web: {{image: '{image}', command: sleep 1000}}}}")
     config = f"DOCKER_CONFIG={cluster.lab.data / 'docker-config'}"
-    deploy = ("env", config, "swarm", "stack", "deploy", "--with-registry-auth", "-c", str(path))
+    deploy = (
+        "env",
+        config,
+        "swarm",
+        "stack",
+        "deploy",
+        "-d",
+        "--with-registry-auth",
+        "-c",
+        str(path),
+    )
     host = cluster.host("m1")
     host.exec(*deploy, "moved")
     cluster.docker("m1", "import", "--change", "LABEL version=2", str(rootfs), image)

@@ -27,7 +27,16 @@ def cluster(make_cluster, rootfs):
 def arguments(folder, stack, document):
     """Write a compose file, and return the command that deploys it."""
     (folder / "stack.yml").write_text(json.dumps(document))
-    return "stack", "deploy", "--resolve-image", "never", "-c", str(folder / "stack.yml"), stack
+    return (
+        "stack",
+        "deploy",
+        "-d",
+        "--resolve-image",
+        "never",
+        "-c",
+        str(folder / "stack.yml"),
+        stack,
+    )
 
 
 def program(word, **more):
@@ -103,7 +112,7 @@ def test_an_automatic_rollback_restores_the_config(cluster, tmp_path, eventually
     cluster.swarm("m2", *arguments(tmp_path, stack, first), "--wait", "-q")
     second = configured(tmp_path, "two", web=program("broken", **more))
     failed = cluster.swarm("m2", *arguments(tmp_path, stack, second), "--wait", "-q", check=False)
-    assert "is rolling back" in failed.stderr
+    assert "gets its previous version back" in failed.stderr
     eventually(lambda: config_in(cluster, f"{stack}_web") == "one")
 
 

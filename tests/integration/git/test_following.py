@@ -88,7 +88,7 @@ def test_push_fail_roll_back_and_drift(cluster, shop):
     actions = {record["Action"] for record in records if record["User"] == "git.shop"}
     assert actions >= {"build.create", "stack.deploy"}
 
-    cluster.stack("rollback", "shop")
+    cluster.stack("rollback", "-d", "shop")
     assert push(cluster, shop, {"README": "x"})["State"] == "unchanged"
     assert "service shop_web: updated" in cluster.stack("source", "shop")
     cluster.await_page(HOST, "one")

@@ -80,7 +80,7 @@ def test_next_leader_keeps_a_rollback_and_builds_nothing_for_an_unrelated_commit
     """It does not have the build cache of the former one."""
     cluster.await_commit("app", repository.commit({"Dockerfile": DOCKERFILE, "page": "good"}))
     cluster.await_commit("app", repository.commit({"page": "bad"}))
-    cluster.stack("rollback", "app")
+    cluster.stack("rollback", "-d", "app")
     dead = kill_leader(cluster)
     assert cluster.await_commit("app", repository.commit({"README": "x"}))["State"] == "unchanged"
     cluster.lab.start(dead)

@@ -97,7 +97,15 @@ def test_containers_run_on_and_an_old_worker_keeps_its_tasks(
     level, release = RELEASES[commit], extract_release(commit, tmp_path / "release")
     (tmp_path / "stack.yml").write_text(json.dumps(STACK))
     (tmp_path / "key").write_text("first")
-    deploy = ("stack", "deploy", "--resolve-image=never", "-c", f"{tmp_path}/stack.yml", "shop")
+    deploy = (
+        "stack",
+        "deploy",
+        "-d",
+        "--resolve-image=never",
+        "-c",
+        f"{tmp_path}/stack.yml",
+        "shop",
+    )
     with using(release):
         cluster = make_cluster(f"skip{level}", 1, 2, is_formed=True)
         fill(cluster, level, rootfs, deploy)

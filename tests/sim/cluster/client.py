@@ -86,6 +86,11 @@ def _set_variables(variables):
         os.environ.update(former)
 
 
+def skip_waiting():
+    """Let `up -d` return once its deployment is stored, so that a story can overlap the rollout."""
+    return mock.patch("cli.commands.stacks.wait.await_stack", return_value=set())
+
+
 def run_command(loop, host, line, bundle=None, text=""):
     """Run `swarm LINE` on a host, or with a client's bundle against its API port."""
     seconds, rng = TIMEOUT_SECONDS, host.machine.rng

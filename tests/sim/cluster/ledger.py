@@ -86,6 +86,8 @@ class Ledger:
         changes = {key: {ABSENT} for key in keys}
         for service, spec in file.get("services", {}).items():
             replicas = spec.get("deploy", {}).get("replicas", 1)
+            if "volumes" not in spec:
+                self._rolling_back.add(f"{name}_{service}")
             changes[f"{name}_{service}", "image"] = {spec["image"]}
             changes[f"{name}_{service}", "replicas"] = {str(replicas)}
         return changes

@@ -10,7 +10,7 @@ from functools import partial
 from typing import NamedTuple
 from unittest import mock
 
-from manager.alerts.rules.services import RECENT_SECONDS
+from manager.health.judge import RECENT_SECONDS
 from manager.store import Store
 from proto.world import get_world
 from tests.sim.node.loop import START

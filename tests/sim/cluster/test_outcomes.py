@@ -6,6 +6,7 @@ import pytest
 
 from tests.support.mockregistry import layer
 
+from . import containers
 from .client import run_command
 from .cluster import open_cluster
 from .play import Player
@@ -119,14 +120,14 @@ def test_deploying_the_version_that_is_back_ends_the_failure(shop, is_file_same)
 @pytest.mark.parametrize(
     ("command", "keys", "others"),
     [
-        ("stack deploy --wait", {}, {}),
+        ("stack deploy", {"volumes": ["files:/files"]}, {}),
         ("up", {"volumes": ["files:/files"]}, {}),
         ("up", {"deploy": {"update_config": {"failure_action": "pause"}}}, {}),
         ("up", {}, {"migrate": "job:1", "web": {"image": "web:2", **MIGRATED}}),
     ],
 )
 def test_update_pauses_where_the_old_version_may_do_harm(shop, command, keys, others):
-    """Or where the user has not used `up`, or has named an action."""
+    """Or where the user has named an action."""
     assert shop.deploy(command, worker={"image": "crash:1", **keys}, **others).code == 1
     assert shop.list_images()["worker"] == "crash:1"
     assert shop.list_deployments()[0] == "rollout failed 2"
@@ -304,3 +305,43 @@ def test_force_recreate_leads_to_restart(shop):
     outcome = shop.deploy("up --force-recreate", web="web:2")
     assert (outcome.code, "swarm restart" in outcome.errors) == (1, True)
     assert shop.list_images()["web"] == "web:1"
+
+
+def test_detached_up_waits_only_for_the_start_of_its_own_tasks(shop):
+    """So do `restart` and `start`, until their tasks serve."""
+    assert shop.deploy(extra="crash:1").code == 1
+    for line in (shop.write("up -d", web="web:2", extra="crash:1"), "restart -p shop worker"):
+        old, began = shop.cluster.list_running("shop_w"), shop.cluster.loop.time()
+        assert shop.cluster.run("n1", line).code == 0
+        assert shop.cluster.loop.time() - began < 5
+        assert len([c for c in shop.cluster.list_running("shop_w") if c not in old]) == 1
+    deploy = {"placement": {"constraints": ["node.labels.gpu==1"]}}
+    outcome = shop.deploy("up -d", web={"image": "web:3", "deploy": deploy})
+    assert (outcome.code, "no suitable node" in outcome.errors) == (1, True)
+
+
+def test_doctor_fails_beside_a_critical_alert_unless_it_is_silenced(shop):
+    """An application that is down is a failure too."""
+    shop.deploy(extra="crash:1")
+    shop.cluster.wait(10)
+    assert "shop_extra keeps failing" in shop.cluster.run("n1", "doctor").output
+    shop.cluster.require("n1", "alert silence service/shop_extra --for 1h")
+    assert "shop_extra" not in shop.cluster.run("n1", "doctor").output
+
+
+def test_failed_update_completes_once_its_tasks_stay_up(shop, monkeypatch):
+    """As after a restore that has repaired a database."""
+    worker = {"image": "crash:1", "volumes": ["files:/files"], "restart": "always"}
+    assert shop.deploy(worker=worker).code == 1
+    usual = containers.SimScript
+    monkeypatch.setattr(containers, "SimScript", lambda **how: usual(**how | {"run_seconds": None}))
+    shop.cluster.wait(40)
+    assert shop.deploy(worker=worker).code == 0
+    assert shop.list_deployments()[0] == "deployed 2 yes"
+    assert "Failing" not in shop.cluster.require("n1", "ps -p shop")
+
+
+def test_server_that_is_not_restarted_is_not_awaited_to_its_end(shop):
+    """Compose's `restart: "no"` makes it a one-off service."""
+    assert shop.deploy(extra={"image": "web:1", "restart": "no"}).code == 0
+    assert shop.list_deployments()[0] == "deployed 2 yes"

@@ -92,13 +92,13 @@ def await_deployment(cluster, service):
 @pytest.mark.parametrize(
     ("deploy", "reason"),
     [
-        ({}, "--task-history-limit"),
-        ({"mode": "replicated-job"}, "--task-history-limit"),
+        ({}, "keep ending"),
+        ({"mode": "replicated-job"}, "its run has failed"),
         ({"restart_policy": {"max_attempts": 2}}, "non-zero exit"),
     ],
 )
 def test_deployment_fails_although_the_history_keeps_no_failed_task(cluster, deploy, reason):
-    """The last task of a slot is kept, and has the reason."""
+    """Its successor counts it. The last task of a slot is kept, and has the reason."""
     cluster.require("n1", "update --task-history-limit 1")
     outcome = await_deployment(cluster, {"image": "crash:1", "deploy": deploy})
     assert (outcome.code, reason in outcome.errors) == (1, True)

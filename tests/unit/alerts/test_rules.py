@@ -218,7 +218,7 @@ def test_crash_loop_is_one_alert_until_a_task_is_stable(story):
     assert crash(story, "web", 1) + story.wait(120) == []
     assert crash(story, "web", 30) == ["firing crash-loop service/web"]
     assert "Requests to web.test fail" in story.alerts[0].affects
-    assert (story.wait(55), story.wait(30)) == ([], ["resolved crash-loop service/web"])
+    assert (story.wait(15), story.wait(15)) == ([], ["resolved crash-loop service/web"])
 
 
 @pytest.mark.parametrize("state", [None, UpdateState.PAUSED])

@@ -57,8 +57,10 @@ def test_alert_that_stays_open_says_that_its_problem_is_gone(story):
         assert not list_marked()
         outage(story, 60, 60)
     assert [row.resolved_at for row in list_marked()] == [0]
-    assert outage(story, 10, 5) == []
+    story.set_node("w1", NodeState.DOWN)
+    assert story.wait(10) == []
     assert not list_marked()
+    story.set_node("w1", NodeState.READY)
     assert story.wait(660) == [RESOLVED]
     assert not list_marked()
 

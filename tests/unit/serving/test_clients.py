@@ -5,12 +5,19 @@ from msgspec.structs import replace
 
 from manager.control import proxy
 from manager.dispatcher.assignments import changed_assignments, complete_assignments
-from manager.orchestrator.updates import errorwatch
-from manager.orchestrator.updates.errorrates import explain_silence, may_roll_back_late
+from manager.orchestrator.updates.aftermath import mark_failed, may_return
+from manager.orchestrator.updates.errorrates import explain_silence
 from manager.orchestrator.wait_listing import list_waits
 from manager.proxy.reports import note_report, read_outcome
 from manager.store import Updated
-from proto.objects import RestartCondition, RestartPolicy, UpdateConfig, UpdateState, WaitKind
+from proto.objects import (
+    RestartCondition,
+    RestartPolicy,
+    UpdateCause,
+    UpdateConfig,
+    UpdateState,
+    WaitKind,
+)
 from proto.routing.outcomes import Counts, Outcome, Outcomes, Rollout, RouteTask
 from proto.routing.proxy import RouteCounters
 from proto.routing.proxywire import ProxySpec
@@ -53,7 +60,9 @@ def test_record_of_a_version(reports, expected):
     outcomes = Outcomes()
     for at, *counts in reports:
         outcomes.add("web", RouteTask("a.test", "t"), Rollout(2, 50.0), Counts(*counts), at)
-    assert outcomes.read("web", Rollout(2, 50.0), 100) == expected
+    found = outcomes.read("web", Rollout(2, 50.0), 100)
+    assert found.has_answered == any(answered for _, answered, *_ in reports)
+    assert found._replace(has_answered=False, failing_seconds=0.0) == expected
     assert outcomes.read("web", Rollout(2, 99.0), 100) == Outcome(expected.answering)
 
 
@@ -152,19 +161,18 @@ async def test_version_that_answers_nothing_fails(world, labels, outcome, words)
 
 
 async def test_completed_update_is_rolled_back_only_as_asked_and_soon(world):
-    """A leader that has not seen all requests to the version does not judge it."""
-    began = world.now
-    await world.deploy(_site("1"))
-    await world.deploy(_site("2"))
+    """And only once."""
+    await world.deploy(_site("1", failure_action="continue"))
+    await world.deploy(_site("2", failure_action="continue"))
 
-    def is_watched(since=began, later=0):
-        service = world.service("web")
-        return may_roll_back_late(world.view, service, since=since, wall=world.now + later)
+    def is_watched(later=0):
+        return may_return(world.view, world.service("web"), world.now + later)
 
     assert not is_watched()
     await world.deploy(_site("3", failure_action="rollback"))
-    assert [is_watched(), is_watched(since=world.now), is_watched(later=600)] == [1, 0, 0]
-    await world.store.update(lambda tx: errorwatch._mark(tx, world.service("web"), "no answer"))
+    assert [is_watched(), is_watched(later=600)] == [True, False]
+    failed = mark_failed(world.service("web"), UpdateCause.REQUESTS_FAILED, "why", is_late=True)
+    await world.store.update(lambda tx: tx.update(failed))
     await world.settle()
     assert world.list_running("web") == ["2"]
     assert world.service("web").update_status.state is UpdateState.ROLLBACK_COMPLETED
@@ -173,7 +181,6 @@ async def test_completed_update_is_rolled_back_only_as_asked_and_soon(world):
 
 async def test_completed_update_stays_after_a_migration(world):
     """The former code may not work with the new schema."""
-    began = world.now
     for version in "12":
         labels = {DEPENDS_ON: "migrate=completed"}
         web = _site(version, labels=labels, failure_action="rollback")
@@ -186,7 +193,7 @@ async def test_completed_update_stays_after_a_migration(world):
             ),
         )
     assert world.service("web").update_status.state is UpdateState.COMPLETED
-    assert not may_roll_back_late(world.view, world.service("web"), since=began, wall=world.now)
+    assert not may_return(world.view, world.service("web"), world.now)
 
 
 async def _set_checks(world, task, *, is_failing):

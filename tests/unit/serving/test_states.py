@@ -3,7 +3,6 @@
 from engine.observability.applications.facts import Signals, collect_facts
 from engine.observability.applications.remedies import find_failed_migration, list_remedies
 from proto.objects import Alert, RestartCondition, RestartPolicy
-from proto.routing.outcomes import Counts, RouteTask
 from proto.services.dependencies import DEPENDS_ON
 from proto.services.states import (
     DeliveryFacts,
@@ -25,25 +24,11 @@ def _decide(world, name, **signals):
 
 
 async def test_failing_requests_count_before_their_alert(world):
-    """A few errors among answers do not, and neither do those of a task that is gone."""
+    """The address shows them too."""
     await world.deploy(app("web", "1"))
-    own = RouteTask("shop.test", world.list_tasks("web")[0].id)
-    state = _decide(world, "web", counts={own: Counts(1, 9)})
+    state = _decide(world, "web", route_failures=["shop.test: most requests fail"])
     assert (state.label, state.cause) == ("Failing", "requests-failed")
     assert decide_address_state(state, "", 1, "valid").label == "Failing"
-    for counts in ({own: Counts(90, 9)}, {own._replace(task_id="gone"): Counts(0, 9)}):
-        assert _decide(world, "web", counts=counts) == RUNNING
-
-
-async def test_a_problem_that_is_gone_is_not_shown_as_present(world):
-    """Its alert stays open for minutes if it came back before."""
-    await world.deploy(app("web", "1"))
-    outage = Alert("a", severity="critical", summary="It is down", has_recovered=True)
-    assert _decide(world, "web", alerts=[outage])[:3] == (
-        *("Warning", "warn"),
-        "Recovered for now: It is down",
-    )
-    assert _decide(world, "web", alerts=[Alert("b", has_recovered=True)]) == RUNNING
 
 
 async def test_grants_hide_reasons_but_no_state(world):

@@ -1283,6 +1283,7 @@ export interface Route {
   ClosedTasks: number;
   DesiredTasks: number;
   Error: string;
+  Failure: string;
   Traffic: Traffic;
   Certificate: Certificate | null;
   Tasks: RouteTask[];
@@ -1461,6 +1462,7 @@ export interface Source {
   Revision: number;
   LastDeployment: GitDeployment | null;
   HasDrift: boolean;
+  DriftCause: "" | "failure" | "rollback";
   Drift: Change[];
   Previews: string;
   PreviewDomain: string;

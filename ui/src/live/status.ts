@@ -11,8 +11,9 @@ const WANTED = new Set(["ready", "running", "complete"]);
 
 export const hasFailed = (task: TaskRow) => FAILED.has(task.State);
 export const isWanted = (task: TaskRow) => WANTED.has(task.DesiredState);
-/** Whether a task runs, is about to, or is being stopped. */
-export const isActive = (task: TaskRow) => !ENDED.has(task.State);
+/** Whether a task runs, is about to, or is being stopped. One without a node has nothing to stop. */
+export const isActive = (task: TaskRow) =>
+  !ENDED.has(task.State) && (isWanted(task) || Boolean(task.NodeID));
 export const isRunning = (task: TaskRow) => task.State === "running" && isWanted(task);
 export const isJob = (service: ServiceRow) => service.Mode.endsWith("-job");
 

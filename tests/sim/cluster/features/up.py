@@ -6,6 +6,7 @@ from functools import partial
 from pathlib import Path
 from typing import ClassVar
 
+from tests.sim.cluster.client import skip_waiting
 from tests.sim.cluster.feature import Feature
 
 _DATA = ("/store", "/anonymous")
@@ -88,7 +89,8 @@ class Up(Feature):
                 self._uploads[-1].write_text("kept")
         else:
             self._editions.add(edition)
-            is_done = self.cluster.attempt(host, self._edit(edition))
+            with skip_waiting():
+                is_done = self.cluster.attempt(host, self._edit(edition))
             self._possible = {edition} if is_done else self._possible | {edition}
             self._may_be_halted &= not is_done
 

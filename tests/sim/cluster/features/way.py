@@ -10,6 +10,7 @@ from engine.git.keys import _create_key
 from manager.store.stacks.revisions import revisions_of
 from proto.volumes.hostpaths import PathReport, PathState
 from proto.world import get_world
+from tests.sim.cluster.client import skip_waiting
 from tests.sim.cluster.feature import Feature
 from tests.sim.cluster.models import deployer
 from tests.sim.cluster.models.git import Repository
@@ -124,7 +125,8 @@ class Way(Feature):
         return self._file
 
     def _do_up(self, host, edition):
-        return self._run(host, f"up -d --yes -c {self._write_file(edition)} way")
+        with skip_waiting():
+            return self._run(host, f"up -d --yes -c {self._write_file(edition)} way")
 
     def _do_stack(self, host, edition):
         return self._run(host, f"stack deploy -d -c {self._write_file(edition)} way")

@@ -43,6 +43,10 @@ class Edge:
         self._cluster, self._processes, self._started = cluster, {}, {}
         self._rng, self.on_change = random.Random(f"{cluster.seed}/clients"), lambda _host: None
 
+    def respond(self, config):
+        """Return the status of a request that reaches a container."""
+        return 500 if "BROKEN=1" in config.env else 200
+
     @contextlib.contextmanager
     def install(self):
         pids = {}
@@ -130,7 +134,7 @@ class Edge:
         if "MUTE=1" in chosen.config.env:
             with proxy.count_request(answer.backend, chosen.server, 504):
                 return await asyncio.sleep(TIMEOUT_SECONDS_DEFAULT)
-        status = 500 if "BROKEN=1" in chosen.config.env else 200
+        status = self.respond(chosen.config)
         with proxy.count_request(answer.backend, chosen.server, status):
             await asyncio.sleep(seconds)
         is_answered = (

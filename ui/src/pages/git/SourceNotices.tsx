@@ -12,6 +12,12 @@ const IDLE: Partial<Record<Source["State"], string>> = {
   "awaiting-takeover": "This cluster was restored, and deploys no push until it takes over.",
 };
 
+const DRIFT: Record<Source["DriftCause"], string> = {
+  "": "The stack was changed by hand, and differs from its commit",
+  failure: "The commit has failed, so an earlier version runs",
+  rollback: "The stack was rolled back, and differs from its commit",
+};
+
 /** Why a stack is not what its repository says. */
 export function SourceNotices({ source, denied }: { source: Source; denied: string | undefined }) {
   const actions = !source.Parent && (
@@ -47,7 +53,7 @@ export function SourceNotices({ source, denied }: { source: Source; denied: stri
         <Notice tone="warn">{source.Warnings.map(capitalize).join("\n")}</Notice>
       )}
       {source.Drift.length > 0 && source.LastDeployment?.State !== "running" && (
-        <Notice tone="warn" title="The stack was changed by hand, and differs from its commit">
+        <Notice tone="warn" title={DRIFT[source.DriftCause]}>
           <details>
             <summary>The next deployment undoes these changes</summary>
             <Changes changes={source.Drift} />

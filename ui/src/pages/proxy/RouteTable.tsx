@@ -22,10 +22,11 @@ const QUERIED_MAX = 100;
 
 const nameOf = (route: Route) => route.Host + route.Path || "Invalid label";
 const keyOf = (route: Route) => `${route.ServiceID} ${nameOf(route)} ${route.Error}`;
-const problemOf = (route: Route) => route.Error || route.Certificate?.Error || "";
+const problemOf = (route: Route) => route.Error || route.Failure || route.Certificate?.Error || "";
 
 function statusOf(route: Route): Status {
   if (route.Error) return { tone: "bad", label: "Not served" };
+  if (route.Failure) return { tone: "bad", label: "Failing" };
   const label = `${route.HealthyTasks} of ${route.DesiredTasks}`;
   if (!route.HealthyTasks) return { tone: "bad", label };
   // A task that runs may still fail its requests, so this count is never green.

@@ -1,0 +1,1 @@
+"""Judges how a service is doing, and whose fault a failure is."""

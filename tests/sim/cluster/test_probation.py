@@ -1,0 +1,317 @@
+"""Compares exit codes, states and alerts with what containers and visitors have really done."""
+
+import contextlib
+import json
+import random
+import time
+from types import SimpleNamespace
+from typing import NamedTuple
+from unittest import mock
+
+import pytest
+from msgspec.structs import replace
+
+from cli.commands.stacks import wait
+from tests.support.repetitions import choose_seeds
+
+from . import containers
+from .cluster import open_cluster
+from .models.edge import Edge
+from .play import Player
+
+SITE = "site.test"
+VERSIONS = {
+    "good": {},
+    "broken": {"BROKEN": "1"},
+    "crash": {"LIFE": "0.3"},
+    "crash-3": {"LIFE": "3"},
+    "crash-15": {"LIFE": "15"},
+    "crash-90": {"LIFE": "90"},
+}
+EVENTS = ("", "leader", "node", "database", "rival", "later-database")
+
+_PLACES = {"leader": ["node.hostname==n3"], "node": ["node.hostname!=n2"]}
+
+
+class Plot(NamedTuple):
+    """A new version, and what happens `at` seconds after its deployment.
+
+    Attributes:
+        pause: the seconds between two visitors; 0 means that none comes.
+        visits_from: when the first one comes.
+        is_first: whether there is no old version.
+    """
+
+    version: str
+    client: str = "up"
+    pause: float = 0.0
+    visits_from: float = 20.0
+    event: str = ""
+    at: float = 0.0
+    replicas: int = 1
+    has_data: bool = False
+    is_first: bool = False
+
+
+def draw_plot(seed):
+    """Return the plot of a seed."""
+    rng = random.Random(f"{seed}/probation")
+    event = rng.choice(EVENTS)
+    return Plot(
+        version=rng.choice(("good", "good", "broken", *VERSIONS)),
+        client=rng.choice(("up", "stack deploy", "up -d")),
+        pause=rng.choice((0, 2, 150)),
+        visits_from=rng.choice((0, 20)),
+        event=event,
+        at=rng.choice((1, 2, 4) if event == "rival" else (1, 3, 14, 30)) + rng.random(),
+        replicas=rng.randint(1, 2),
+        has_data=rng.random() < 0.15,
+        is_first=rng.random() < 0.2,
+    )
+
+
+class Site(Edge):
+    """A web service and its database, without which it fails its requests and cannot start.
+
+    Attributes:
+        lives: by version, the start and the end of each container.
+        statuses: by version, those of its responses.
+    """
+
+    def __init__(self, cluster, plot):
+        super().__init__(cluster)
+        self.cluster, self.plot, self.lives, self.statuses = cluster, plot, {}, {}
+        self.is_visited = True
+        self.host = "n2" if plot.event in {"leader", "node"} else "n1"
+
+    def _has_database(self):
+        return bool(self.cluster.list_running("shop_db"))
+
+    def respond(self, config):
+        status = super().respond(config) if self._has_database() else 500
+        self.statuses.setdefault(_read(config)["V"], []).append(status)
+        return status
+
+    @contextlib.contextmanager
+    def install(self):
+        usual = containers._Runtime._script
+
+        def script(runtime, config):
+            life = _read(config).get("LIFE")
+            if "V" in _read(config) and self.plot.event == "database" and not self._has_database():
+                life = life or 1
+            found = usual(runtime, config)
+            return replace(found, run_seconds=float(life), exit_code=1) if life else found
+
+        with super().install(), mock.patch.object(containers._Runtime, "_script", script):
+            yield
+
+    def form(self):
+        """Start the cluster; on three nodes, the database and the proxy share one."""
+        cluster = self.cluster
+        Player(cluster).perform("cluster 3 0" if self.host == "n2" else "cluster 1 0")
+        cluster.require(self.host, f"node update --label-add edge {self.host}")
+        cluster.require(self.host, "proxy enable --issuer cluster --node-label edge")
+
+    def look(self):
+        """Note which containers run."""
+        now = self.cluster.loop.time()
+        for found in self.cluster.list_running("shop_web"):
+            lives = self.lives.setdefault(found.variables["V"], {})
+            lives.setdefault(found.task, [now, now])[1] = now
+
+    def deploy(self, name, version="good", client="up", database="web:1"):
+        """Deploy the web service with a name for its version."""
+        place = [f"node.hostname=={self.host}"]
+        web = {
+            "image": "web:1",
+            "environment": {"V": name, **VERSIONS[version]},
+            "volumes": ["files:/files"] * self.plot.has_data,
+            "deploy": {
+                "replicas": 1 if self.plot.has_data else self.plot.replicas,
+                "labels": {"swarm.route": f"{SITE}:80"},
+                "placement": {"constraints": _PLACES.get(self.plot.event, [])},
+            },
+        }
+        db = {"image": database, "volumes": ["rows:/rows"]}
+        services = {"web": web, "db": db | {"deploy": {"placement": {"constraints": place}}}}
+        text = json.dumps({"services": services, "volumes": {"files": {}, "rows": {}}})
+        (file := self.cluster.root / "compose.yml").write_text(text)
+        return self.cluster.run(self.host, f"{client} --resolve-image never -c {file} shop")
+
+    def visit(self):
+        """Send a request without waiting for it."""
+        if self.is_visited:
+            self.cluster.loop.create_task(self.send_request(SITE, 0.01))
+
+    def read_version(self):
+        """Return the version that the service is to have."""
+        spec = self.cluster.inspect_service(self.host, "shop_web")["Spec"]
+        return dict(e.split("=") for e in spec["TaskTemplate"]["ContainerSpec"]["Env"])["V"]
+
+    def read_state(self):
+        """Return what `swarm ps` says of the web service."""
+        return self.cluster.list(self.host, "ps -p shop web")[0]["State"]
+
+    def list_outcomes(self):
+        """Return those of the deployments, the oldest first."""
+        line = "stack deployments shop --format {{.Outcome}}"
+        return self.cluster.require(self.host, line).split()[::-1]
+
+    def list_alerts(self):
+        """Return the rules of the web service's alerts whose problems are said to be present."""
+        rows = self.cluster.list(self.host, "alert ls")
+        present = (row for row in rows if not row["Summary"].startswith("Recovered"))
+        return {row["Rule"] for row in present if row["Object"] == "service/shop_web"}
+
+
+def _read(config):
+    return dict(entry.split("=", 1) for entry in config.env)
+
+
+@contextlib.contextmanager
+def open_site(seed, plot):
+    """Provide a site, whose old version has served unless the plot has none."""
+    with open_cluster(seed) as cluster, (site := Site(cluster, plot)).install():
+        site.form()
+        if not plot.is_first:
+            assert site.deploy("old").code == 0
+            cluster.wait(20)
+            site.visit()
+            cluster.wait(3)
+        yield site
+
+
+def _begin_event(site):
+    cluster, plot = site.cluster, site.plot
+    if plot.event == "leader":
+        Player(cluster).perform("after 0 unplug n1 for 20")
+    elif plot.event == "node":
+        victim = next((c.host.name for c in cluster.list_running("shop_web")), "n3")
+        Player(cluster).perform(f"after 0 unplug {victim} for 40")
+    elif plot.event == "database":
+        cluster.require(site.host, "service stop shop_db")
+        cluster.wait(3)
+        for found in cluster.list_running("shop_web") if plot.at % 1 < 0.5 else ():
+            runtime = found.host.machine.runtime
+            runtime._end(runtime._containers[found.config.id], 1)
+    elif plot.event == "rival":
+        site.deploy("rival", client="stack deploy -d")
+    elif plot.event == "later-database":
+        cluster.require(site.host, "service update -d --no-resolve-image --image web:2 shop_db")
+
+
+def _play(site):
+    """Deploy the new version, and return the command's outcome with its time; then let all pass."""
+    cluster, plot = site.cluster, site.plot
+    began, pending = cluster.loop.time(), [plot.event]
+    # While it rolls out, a version that crashes or fails is taken back whatever the cause.
+    is_early = plot.event in {"leader", "node", "rival"}
+    if plot.pause:
+        cluster.loop.after(plot.visits_from, cluster.repeat, plot.pause, site.visit)
+
+    for tick in range(900):
+        cluster.loop.after(tick / 10, site.look)
+
+    def sleep(seconds):
+        if is_early and pending and cluster.loop.time() >= began + plot.at:
+            pending.clear()
+            _begin_event(site)
+        time.sleep(seconds)
+
+    with mock.patch.object(wait, "time", SimpleNamespace(sleep=sleep)):
+        outcome = site.deploy("new", plot.version, plot.client)
+    ended, had_event = cluster.loop.time(), not pending
+    if pending:
+        cluster.wait(max(began + plot.at + (0 if is_early else 20) - ended, 0))
+        _begin_event(site)
+    if plot.event == "database":
+        cluster.wait(60)
+        cluster.require(site.host, "service start -d shop_db")
+    is_slow = plot.pause > 100 or plot.version == "crash-90"
+    cluster.wait(460 if is_slow else 130)
+    site.is_visited = False
+    cluster.wait(20)
+    return outcome, ended, had_event
+
+
+def check_plot(seed, plot):
+    """Play a plot, and assert what must hold whatever it is."""
+    with open_site(seed, plot) as site:
+        outcome, ended, had_event = _play(site)
+        _check_exit_code(site, outcome, ended, is_disturbed=had_event and bool(plot.event))
+        _check_version(site)
+        _check_reports(site)
+
+
+def _check_exit_code(site, outcome, ended, *, is_disturbed):
+    plot, lives = site.plot, site.lives.get("new", {}).values()
+    if outcome.code == 0 and plot.client != "up -d":
+        assert any(min(last, ended) - first >= 4.5 for first, last in lives), outcome
+    if outcome.code == 0:
+        assert any(first <= ended + 0.2 for first, _ in lives), outcome
+    if plot.version == "good" and not (is_disturbed and plot.event == "rival"):
+        assert outcome.code == 0 or plot.has_data, outcome
+
+
+def _check_version(site):
+    plot, version = site.plot, site.read_version()
+    record = site.list_outcomes()[0 if plot.is_first else 1]
+    if plot.event == "rival":
+        assert version == "rival"
+        return
+    failed = site.statuses.get("new", [])
+    is_bad = plot.version.startswith("crash") or (plot.version == "broken" and len(failed) >= 3)
+    if plot.version == "good":
+        assert version == "new", "a good version is taken back"
+        assert record == "succeeded"
+    elif plot.has_data or plot.is_first:
+        assert version == "new", "a version with data is taken back"
+    elif is_bad and not plot.event:
+        assert version == "old"
+        assert "update-rolled-back" in site.list_alerts()
+    elif plot.event == "later-database" and plot.version == "crash-90":
+        assert version == "new", "a version is taken back after a change of its database"
+    if version == "old" or (is_bad and not plot.event):
+        assert record == "failed"
+
+
+def _check_reports(site):
+    """What is said at the end must be true of the version that the service has."""
+    plot, version = site.plot, site.read_version()
+    statuses = site.statuses.get(version, [])
+    state, alerts = site.read_state(), site.list_alerts() - {"update-rolled-back"}
+    doctor = site.cluster.run(site.host, "doctor").output
+    if version != "new" or plot.version == "good":
+        if statuses[-1:] != [500]:
+            assert state == ("Warning" if site.list_alerts() else "Running")
+            assert (alerts, "shop_web" in doctor) == (set(), False)
+    elif plot.version.startswith("crash") or statuses[-3:] == [500] * 3:
+        assert state != "Running"
+        assert alerts
+
+
+PLOTS = (
+    Plot("good", pause=2, event="database", at=14.2),
+    Plot("good", pause=2, event="node", at=14, replicas=2),
+    Plot("broken", pause=150),
+    Plot("broken", "stack deploy", pause=2, has_data=True),
+    Plot("crash-15", "stack deploy", replicas=2),
+    Plot("crash-15", is_first=True),
+    Plot("crash-3", event="leader", at=1.5, is_first=True),
+    Plot("crash-90", event="later-database", at=30),
+    Plot("good", event="rival", at=1),
+)
+
+
+@pytest.mark.parametrize("plot", PLOTS)
+def test_plot(plot):
+    """One of each kind."""
+    check_plot(1, plot)
+
+
+@pytest.mark.repeated
+@pytest.mark.parametrize("seed", choose_seeds(1, 100))
+def test_drawn_plot(seed):
+    """Any combination."""
+    check_plot(seed, draw_plot(seed))
