@@ -27,6 +27,7 @@ from proto.services.causes import read_update_report
 from proto.services.restarts import STABLE_SECONDS, is_ended_by_itself
 from proto.states import TaskState
 from proto.system.storedtimes import is_future
+from scheduler.filters import needs_data_path
 
 QUICK_CRASHES_MIN = 4
 """So many crashes in a row are a loop. A few are usual while a program awaits its database."""
@@ -179,6 +180,14 @@ def select_failing_routes(view: View, failed_at: Mapping[str, float]) -> dict[st
         if services and moment >= began + _REPORT_SECONDS:
             found[route] = moment
     return found
+
+
+def find_cut_off(view: View, service: Service) -> Task | None:
+    """Return a task of a service that others must reach, if they can reach none of its tasks."""
+    tasks = _list_up(view, service) if needs_data_path(service.spec) else []
+    nodes = (view.nodes.get(task.node_id) for task in tasks)
+    is_cut_off = all(node is not None and node.is_unreachable for node in nodes)
+    return min(tasks, key=_order) if tasks and is_cut_off else None
 
 
 def _list_up(view: View, service: Service) -> list[Task]:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from manager.health.judge import (
     QUICK_CRASHES_MIN,
     ReplicaHealth,
+    find_cut_off,
     is_meant_to_end,
     is_paused_by_failure,
     judge_replicas,
@@ -98,7 +99,11 @@ def judge_service(view: View, service: Service, version: int, since: float, now:
     if is_earlier and is_paused_by_failure(service) and list_updated(view, service, now):
         return Verdict(service, Progress.WORKING)  # It is about to recover, or to crash again.
     verdict = None if status is None else _judge_update(view, service, status, version)
-    return verdict or _judge_tasks(view, service, since, now)
+    verdict = verdict or _judge_tasks(view, service, since, now)
+    if verdict.progress is Progress.SETTLED and (task := find_cut_off(view, service)):
+        message = "it runs only on nodes that container traffic does not reach; see swarm doctor"
+        return fail(view, service, RolloutCause.STUCK, message, task)
+    return verdict
 
 
 def _judge_update(

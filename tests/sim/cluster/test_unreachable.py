@@ -103,6 +103,24 @@ def test_task_with_data_restarts_there_but_is_not_replaced_by_an_update(cluster)
     assert (cluster.list_running(), _REASON in list_errors(cluster, "db")) == (before, True)
 
 
+@pytest.mark.parametrize("cluster", ["cluster 1 1"], indirect=True)
+def test_deployment_that_starts_no_task_fails_too(cluster, tmp_path):
+    """Its site is down on all other nodes."""
+    (file := tmp_path / "stack.yml").write_text(
+        "services: {web: {image: 'web:1', ports: ['80:80'], "
+        "deploy: {placement: {constraints: [node.role==worker]}}}}"
+    )
+    deploy = f"stack deploy --resolve-image never -c {file} shop"
+    cluster.require("n1", deploy)
+    before = cluster.list_running()
+    block(cluster, "n2")
+    failed = cluster.run("n1", deploy)
+    assert (failed.code, "container traffic does not reach" in failed.errors) == (1, True)
+    block(cluster, seconds=20)
+    cluster.require("n1", deploy)
+    assert cluster.list_running() == before
+
+
 @pytest.mark.parametrize("cluster", ["cluster 1 2 replica"], indirect=True)
 @pytest.mark.parametrize("name", ["n1", "n2", "n3"])
 def test_new_replicated_volume_gets_a_reachable_owner(cluster, name):
