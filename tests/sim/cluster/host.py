@@ -145,9 +145,11 @@ class Host:
         peers = self.machine.network.networks.peers
         if node_id not in peers or not peers[node_id].encrypts:
             return TunnelReport(key=key)
-        switching, is_open = list_switching(peers, peers[node_id]), self._loop.network.is_open
-        tunneled = list_switched(peers, peers[node_id])
-        tunneled |= {other for other in switching if is_open(self.address, peers[other].address)}
+        network, tunneled = self._loop.network, list_switched(peers, peers[node_id])
+        for other in list_switching(peers, peers[node_id]):
+            ends = self.address, peers[other].address
+            if network.is_open(*ends) and network.without_udp.isdisjoint(ends):
+                tunneled.add(other)
         return TunnelReport(key=key, clear_peers=as_clear_peers({*peers} - tunneled - {node_id}))
 
     def _listen(self, address, _option=""):
