@@ -36,7 +36,8 @@ async def test_browser_request_runs_at_most_once(site, scheme):  # noqa: F811 --
             for method, size in REQUESTS:
                 path = f"/{fault}/{method}{size}"
                 await asyncio.wait_for(page.evaluate(_FETCH, [path, method, size]), 60)
-                expected[path] = 2 if method == "GET" and fault not in ("partial", "silent") else 1
+                is_repeated = method == "GET" and fault not in ("gateway", "partial", "silent")
+                expected[path] = 2 if is_repeated else 1
         await browser.close()
         await site.proxy.apply(None)
     assert {path: tasks.received[path] for path in expected} == expected

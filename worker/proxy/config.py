@@ -52,13 +52,34 @@ _MESSAGES = {
 }
 _SCHEMES = ("http", "https")
 _REPEAT_ONCE = ["retries 1", "retry-on conn-failure empty-response 502"]
+# Only the proxy's own 502 is a reason to repeat a request, and `retry-on` sees only the status. The
+# edge repeats after a 502, so a task's reaches it as 599. A pool also gets 502 straight from tasks,
+# so its fallback's own reaches it as 501.
+_IS_TASKS_502 = "{ var(txn.is_bad_gateway) -m bool }"
+_NOTE_502 = "http-response set-var(txn.is_bad_gateway) bool(1) if { status 502 }"
+_HIDE_TASKS_502 = [
+    _NOTE_502,
+    "http-after-response set-var(txn.status) status",
+    f"http-after-response set-header swarm-status 502 if {_IS_TASKS_502}",
+    f"http-after-response set-status 599 if {_IS_TASKS_502}",
+]
+_HIDE_OWN_502 = [
+    _NOTE_502,
+    f"http-after-response set-header swarm-status 502 if {{ status 502 }} !{_IS_TASKS_502}",
+    f"http-after-response set-status 501 if {{ status 502 }} !{_IS_TASKS_502}",
+]
+_SHOW_502 = [
+    "http-response set-status 502 if { res.fhdr(swarm-status) -m found }",
+    "http-response del-header swarm-status",
+]
 _CHOOSE_TASK = [rules.STICKY_RULE, rules.TURN_RULE]
 _POOL_SETTINGS = [
     "http-reuse always",
     "no option http-server-close",
     "retries 1",
     # Some servers send 408 as they close an idle connection (RFC 9110, section 15.5.9).
-    "retry-on conn-failure empty-response junk-response 408 502",
+    "retry-on conn-failure empty-response junk-response 408 501",
+    *_SHOW_502,
 ]
 # HAProxy 2.6 returns no HTTP/2 credit for the data of a stream that it has reset. It enlarges a
 # connection's window when it accepts the first data. So if the first upload were answered before
@@ -170,7 +191,7 @@ def _shared(target: Target, surroundings: Surroundings) -> list[str]:
             for name in (*_SCHEMES, pools.FALLBACK)
         ),
         *(
-            _relay(f"relay_{name}", name, [*_REPEAT_ONCE, *scripts.RESPOND_RULES])
+            _relay(f"relay_{name}", name, [*_REPEAT_ONCE, *_SHOW_502, *scripts.RESPOND_RULES])
             for name in _SCHEMES
         ),
         *([_webhooks()] if target.config.has_webhooks else []),
@@ -247,7 +268,7 @@ def _edge(config: ProxyConfig, surroundings: Surroundings, *, is_tls: bool) -> s
     lines += [f"acl trusted src {parse_network(network)}" for network in config.trusted]
     if config.trusted:
         lines.append("tcp-request connection expect-proxy layer4 if trusted")
-    lines += [*rules.edge_rules(), *_AWAIT_FIRST_BYTE * is_tls]
+    lines += [*rules.edge_rules(), *_AWAIT_FIRST_BYTE * is_tls, *scripts.BREAK_RULES * is_tls]
     if not config.has_access_log:
         lines += rules.pooling_rules(config, is_tls=is_tls)
     lines.append(f"default_backend relay_{scheme}")
@@ -256,11 +277,15 @@ def _edge(config: ProxyConfig, surroundings: Surroundings, *, is_tls: bool) -> s
 
 def _frontend(config: ProxyConfig, *, is_tls: bool) -> str:
     scheme = rules.scheme_of(is_tls=is_tls)
-    return _inner_frontend(scheme, config, rules.frontend_rules(config, is_tls=is_tls))
+    own_rules = rules.frontend_rules(config, is_tls=is_tls)
+    if config.has_access_log:
+        own_rules.append(f"log-format '{_LOG_FORMAT.replace('%ST', '%[var(txn.status,-1)]')}'")
+    return _inner_frontend(scheme, config, own_rules + _HIDE_TASKS_502)
 
 
 def _fallback_frontend(config: ProxyConfig) -> str:
-    return _inner_frontend(pools.FALLBACK, config, ["option httpclose", *rules.fallback_rules()])
+    own_rules = ["option httpclose", *rules.fallback_rules(), *_HIDE_OWN_502]
+    return _inner_frontend(pools.FALLBACK, config, own_rules)
 
 
 def _inner_frontend(name: str, config: ProxyConfig, own_rules: list[str]) -> str:

@@ -27,6 +27,8 @@ class Row(msgspec.Struct, frozen=True):
         failures: the failed connections and responses, which `errors` includes.
         retries: the requests that a pool has sent to this task, and then to its fallback.
         upgrades: the connections that have become tunnels, which count as no request.
+        resets: the connections that a task has broken, which `errors` includes.
+        refusals: the responses with a status from 400 to 499.
     """
 
     backend: str
@@ -40,6 +42,8 @@ class Row(msgspec.Struct, frozen=True):
     failures: int = 0
     retries: int = 0
     upgrades: int = 0
+    resets: int = 0
+    refusals: int = 0
 
 
 def parse_stat(text: str) -> Iterator[Row]:
@@ -83,6 +87,8 @@ def parse_stat(text: str) -> Iterator[Row]:
             failures=failures,
             retries=int(cells[column["wretr"]] or 0) if cells[0].endswith(pools.SUFFIX) else 0,
             upgrades=int(cells[column["hrsp_1xx"]] or 0) if "hrsp_1xx" in column else 0,
+            resets=broken,
+            refusals=value["hrsp_4xx"],
         )
 
 
@@ -100,6 +106,34 @@ def _find_own_totals(backend: Row, servers: Sequence[Row]) -> tuple[int, int]:
     )
 
 
+class _Refusals(msgspec.Struct):
+    """Takes a task's refusals of uploads out of its errors.
+
+    A task that refuses an upload may close without reading it. HAProxy counts that like a response
+    that breaks off. So each 4xx excuses one reset in the same reading or the next. If that was a
+    real failure before a response, the 502 still counts for the route.
+    """
+
+    last: Row
+    unused: int = 0
+    resets: int = 0
+    failures: int = 0
+
+    def excuse(self, row: Row) -> Row:
+        """Return the next reading of a server without the resets that are excused so far."""
+        last, self.last = self.last, row
+        refusals = row.refusals - last.refusals
+        resets = max(0, min(row.resets - last.resets, self.unused + refusals))
+        self.unused = min(refusals, self.unused + refusals - resets)
+        self.resets += resets
+        self.failures += max(0, min(resets, row.failures - last.failures))
+        return msgspec.structs.replace(
+            row,
+            requests=row.requests - self.failures,
+            errors=row.errors - self.failures - self.resets,
+        )
+
+
 class Tally:
     """Remembers which part of one process's totals has been reported."""
 
@@ -107,6 +141,7 @@ class Tally:
         self._reported: dict[ServerName, tuple[int, int]] = {}
         self._earlier: dict[ServerName, tuple[int, int]] = {}
         self._aborts: dict[ServerName, int] = {}
+        self._refusals: dict[ServerName, _Refusals] = {}
         self._retries: dict[ServerName, tuple[int, int, int]] = {}
 
     def advance(self, rows: Sequence[Row], layout: Layout) -> list[RouteCounters]:
@@ -115,7 +150,7 @@ class Tally:
         counted = []
         by_servers: dict[str, list[Row]] = {}
         aborts: dict[str, int] = {}
-        for row in rows:
+        for row in self._excuse_refusals(rows):
             server = layout.servers.get(row.backend, {}).get(row.server)
             route = routes.get(row.backend.removesuffix(pools.SUFFIX), "")
             if row.server != _BACKEND:
@@ -145,6 +180,21 @@ class Tally:
                 abandoned = 0 if server else min(requests - errors, aborts[row.backend])
                 counted.append(RouteCounters(route, task_id, requests, errors, seconds, abandoned))
         return counted
+
+    def _excuse_refusals(self, rows: Sequence[Row]) -> Iterator[Row]:
+        """A pool takes no uploads. A backend's totals include those of its servers."""
+        excused = 0
+        for row in rows:
+            if row.backend.endswith(pools.SUFFIX):
+                yield row
+            elif row.server == _BACKEND:
+                yield msgspec.structs.replace(row, errors=row.errors - excused)
+                excused = 0
+            else:
+                first = _Refusals(Row(row.backend, row.server, 0, 0, 0, 0.0))
+                refusals = self._refusals.setdefault((row.backend, row.server), first)
+                yield refusals.excuse(row)
+                excused += refusals.resets
 
     def _count_waiting(self, row: Row) -> int:
         """Return the requests that have arrived since a task's last answer, and are in flight.

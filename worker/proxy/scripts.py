@@ -33,7 +33,40 @@ end
 core.register_filter("respond", Respond, function(class) return class end)
 """
 
+# HAProxy 2.6 ends an HTTP/2 stream normally when its response breaks off, and no rule can reset it.
+# A second response in that stream is an error to the client. Source: RFC 9113, section 8.1.
+_SHOW_BREAK = """
+local Break = {id = "break", flags = filter.FLT_CFG_FL_HTX}
+Break.__index = Break
+
+function Break:new()
+    return setmetatable({}, Break)
+end
+
+function Break:http_headers(txn, message)
+    if message:is_resp() and txn.f:fc_http_major() == 2 and txn.f:status() >= 200 then
+        self.is_open = true
+        filter.register_data_filter(self, message.channel)
+    end
+end
+
+function Break:http_end(txn, message)
+    self.is_open = self.is_open and not message:is_resp()
+end
+
+function Break:end_analyze(txn, channel)
+    if self.is_open and channel:is_resp() then
+        self.is_open = false
+        txn:done({status = 502, body = "\\n"})
+    end
+end
+
+core.register_filter("break", Break, function(class) return class end)
+"""
+
+BREAK_RULES = (".if version_before(2.8)", "filter lua.break", ".endif")
+"""Makes a frontend's HTTP/2 client fail if its response breaks off."""
 RESPOND_RULES = ("filter lua.respond", "http-after-response set-var(txn.answered) bool(1)")
 """Makes a backend answer every request, with 502 if nothing else does."""
 
-TEXT = _ALWAYS_RESPOND + forwardauth.SCRIPT
+TEXT = _ALWAYS_RESPOND + _SHOW_BREAK + forwardauth.SCRIPT

@@ -52,13 +52,13 @@ class FaultyTasks:
             while await self._answer(reader, writer):
                 pass
 
-    async def _answer(self, reader, writer):
+    async def _answer(self, reader, writer):  # noqa: C901 -- a table
         head = (await reader.readuntil(b"\r\n\r\n")).decode()
         path = head.split()[1]
         fault = path.split("/")[1]
         self.received[path] += 1
         length = re.search(r"(?i)content-length: (\d+)", head)
-        if length and fault != "unread":
+        if length and fault not in ("unread", "large"):
             await reader.readexactly(int(length[1]))
         if fault in ("unread", "reset"):
             linger = struct.pack("ii", 1, 0)
@@ -68,6 +68,12 @@ class FaultyTasks:
         elif fault == "gateway":
             writer.write(_PAGE.replace(b"200 OK", b"502 Bad Gateway"))
             return True
+        elif fault == "large":
+            writer.write(_PAGE.replace(b"200 OK", b"413 Content Too Large"))
+            writer.write_eof()
+            await asyncio.sleep(0.05)
+        elif fault == "unframed":
+            writer.write(b"HTTP/1.0 200 OK\r\n\r\nok")
         elif fault == "hinted":
             writer.write(b"HTTP/1.1 103 Early Hints\r\nLink: </a.css>\r\n\r\n")
             await asyncio.sleep(0.05)

@@ -62,7 +62,7 @@ async def status_of(process):
 
 @pytest.mark.capability("a request runs at most once")
 async def test_every_fault_with_every_client(site, tasks):
-    """Only an idempotent request is repeated, once. Each attempt is counted and logged."""
+    """An idempotent one without an answer is repeated once. Each attempt is counted and logged."""
     actual, expected, limit = {}, {}, asyncio.Semaphore(20)
 
     async def attempt(fault, protocol, kind, is_first):
@@ -72,14 +72,12 @@ async def test_every_fault_with_every_client(site, tasks):
             curl = await start_curl(site, protocol, url, REQUESTS[kind], is_first=is_first)
             actual[path] = (await status_of(curl), tasks.received[path])
         status = {"partial": "broken", "silent": 504}.get(fault, 502)
-        expected[path] = (status, 2 if status == 502 and kind in ("GET", "PUT") else 1)
+        is_repeated = status == 502 and fault != "gateway" and kind in ("GET", "PUT")
+        expected[path] = (status, 2 if is_repeated else 1)
 
     cases = itertools.product(FAULTS, PROTOCOLS, REQUESTS, (True, False))
     await asyncio.gather(*itertools.starmap(attempt, cases))
     for path, (status, count) in actual.items():
-        # HAProxy 2.6 ends an HTTP/2 stream normally when a response without a length breaks off.
-        if path.startswith("/partial") and "http2" in path and status == 200:
-            actual[path] = ("broken", count)
         # curl may notice that it cannot go on sending before it reads the response.
         if path.startswith("/unread") and "GET" not in path and status == "broken":
             actual[path] = (502, count)
@@ -111,6 +109,28 @@ async def test_failed_post_on_a_used_connection_is_counted(site, protocol):
     assert await status_of(curl) == 502
     # With HAProxy 3.0 it counts twice.
     assert sum(row.errors for row in await site.proxy.counters() if row.task_id) in (1, 2)
+
+
+@pytest.mark.usefixtures("tasks")
+async def test_responses_without_a_length_or_a_body_are_complete(site):
+    """Only one that breaks off is an error over HTTP/2."""
+    for path, options in (("/unframed/1", ()), ("/unframed/2", ("--head",))):
+        curl = await start_curl(site, "--http2", f"https://shop.test{path}", options)
+        assert await status_of(curl) == 200
+
+
+@pytest.mark.usefixtures("tasks")
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+async def test_refused_upload_is_no_error(site, protocol):
+    """The task answers without reading the body. Its reset may overtake that answer."""
+    (site.directory / "large").write_bytes(bytes(1 << 25))
+    statuses = []
+    for i in range(10):
+        curl = await start_curl(site, protocol, f"https://shop.test/large/{i}", REQUESTS["upload"])
+        statuses.append(await status_of(curl))
+    errors = sum(row.errors for row in await site.proxy.counters())
+    assert statuses.count(413) > 0
+    assert errors <= 2 * (len(statuses) - statuses.count(413))
 
 
 async def test_tasks_that_speak_http2(site, tasks):

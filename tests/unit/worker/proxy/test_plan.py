@@ -184,6 +184,20 @@ def test_failure_in_a_pool_counts_once():
         assert tally.advance([row], layout) == [RouteCounters("shop.test", "t0", 1, 1, 0)]
 
 
+def test_reset_after_a_refusal_is_no_error():
+    """It may come a reading later than the 413. An older 4xx excuses nothing."""
+    layout, tally = plan.fresh_layout(target(SHOP, web=servers(1)), ""), Tally()
+    (name,) = layout.servers["r0"]
+
+    def read(refusals, resets):
+        fields = {"refusals": refusals, "resets": resets}
+        task = Row("r0", name, 0, refusals + resets, 2 * resets, 0, failures=resets, **fields)
+        found = tally.advance([task, Row("r0", "BACKEND", 0, refusals, resets, 0)], layout)
+        return [(row.requests, row.errors) for row in found]
+
+    assert [read(3, 1), read(3, 2), read(3, 2), read(3, 3)] == [[(3, 0)], [], [], [(2, 2)]]
+
+
 def test_full_access_log_is_moved_and_its_writer_goes_on(tmp_path):
     """HAProxy keeps its descriptor."""
     path = tmp_path / accesslog.NAME
