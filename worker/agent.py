@@ -159,6 +159,8 @@ class Agent:
         node's replicated volumes.
         """
         self._proxy = proxy
+        if proxy is not None:
+            proxy.is_running = self._is_running
         self._api_sockets = api_sockets
         self._guests = guests
         self._removed = removed
@@ -492,6 +494,10 @@ class Agent:
     def tasks(self) -> Collection[TaskMachine]:
         """The machines of this node's tasks, for reading."""
         return self._table.machines.values()
+
+    def _is_running(self, task_id: TaskID) -> bool:
+        machine = self._table.machines.get(task_id)
+        return machine is not None and machine.phase is Phase.RUNNING
 
     def healthy_tasks(self) -> frozenset[TaskID]:
         """Return the tasks that run, and have not been told to stop."""
@@ -853,6 +859,8 @@ class Agent:
             is_tentative = machine is not None and machine.assignment.task.is_tentative
             self._reporter.add(update.task_id, update.status, is_tentative=is_tentative)
             self._tell_changed(update.task_id)
+        if updates and self._proxy is not None:
+            self._proxy.tasks_changed()
         for instruction in instructions:
             match instruction:
                 case Report():

@@ -16,11 +16,13 @@ import msgspec
 from manager.dispatcher.draining import NAMED_MAX, LateNodes
 from proto.ids import NodeID, TaskID
 from proto.objects import NANOSECONDS, ServiceSpec, Task
+from proto.objects.absence import RESTART_SECONDS
 from proto.routing.proxy import REQUEST_SECONDS
 from proto.services.choices import DRAIN_TIMEOUT
 
-AWAY_SECONDS = 30.0
-"""How long a task waits for a proxy without a session, unless its service sets a drain timeout."""
+AWAY_SECONDS = 2 * RESTART_SECONDS
+"""How long a task waits for a proxy without a session, unless its service sets a drain timeout.
+A daemon that restarts is back before that, or its node is down."""
 
 
 class Confirmation(msgspec.Struct, frozen=True):

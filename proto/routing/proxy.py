@@ -218,11 +218,13 @@ class ProxyAccess(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         needs_encryption: whether the node has encrypted targets, or is a proxy for some.
         listening: the TCP ports of its own proxy; empty if it runs none.
+        own_servers: the node's tasks that its proxy serves once they run, without the leader.
     """
 
     targets: tuple[Target, ...] = ()
     needs_encryption: bool = False
     listening: tuple[int, ...] = ()
+    own_servers: tuple[RoutedServer, ...] = ()
 
 
 class RouteCounters(msgspec.Struct, frozen=True, array_like=True):

@@ -19,7 +19,7 @@ from proto.errors import SwarmError, reason_of
 from proto.ids import TaskID
 from proto.networking.networks import NetworkUpdate
 from proto.objects import ProxyStatus
-from proto.routing.proxy import ProxyConfig, ProxyState, ProxyUpdate
+from proto.routing.proxy import ProxyConfig, ProxyState, ProxyUpdate, RoutedServer
 from proto.system.backoff import Backoff
 from proto.system.waiting import cancel_tasks
 
@@ -70,6 +70,13 @@ def updated(state: ProxyState, update: ProxyUpdate) -> ProxyState:
     )
 
 
+def add_servers(state: ProxyState, added: Sequence[RoutedServer]) -> ProxyState:
+    """Return a state with those of some servers that it lacks."""
+    lacking = tuple(new for new in added if new.server not in state.servers.get(new.key[:2], ()))
+    update = ProxyUpdate(config=state.config, servers=lacking, awaited=state.awaited)
+    return updated(state, update) if lacking else state
+
+
 def _ports_of(config: ProxyConfig) -> tuple[int, int]:
     return config.http_port, config.https_port
 
@@ -79,6 +86,7 @@ class NodeProxy:
 
     Attributes:
         proxy: the supervisor of HAProxy; None while the node runs none.
+        is_running: tells whether a task of this node runs; set by the agent.
     """
 
     def __init__(
@@ -114,7 +122,11 @@ class NodeProxy:
         self._run_dir, self._state_dir = run_dir, state_dir
         self._report = report
         self.proxy: Proxy | None = None
+        self.is_running: Callable[[TaskID], bool] = lambda _task_id: False
         self._state = ProxyState()
+        self._own_servers: tuple[RoutedServer, ...] = ()
+        self._own_served: list[RoutedServer] = []
+        self._serving_own: asyncio.Task[None] | None = None
         self._settings_version = 0
         self._network_error = ""
         self._reported: ProxyStatus | None = None
@@ -177,6 +189,23 @@ class NodeProxy:
             if busy:
                 self._watching = asyncio.create_task(self._watch(busy, confirm))
 
+    def tasks_changed(self) -> None:
+        """Serve the node's own tasks that run now, which the leader may not hear of."""
+        is_idle = self._serving_own is None or self._serving_own.done()
+        if is_idle and self._is_own_stale():
+            self._serving_own = asyncio.create_task(self._serve_own())
+
+    def _list_own(self) -> list[RoutedServer]:
+        return [own for own in self._own_servers if self.is_running(own.server.task_id)]
+
+    def _is_own_stale(self) -> bool:
+        return self._config is not None and self._list_own() != self._own_served
+
+    async def _serve_own(self) -> None:
+        async with self._lock:
+            while self.proxy is not None and self._is_own_stale():
+                await self._serve(self.proxy)
+
     async def remove(self) -> None:
         """Stop HAProxy, as the node leaves its cluster."""
         async with self._lock:
@@ -186,8 +215,10 @@ class NodeProxy:
     async def close(self) -> None:
         """Stop supervising; HAProxy serves on."""
         proxy, self.proxy = self.proxy, None
-        tasks = list(filter(None, (self._watching, self._reporting, self._retrying)))
-        self._watching = self._reporting = self._retrying = None
+        tasks = list(
+            filter(None, (self._watching, self._reporting, self._retrying, self._serving_own))
+        )
+        self._watching = self._reporting = self._retrying = self._serving_own = None
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
@@ -198,16 +229,21 @@ class NodeProxy:
             await proxy.close()
 
     async def _apply(self, update: NetworkUpdate) -> None:
+        if update.proxy_access is not None:
+            self._own_servers = update.proxy_access.own_servers
         if update.proxy is not None:
             self._state = updated(ProxyState() if update.is_complete else self._state, update.proxy)
             await self._serve(self.proxy or await self._started())
             self._settings_version = update.proxy.settings_version
         elif update.is_complete:
             await self._stop()
+        elif self.proxy is not None and self._is_own_stale():
+            await self._serve(self.proxy)
 
     async def _serve(self, proxy: Proxy) -> None:
         """Apply the state, but take no port from a container, although HAProxy could bind it."""
-        state, former = self._state, self._config
+        self._own_served = self._list_own()
+        state, former = add_servers(self._state, self._own_served), self._config
         new = set(_ports_of(state.config))
         if former is not None or proxy.status.is_running:
             new -= set(_ports_of(former or state.config))
@@ -261,7 +297,7 @@ class NodeProxy:
 
     def _forget(self) -> None:
         self._state, self._config = ProxyState(), None
-        self._settings_version, self._conflict = 0, ""
+        self._settings_version, self._conflict, self._own_servers = 0, "", ()
 
     async def _started(self) -> Proxy:
         from worker.proxy.supervisor import Proxy  # noqa: PLC0415 -- only when used

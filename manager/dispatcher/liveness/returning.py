@@ -84,7 +84,7 @@ def _turn_into_move(tx: Transaction, successor: Task, old: Task) -> None:
 
 def _can_continue(tx: Transaction, task: Task, down_since: float) -> bool:
     """Tell whether a task was given up only because its node was DOWN, and can still work."""
-    if task.desired_state is not TaskState.SHUTDOWN or task.status.state is not TaskState.RUNNING:
+    if task.desired_state is not TaskState.SHUTDOWN or task.status.state > TaskState.RUNNING:
         return False
     service = tx.services.get(task.service_id)
     if service is None or task.updated_at < down_since:

@@ -30,6 +30,7 @@ from manager.proxy.table import (
 )
 from manager.store.tables import View
 from manager.store.tasks.slots import is_wanted
+from manager.store.volumes.slots import has_run
 from manager.store.watch import Change
 from proto.ids import NodeID, ServiceID, TaskID, container_id_of
 from proto.networking.networks import proxy_address
@@ -65,6 +66,7 @@ class _RoutedTask(msgspec.Struct, frozen=True):
 
     node_id: NodeID
     targets: Mapping[int, Target]
+    own_servers: tuple[RoutedServer, ...] = ()
 
 
 class ProxyDirectory:
@@ -166,6 +168,7 @@ class ProxyDirectory:
                 needs_encryption=(is_proxy and bool(self._encrypted))
                 or any(target.is_encrypted for target in targets),
                 listening=(self.settings.http_port, self.settings.https_port) if is_proxy else (),
+                own_servers=tuple(s for task in tasks for s in task.own_servers if is_proxy),
             )
         return self._access[node_id]
 
@@ -282,7 +285,8 @@ class ProxyDirectory:
         task_id, service_id = changed.id, changed.service_id
         task = self._view.tasks.get(task_id)
         before, after = self._tasks.get(task_id), None if task is None else self._routed(task)
-        servers = {} if task is None or after is None else self._servers_of(task, after)
+        is_served = task is not None and is_serving(self._view, task)
+        servers = self._servers_of(task, after.targets) if task and after and is_served else {}
         for port in sorted(servers.keys() | (before.targets.keys() if before else ())):
             key, server = (service_id, port, task_id), servers.get(port)
             entry = None if server is None else RoutedServer(service_id, port, server)
@@ -330,7 +334,19 @@ class ProxyDirectory:
             )
             for route_port, port in self._container_ports(task, ports).items()
         }
-        return _RoutedTask(task.node_id, targets)
+        own = self._servers_of(task, targets) if self._may_serve_unheard(task) else {}
+        servers = (RoutedServer(task.service_id, port, server) for port, server in own.items())
+        return _RoutedTask(task.node_id, targets, tuple(servers))
+
+    def _may_serve_unheard(self, task: Task) -> bool:
+        """Tell whether a task's writes would last if its node were cut off before it runs."""
+        own = self._view.spec_versions.get(spec_version_id(task.service_id, task.spec_version))
+        if own is None or task.desired_state is not TaskState.RUNNING:
+            return False
+        if not own.spec.task.container.keeps_writes or not task.slot:
+            return True
+        slot = self._view.tasks.find("slot", (task.service_id, task.slot))
+        return {other.node_id for other in slot if has_run(other)} == {task.node_id}
 
     def _container_ports(self, task: Task, ports: Mapping[int, str]) -> dict[int, int]:
         """Return where a task listens: one that an update replaces keeps its former ports."""
@@ -346,14 +362,14 @@ class ProxyDirectory:
             return {port: port for port in ports}
         return {port: container_port(port, name, own.spec) for port, name in ports.items()}
 
-    def _servers_of(self, task: Task, routed: _RoutedTask) -> dict[int, Server]:
+    def _servers_of(self, task: Task, targets: Mapping[int, Target]) -> dict[int, Server]:
         view = self._view
         node = view.nodes.get(task.node_id)
-        if node is None or not is_serving(view, task):
+        if node is None:
             return {}
         data_path_port = DATA_PATH_PORT if view.cluster is None else view.cluster.data_path_port
         found = {}
-        for port, target in routed.targets.items():
+        for port, target in targets.items():
             kind = target.is_encrypted
             address = proxy_address(node.mesh_address, data_path_port, is_encrypted=kind)
             if address and target.number:

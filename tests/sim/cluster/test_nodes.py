@@ -75,3 +75,28 @@ def test_a_new_leader_goes_on_in_the_middle_of_a_step(cluster, fault):
         cluster.require("n1", f"service update -d {options} web")
         cluster.tell(*[f"after 1.7 {fault} n1 for 0.2", "wait 2"] * 3, "wait 30")
         assert len(started) == count
+
+
+_SITE = "n1$ service create -d --no-resolve-image --name web --route web.test:80"
+
+
+def list_served(cluster, name):
+    """Return the containers that the proxy of a host reaches for the site."""
+    edge, host = cluster.features["route"].edge, cluster.hosts[name]
+    answer = edge.list_proxies()[host].answer("web.test")
+    return [found.config for found in edge.list_reached(host, answer)]
+
+
+@pytest.mark.parametrize("cluster", ["cluster 1 1 route"], indirect=True)
+@pytest.mark.parametrize("is_update", [True, False])
+def test_node_that_is_cut_off_serves_and_keeps_its_starting_task(cluster, is_update):
+    """A first task gets no clients, since the cluster does not know its volume yet."""
+    create = f"{_SITE} --constraint node.role==worker --mount source=own,target=/own web:1"
+    cluster.tell(*([create, "wait 20"] if is_update else []))
+    change = "n1$ service update -d --env-add V=2 web" if is_update else create
+    cluster.tell("at start isolate n2 for 40", change, "wait 30")
+    running = cluster.list_running("web")
+    assert list_served(cluster, "n2") == [task.config for task in running if is_update]
+    cluster.wait(60)
+    assert cluster.list_running("web") == running
+    assert list_served(cluster, "n1") == [task.config for task in running] != []
