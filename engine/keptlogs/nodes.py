@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Container
 from contextlib import aclosing
 from typing import NamedTuple
 from urllib.parse import urlencode
@@ -62,8 +62,10 @@ def describe_problem(request: web.Request, node_id: str, reason: str) -> str:
     return f"node {node.name}: {printable(reason, _PROBLEM_CHARACTERS_MAX)}"
 
 
-async def take_inventory(request: web.Request, service: str = "", stack: str = "") -> Inventory:
-    """Ask all nodes for the tasks of a service or stack. The result is not checked for rights."""
+async def take_inventory(
+    request: web.Request, service: str = "", stack: str = "", asked: Container[str] | None = None
+) -> Inventory:
+    """Ask all nodes, or some, for the tasks of a service or stack. Rights are not checked."""
     view, backend = get_whole_view(request), container_backend_of(request)
     target = f"{LOCAL_TASKS_PATH}?{urlencode({'service': service, 'stack': stack})}"
     reasons: dict[str, str] = {}
@@ -79,7 +81,8 @@ async def take_inventory(request: web.Request, service: str = "", stack: str = "
             reasons[node.id] = error.message
             raise
 
-    answers, silent = await gathered(view.nodes if backend.kept_logs else (), ask)
+    nodes = [node for node in view.nodes if asked is None or node.id in asked]
+    answers, silent = await gathered(nodes if backend.kept_logs else (), ask)
     tasks = [
         task
         for node_id, answer in sorted(answers.items())

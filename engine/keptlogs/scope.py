@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -30,6 +30,12 @@ class Scope(NamedTuple):
     services: Sequence[Service]
     inventory: Inventory
 
+    def narrow(self, names: Collection[str]) -> Scope:
+        """Keep only the services with these names."""
+        tasks = [task for task in self.inventory.tasks if task.service_name in names]
+        services = [service for service in self.services if service.spec.name in names]
+        return Scope(services, self.inventory._replace(tasks=tasks))
+
 
 def find_service(request: web.Request, reference: str) -> Service | None:
     """Return a service, unless it is gone or hidden from the caller."""
@@ -40,8 +46,13 @@ def find_service(request: web.Request, reference: str) -> Service | None:
     return service if rights_of(request).knows("service", collection_of_service(service)) else None
 
 
-async def find_scope(request: web.Request, *, service: str = "", stack: str = "") -> Scope:
-    """Find what the caller may read of the logs of a service or a stack."""
+async def find_scope(
+    request: web.Request, *, service: str = "", stack: str = "", has_removed: bool = True
+) -> Scope:
+    """Find what the caller may read of the logs of a service or a stack.
+
+    Without `has_removed`, only the nodes of its present tasks are asked.
+    """
     may_read = partial(rights_of(request).allows, "service.logs")
     if stack:
         rows = get_whole_view(request).services.find("stack", stack)
@@ -52,7 +63,9 @@ async def find_scope(request: web.Request, *, service: str = "", stack: str = ""
         services, service = [row], row.spec.name
     else:
         services = []
-    inventory = await take_inventory(request, service, stack)
+    present = (get_whole_view(request).tasks.find("service_id", row.id) for row in services)
+    asked = None if has_removed else {task.node_id for tasks in present for task in tasks}
+    inventory = await take_inventory(request, service, stack, asked)
     view, tasks = get_whole_view(request), inventory.tasks
     if services:
         tasks = choice.choose_for_services(view, tasks, services, stack)

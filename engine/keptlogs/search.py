@@ -11,12 +11,13 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from engine.fairness.tasklogs import read_task_logs
-from engine.http.requests import CLOCK, container_backend_of
+from engine.http.requests import CLOCK, container_backend_of, flag
 from engine.keptlogs.choice import divide_work, is_in_time
 from engine.keptlogs.nodes import describe_problem, get_whole_view, search_node
 from engine.keptlogs.scope import Scope
 from proto.errors import NotFoundError, SwarmError, UnavailableError
 from proto.ids import NodeID, ServiceID, TaskID
+from proto.levels import FEATURE_LEVEL
 from proto.objects import NANOSECONDS, Task
 from proto.sessions.keptlogs import (
     NAME_DETAIL,
@@ -34,7 +35,7 @@ from worker.runtime.api import NO_LOG
 
 PROBLEMS_MAX = 10
 """How many reasons for missing lines an error names."""
-_ID_CHARACTERS_MAX = 64
+_NAME_CHARACTERS_MAX = 64
 
 Lines = AsyncGenerator[tuple[Task, LogRecord]]
 Details = tuple[tuple[str, str], ...]
@@ -43,6 +44,7 @@ Details = tuple[tuple[str, str], ...]
 class _Source(NamedTuple):
     task: Task
     details: Details
+    service_name: str
 
 
 def _name_task(service_name: str, slot: int) -> Details:
@@ -68,6 +70,7 @@ class Search:
         self._names = {service.id: service.spec.name for service in scope.services}
         self._sources: list[_Source] = []
         self._now_ns = int(request.app[CLOCK].wall() * NANOSECONDS)
+        self._per_service = flag(request, "per_service")
         self.task_id = wanted = request.query.get("task", "")
         control = container_backend_of(request).control()
         rows = (task for service in scope.services for task in control.tasks.of(service.id))
@@ -86,10 +89,12 @@ class Search:
             if node_id in used or not is_complete
         }
         if wanted and not (self.tasks or self._logs or self._problems):
-            name = printable(wanted, _ID_CHARACTERS_MAX)
+            name = printable(wanted, _NAME_CHARACTERS_MAX)
             raise NotFoundError("task", wanted, f"the service has no log of task {name}")
-        if not all(task.is_readable for task in self._logs):
-            self._problems.add(NO_LOG)
+        mute = (task.service_name for task in self._logs if not task.is_readable)
+        self._problems |= {
+            f"service {printable(name, _NAME_CHARACTERS_MAX)}: {NO_LOG}" for name in mute
+        }
 
     def _find_cut(self, node_id: str) -> int:
         """Return the time on a node at which the search ends and following begins."""
@@ -110,9 +115,10 @@ class Search:
                 TaskID(task.id), service_id=ServiceID(task.service_id), node_id=NodeID(node_id)
             )
             names = _name_task(task.service_name, task.origin.slot)
-            self._sources.append(_Source(row, (*task.details, *names)))
+            self._sources.append(_Source(row, (*task.details, *names), task.service_name))
         wanted = [WantedLog(t.id, t.service_id, t.started_ns, t.finished_ns) for t in tasks]
-        batches = search_node(self._request, node_id, LogSearch(wanted, self._limit(node_id)))
+        order = LogSearch(wanted, self._limit(node_id), self._per_service)
+        batches = search_node(self._request, node_id, order)
         try:
             async with aclosing(batches):
                 async for lines in batches:
@@ -149,7 +155,7 @@ class Search:
         sources = [
             self._search_node(node_id, part)
             for node_id, tasks in by_node.items()
-            for part in divide_work(tasks)
+            for part in self._divide(node_id, tasks)
         ]
         tail = Tail(self._options.tail)
         async with aclosing(_merge_by_time(sources if self._options.tail else [])) as lines:
@@ -157,12 +163,21 @@ class Search:
                 if self._options.tail < 0:
                     yield self._convert(line)
                 else:
-                    tail.add(line)
+                    tail.add(line, self._sources[line.task].service_name * self._per_service)
         for line in tail.lines:
             yield self._convert(line)
 
+    def _divide(self, node_id: str, tasks: Sequence[LoggedTask]) -> Iterable[Sequence[LoggedTask]]:
+        """Return the searches of a node. That of the previous release has no tail per service."""
+        node = get_whole_view(self._request).nodes.get(NodeID(node_id))
+        is_old = node is not None and node.description.engine.feature_level < FEATURE_LEVEL
+        if not (is_old and self._per_service and self._options.tail > 0):
+            return divide_work(tasks)
+        names = sorted({task.service_name for task in tasks})
+        return [[task for task in tasks if task.service_name == name] for name in names]
+
     def _convert(self, line: FoundLine) -> tuple[Task, LogRecord]:
-        task, details = self._sources[line.task]
+        task, details, _ = self._sources[line.task]
         return task, LogRecord(line.time_ns, line.stream, line.data, details)
 
     def _list_problems(self) -> str:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import heapq
 import struct
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator
+from operator import attrgetter
 from typing import Annotated, Literal, NamedTuple
 
 import msgspec
@@ -67,10 +69,11 @@ class WantedLog(msgspec.Struct, frozen=True, array_like=True):
 
 
 class LogSearch(msgspec.Struct, frozen=True):
-    """A manager's order to a node. `options.tail` counts over all tasks."""
+    """A manager's order to a node. `options.tail` counts over all tasks, or `per_service`."""
 
     tasks: list[WantedLog]
     options: LogOptions
+    per_service: bool = False
 
 
 class FoundLine(NamedTuple):
@@ -117,26 +120,32 @@ def take_batches(buffer: bytearray) -> Iterator[Batch]:
 
 
 class Tail:
-    """The last lines of some results."""
+    """The last lines of some results, or of each group of them."""
 
     def __init__(self, count: int, lines: Iterable[FoundLine] = ()) -> None:
         """Keep the last `count` of these lines, and of those that are added."""
-        self.lines: deque[FoundLine] = deque()
+        self._groups = defaultdict[str, deque[FoundLine]](deque)
         self._count = count
         self._size = 0
         for line in lines:
             self.add(line)
 
-    def add(self, line: FoundLine) -> None:
-        """Add a later line.
+    @property
+    def lines(self) -> list[FoundLine]:
+        """The lines of all groups, oldest first."""
+        return list(heapq.merge(*self._groups.values(), key=attrgetter("time_ns")))
+
+    def add(self, line: FoundLine, group: str = "") -> None:
+        """Add a later line of a group.
 
         Raises:
             InvalidError: the lines take too much memory.
         """
-        self.lines.append(line)
+        lines = self._groups[group]
+        lines.append(line)
         self._size += len(line.data) + _LINE_OVERHEAD_BYTES
-        if len(self.lines) > self._count:
-            self._size -= len(self.lines.popleft().data) + _LINE_OVERHEAD_BYTES
+        if len(lines) > self._count:
+            self._size -= len(lines.popleft().data) + _LINE_OVERHEAD_BYTES
         if self._size > TAIL_BYTES_MAX:
             raise InvalidError(
                 f"the last {self._count} lines take more than {TAIL_BYTES_MAX >> 20} MiB: ask for "

@@ -93,7 +93,7 @@ class Scanner:
             # The first line of the window may lack its beginning, so one more has to be found.
             lines = Tail(count + 1, self.read(window, task)).lines
             if len(lines) > count or window == list(spans):
-                return list(lines)[max(0, len(lines) - count) :]
+                return lines[max(0, len(lines) - count) :]
             size *= _WINDOW_GROWTH
 
     def _read_candidates(self, spans: Sequence[Span]) -> Iterator[LogRecord]:

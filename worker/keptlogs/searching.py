@@ -118,14 +118,24 @@ class Search:
                 heapq.heapreplace(heap, (line.time_ns, index, line, lines))
 
     def _find_last(self) -> list[FoundLine]:
+        groups: dict[str, list[int]] = {}
+        for index, task in enumerate(self._order.tasks):
+            groups.setdefault(task.service_id if self._order.per_service else "", []).append(index)
+        tail = Tail(self._order.options.tail)
+        for group, indexes in groups.items():
+            for line in self._find_last_of(indexes):
+                tail.add(line, group)
+        return tail.lines
+
+    def _find_last_of(self, indexes: list[int]) -> list[FoundLine]:
         count, found = self._order.options.tail, list[FoundLine]()
-        ends = [task.finished_ns or sys.maxsize for task in self._order.tasks]
-        for index in sorted(range(len(ends)), key=ends.__getitem__, reverse=True):
+        ends = {index: self._order.tasks[index].finished_ns or sys.maxsize for index in indexes}
+        for index in sorted(indexes, key=ends.__getitem__, reverse=True):
             if not count or (len(found) == count and ends[index] + END_SLACK_NS < found[0].time_ns):
                 break
             if lines := list(self._read(index, is_tail=True)):
                 merged = heapq.merge(lines, found, key=attrgetter("time_ns"))
-                found = list(Tail(count, merged).lines)
+                found = Tail(count, merged).lines
         return found
 
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 import sys
 import threading
 from collections.abc import Iterable, Iterator, Mapping
-from functools import cache, partial
+from http import HTTPStatus
 from queue import Queue
-from typing import Any, NamedTuple
+from typing import Any
 
 from cli.commands.project.locating import ENV_FILE, FILE, NAME, Project, open_project
 from cli.commands.services.logs import LOGS as SERVICE_LOGS
 from cli.commands.services.logs import list_logged, read_query
 from cli.connection.transport import Engine, quoted
 from cli.errors import CommandError, DaemonError
-from cli.output.logstream import FRAME_BYTES_MAX, FrameReader, parse_line
+from cli.output.logstream import FrameReader, LogLine, parse_line
 from cli.parsing.flags import Flag, Flags
 from cli.plans.projects import is_stopped
 from cli.program import Console, Spec
@@ -25,13 +25,7 @@ _QUEUED_MAX = 16
 """How many parts of streams may wait for a slow reader of the output."""
 
 
-class _Line(NamedTuple):
-    """A line of a service, by its short name. A service with a terminal tells no task."""
-
-    service: str
-    task: str
-    slot: int | None
-    text: bytes
+type _Query = Mapping[str, str | None]
 
 
 def _add_removed(project: Project, logged: Iterable[Any]) -> Project:
@@ -54,61 +48,62 @@ def _logs(console: Console, flags: Flags, arguments: list[str]) -> None:
         logged = list_logged(console, {"stack": project.stack})
         project, query["removed"] = _add_removed(project, logged), "1"
     services = project.select(arguments)
-    streams = {
-        name: _read(console.again().engine, name, service, query)
-        for name, service in services.items()
-    }
+    names = {service["Spec"]["Name"]: short for short, service in services.items()}
+    # Only a search, which an empty pattern is too, sorts the lines of several tasks.
+    query |= {"grep": query["grep"] or "", "details": "1", "per_service": "1"}
     width = max(map(len, services)) + len("-1")
-    find_prefix = cache(partial(_find_prefix, console, width))
-    has_failed = False
-    # Without --follow each stream ends, so one service can come after the other.
-    for group in [streams] if flags.is_on("follow") else [{k: v} for k, v in streams.items()]:
-        for item in _merge(group):
-            if isinstance(item, SwarmError):
-                console.warn(item.message)
-                has_failed = True
+    has_failed, has_times = False, flags.is_on("timestamps")
+    for item in _read_project(console, project, services, query):
+        if isinstance(item, SwarmError):
+            console.warn(item.message)
+            has_failed = True
+            continue
+        for line in item:
+            name = names.get(line.origin.service_name)
+            if name is None:
                 continue
-            for line in item:
-                prefix = b"" if flags.is_on("no-log-prefix") else find_prefix(*line[:3])
-                sys.stdout.buffer.write(prefix + line.text.removesuffix(b"\n") + b"\n")
-            sys.stdout.buffer.flush()
+            name += f"-{line.origin.slot}" if line.origin.slot else ""
+            prefix = b"" if flags.is_on("no-log-prefix") else f"{name:{width}}  | ".encode()
+            text = line.text.removesuffix(b"\n").removesuffix(b"\r")
+            sys.stdout.buffer.write(prefix + line.timestamp + b" " * has_times + text + b"\n")
+        sys.stdout.buffer.flush()
     if has_failed:
         raise CommandError("")
 
 
-def _read(
-    engine: Engine, name: str, service: Any, query: Mapping[str, str | None]
-) -> Iterator[list[_Line]]:
-    path = f"/services/{quoted(service['ID'])}/logs"
-    container = service["Spec"].get("TaskTemplate", {}).get("ContainerSpec") or {}
-    if container.get("TTY") and "removed" not in query:
-        rest = b""
-        for data in engine.stream("GET", path, query):
-            *texts, rest = (rest + data).split(b"\n")
-            if len(rest) > FRAME_BYTES_MAX:
-                texts, rest = [*texts, rest], b""
-            yield [_Line(name, "", 0, text.removesuffix(b"\r")) for text in texts]
-        yield [_Line(name, "", 0, rest)] if rest else []
+def _read_project(
+    console: Console, project: Project, services: Mapping[str, Any], query: _Query
+) -> Iterator[list[LogLine] | SwarmError]:
+    """Yield the lines of some services, from one search if the user may read the whole stack."""
+    named = () if services == project.services else services.values()
+    chosen = "".join(f"&service={quoted(service['Spec']['Name'])}" for service in named)
+    try:
+        yield from _read(console.engine, f"/stacks/v1/{quoted(project.stack)}/logs", query, chosen)
+    except DaemonError as error:
+        if error.status not in {HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND}:
+            raise
+    else:
         return
+    streams = {
+        name: _read(console.again().engine, f"/services/{quoted(service['ID'])}/logs", query)
+        for name, service in services.items()
+    }
+    # Without --follow each stream ends, so one service can come after the other.
+    for group in [streams] if query["follow"] else [{k: v} for k, v in streams.items()]:
+        yield from _merge(group)
+
+
+def _read(engine: Engine, path: str, query: _Query, more: str = "") -> Iterator[list[LogLine]]:
     reader, has_times = FrameReader(), bool(query["timestamps"])
-    for data in engine.stream("GET", path, {**query, "details": "1"}):
-        lines = [parse_line(text, with_timestamp=has_times) for _, text in reader.feed(data)]
-        yield [
-            _Line(
-                name,
-                line.origin.task,
-                line.origin.slot,
-                line.timestamp + b" " * has_times + line.text,
-            )
-            for line in lines
-        ]
+    for data in engine.stream("GET", path, query, more_query=more):
+        yield [parse_line(text, with_timestamp=has_times) for _, text in reader.feed(data)]
         if reader.problem:
             raise CommandError(f"error from daemon in stream: {reader.problem}")
 
 
-def _merge(streams: Mapping[str, Iterator[list[_Line]]]) -> Iterator[list[_Line] | SwarmError]:
+def _merge(streams: Mapping[str, Iterator[list[LogLine]]]) -> Iterator[list[LogLine] | SwarmError]:
     """Yield the lines of some services as they arrive, and the errors that end their streams."""
-    queue: Queue[list[_Line] | Exception | None] = Queue(_QUEUED_MAX)
+    queue: Queue[list[LogLine] | Exception | None] = Queue(_QUEUED_MAX)
 
     def pump(name: str) -> None:
         try:
@@ -127,19 +122,6 @@ def _merge(streams: Mapping[str, Iterator[list[_Line]]]) -> Iterator[list[_Line]
             if not isinstance(item, list | SwarmError):
                 raise item
             yield item
-
-
-def _find_prefix(console: Console, width: int, service: str, task: str, slot: int | None) -> bytes:
-    """Return a prefix such as `web-1  | `, without a number for a task that has no slot."""
-    try:
-        if slot is None:
-            slot = console.engine.get(f"/tasks/{quoted(task)}").get("Slot")
-    except DaemonError as error:
-        if not error.is_not_found:
-            raise
-        slot = 0  # The task was removed after it had written the line.
-    name = f"{service}-{slot}" if slot else service
-    return f"{name:{width}}  | ".encode()
 
 
 LOGS = Spec(

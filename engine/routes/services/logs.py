@@ -101,7 +101,11 @@ async def _search(request: web.Request, service: str = "", stack: str = "") -> w
         scope = await find_removed(request)
     else:
         service = service and backend_of(request).control().services.get(service).id
-        scope = await find_scope(request, service=service, stack=stack)
+        scope = await find_scope(
+            request, service=service, stack=stack, has_removed=_has_removed(request)
+        )
+    if names := request.query.getall("service", ()):
+        scope = scope.narrow(set(names))
     await match_lines(request, options.grep, [])  # This checks the pattern.
     search = Search(request, scope, options, has_removed=_has_removed(request))
 
@@ -143,7 +147,7 @@ async def of_stack(request: web.Request) -> web.StreamResponse:
     """Stream the output of the services that a stack has now, over one connection."""
     name, view = request.match_info["name"], backend_of(request).control().view()
     service_ids = {row.id for row in view.services.find("stack", name) if view.shows(row)}
-    if not service_ids:
+    if not service_ids and not _has_removed(request):
         raise NotFoundError("stack", name, f"No such stack: {printable(name, 256)}")
     if _is_search(request):
         return await _search(request, stack=name)
@@ -304,6 +308,10 @@ ROUTES = (
         is_audited=True,
         doc=Doc(
             "Stream the logs of a stack's services; it takes the parameters of a service's logs.",
+            query={
+                "service": "Limits a search to the service with this name; may be repeated.",
+                "per_service": "With 1, a search counts `tail` for each service.",
+            },
             response=MULTIPLEXED_TYPE,
         ),
         is_stream=True,

@@ -88,8 +88,8 @@ def test_ps_logs_exec_and_the_life_of_services(cluster, tmp_path):
     running = {"db": "Running", "migrate": "Completed", "web": "Running"}
     assert shop.ps() == running
     assert shop.ps("Address")["web"] == f"{cluster.host('m1').address}:8093"
-    lines = ["db         | ready", "migrate-1  | migrated", "web-1      | hello"]
-    assert shop("logs").splitlines() == lines
+    lines = ["db-1       | ready", "migrate-1  | migrated", "web-1      | hello"]
+    assert sorted(shop("logs").splitlines()) == lines
     assert shop("logs", "--no-log-prefix", "-t", "web").split()[1:] == ["hello"]
     with shop.begin("logs", "-f") as follower:
         try:
@@ -385,9 +385,9 @@ def test_logs_outlive_their_tasks(cluster, tmp_path):
     assert [(task["Removed"], task["FinishedAt"]) for task in first] == [(False, "")] * 2
     wiki("down", "--yes")
     until(lambda: not cluster.docker("w1", "ps", "-aqf", "name=wiki").stdout)
-    assert wiki("logs", "--grep", "^beg|hello").split() == (
-        ["db-1", "|", "hello"] + ["web", "|", "begin", "one"] * 2
-    )
+    found = [line.split() for line in wiki("logs", "-t", "--grep", "^beg|hello").splitlines()]
+    assert sorted(words[0] for words in found) == ["db-1", "web", "web"]
+    assert found == sorted(found, key=lambda words: words[2])
     assert wiki("logs", "web").count("failure") == 2
     assert "no such task or service" in wiki("service", "logs", "wiki_web", code=1)
     assert wiki("service", "logs", "--all", "wiki_web").count("wiki_web.0.") == 4
@@ -401,6 +401,8 @@ def test_logs_outlive_their_tasks(cluster, tmp_path):
     begun = wiki(*bare, "-t", "web").split()[::3]
     assert wiki(*bare, f"--until={begun[1]}", "web").split()[1::2] == ["one", "one"]
     assert wiki(*bare, f"--since={begun[2]}", "web").split()[1::2] == ["two", "two"]
+    last = wiki("logs", "--tail=1", "web", "db").splitlines()
+    assert sorted(line.split()[0] for line in last) == ["db-1", "web"]
     assert "one" not in wiki("logs", "web") + wiki("service", "logs", "--grep=begin", "wiki_web")
     assert "invalid pattern" in wiki("logs", "--grep=(", "web", code=1)
     with wiki.begin("logs", "--no-log-prefix", "--grep=^b.gin", "-f", "web") as follower:

@@ -154,3 +154,13 @@ def test_batches_survive_any_division():
     assert taken == [batch, batch]
     with pytest.raises(UnavailableError):
         list(take_batches(bytearray(b"\0\0\0\1x")))
+
+
+def test_tail_counts_for_each_service(node):
+    """One process searches them all, and its lines are in the order of time."""
+    root, _ = node
+    tasks = [WantedLog("live", "db", START, 0), WantedLog("gone", "web", START, 0)]
+    order = LogSearch(tasks, LogOptions(tail=50), per_service=True)
+    found = list(Search(root / "kept", root / "containers", order).run())
+    assert sorted(line.task for line in found) == [0] * 50 + [1] * 50
+    assert [line.time_ns for line in found] == sorted(line.time_ns for line in found)
