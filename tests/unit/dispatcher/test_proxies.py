@@ -17,6 +17,7 @@ from proto.errors import PreconditionError
 from proto.levels import FEATURE_LEVEL
 from proto.networking.networks import NetworkUpdate, PartsReader, merged
 from proto.objects import (
+    Departure,
     EndpointSpec,
     EngineDescription,
     ManagedCertificate,
@@ -37,9 +38,11 @@ from proto.objects import (
     Task,
     TaskStatus,
 )
+from proto.objects.absence import RESTART_SECONDS
 from proto.objects.certificates import certificate_id
 from proto.routing import proxy
 from proto.routing.proxy import ProxyState
+from proto.sessions.assignments import AgentState
 from proto.states import TaskState
 from tests.unit.dispatcher import driver
 from worker.proxy.proxying import updated
@@ -313,6 +316,18 @@ def test_task_waits_for_a_proxy_without_a_session_until_that_node_is_down(cluste
     cluster.stop("t1")
     cluster.end("n2")
     cluster.confirm("n1")
+    assert cluster.at("n1").tasks == {"t1": RUNNING}
+    cluster.wait(20)
+    assert cluster.at("n1").tasks == {"t1": SHUTDOWN}
+
+
+def test_task_waits_for_a_proxy_as_long_as_its_daemon_may_restart(cluster):
+    """That proxy knows no other task."""
+    cluster.open("n2", state=AgentState(departure=Departure.RESTART))
+    cluster.stop("t1")
+    cluster.end("n2")
+    cluster.confirm("n1")
+    cluster.wait(RESTART_SECONDS - 1)
     assert cluster.at("n1").tasks == {"t1": RUNNING}
     cluster.wait(20)
     assert cluster.at("n1").tasks == {"t1": SHUTDOWN}
