@@ -50,6 +50,10 @@ function Break:http_headers(txn, message)
     end
 end
 
+-- Without this function, a filtered stream never ends.
+function Break:http_payload(txn, message)
+end
+
 function Break:http_end(txn, message)
     self.is_open = self.is_open and not message:is_resp()
 end

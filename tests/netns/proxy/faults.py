@@ -73,7 +73,7 @@ class FaultyTasks:
             writer.write_eof()
             await asyncio.sleep(0.05)
         elif fault == "unframed":
-            writer.write(b"HTTP/1.0 200 OK\r\n\r\nok")
+            writer.write(b"HTTP/1.0 200 OK\r\n\r\n" + bytes(int(path.split("/")[2])))
         elif fault == "hinted":
             writer.write(b"HTTP/1.1 103 Early Hints\r\nLink: </a.css>\r\n\r\n")
             await asyncio.sleep(0.05)

@@ -113,10 +113,18 @@ async def test_failed_post_on_a_used_connection_is_counted(site, protocol):
 
 @pytest.mark.usefixtures("tasks")
 async def test_responses_without_a_length_or_a_body_are_complete(site):
-    """Only one that breaks off is an error over HTTP/2."""
-    for path, options in (("/unframed/1", ()), ("/unframed/2", ("--head",))):
-        curl = await start_curl(site, "--http2", f"https://shop.test{path}", options)
-        assert await status_of(curl) == 200
+    """Only one that breaks off is an error over HTTP/2. A connection has at most 100 streams."""
+    curl = await start_curl(site, "--http2", "https://shop.test/unframed/0", ("--head",))
+    assert await status_of(curl) == 200
+    for path, sizes in (("/unframed/20000000", b"20000000,"), ("/ok/[1-150]", b"2," * 150)):
+        command = (needs.program("curl"), "--http2", "-sk", "--fail-early", "-o", "/dev/null")
+        curl = await asyncio.create_subprocess_exec(
+            *(*command, "-m", str(DEADLINE_SECONDS), "--connect-to", "::127.0.0.1:"),
+            *("-w", "%{size_download},", f"https://shop.test{path}"),
+            stdout=asyncio.subprocess.PIPE,
+            env={},
+        )
+        assert ((await curl.communicate())[0], curl.returncode) == (sizes, 0)
 
 
 @pytest.mark.usefixtures("tasks")

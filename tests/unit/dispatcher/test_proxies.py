@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.allocator import targets
 from manager.allocator.ports import allocate_ports, check_proxy_ports
 from manager.certificates import hosts as certificates
-from manager.dispatcher.events import NetworksApplied, Registration, TimerExpired
+from manager.dispatcher.events import NetworksApplied, Registration, StandInReported, TimerExpired
 from manager.dispatcher.machine import DispatcherMachine
 from manager.dispatcher.networking import proxies
 from manager.dispatcher.networking.networks import PROXY_KINDS
@@ -327,7 +327,9 @@ def test_task_waits_for_a_proxy_as_long_as_its_daemon_may_restart(cluster):
     cluster.stop("t1")
     cluster.end("n2")
     cluster.confirm("n1")
-    cluster.wait(RESTART_SECONDS - 1)
+    for _ in range(int(RESTART_SECONDS) - 1):
+        cluster.do(StandInReported("n2", frozenset()))
+        cluster.wait(1)
     assert cluster.at("n1").tasks == {"t1": RUNNING}
     cluster.wait(20)
     assert cluster.at("n1").tasks == {"t1": SHUTDOWN}
