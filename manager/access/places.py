@@ -72,6 +72,8 @@ def _counts(view: View, worker: Node) -> bool:
     It counts from its first session on, so that tasks which leave the managers have a node. It
     still counts when it is down: an outage must not put users' code beside the cluster's keys.
     """
+    if not worker.description.hostname:
+        return False
     was_manager = worker.demoted_at or worker.role is NodeRole.MANAGER
     is_active = worker.spec.availability is NodeAvailability.ACTIVE
     # A state from before the demotion may be stale. A live node's new certificate updates its row.
@@ -82,7 +84,7 @@ def _counts(view: View, worker: Node) -> bool:
         # Nor does a worker that is unreachable or not tested yet, which could not take the tasks.
         managers = view.nodes.find("is_worker", False)
         return not any(row.is_open and collection_of_node(row) == SYSTEM for row in managers)
-    return bool(worker.description.hostname)
+    return True
 
 
 def collection_exists(view: View, path: str) -> bool:

@@ -263,6 +263,7 @@ CLUSTER = st.builds(
     allowed=_some(WORD),
     refuses_harm=st.booleans(),
     reach=st.dictionaries(WORD, _some(WORD), max_size=2),
+    encrypts_traffic=st.none() | st.booleans(),
 )
 
 
@@ -339,7 +340,7 @@ def test_the_strategies_name_every_field() -> None:
         PortConfig: 5,
         NodeSpec: 4,
         # One of them, how many heartbeats may be missed, is not in the Engine's JSON.
-        ClusterSpec: 18,
+        ClusterSpec: 19,
     }
     assert covered == {kind: len(msgspec.structs.fields(kind)) for kind in covered}
 

@@ -25,6 +25,7 @@ from proto.objects import (
     NetworkAttachmentConfig,
     NetworkSpec,
     Node,
+    NodeDescription,
     NodeState,
     NodeStatus,
     PortConfig,
@@ -99,7 +100,8 @@ def first_view():
         )
     for number, node_id in enumerate(NODES):
         status = NodeStatus(state=NodeState.READY, addr=f"192.0.2.{number}")
-        tx.create(Node(id=node_id, status=status))
+        description = NodeDescription(addresses=(status.addr,))
+        tx.create(Node(id=node_id, status=status, description=description))
     for network_id in NETWORKS:
         asked = NetworkAttachmentConfig(target=network_id, aliases=("alias",))
         spec = ServiceSpec(name=f"on-{network_id}", task=TaskSpec(networks=(asked,)))
