@@ -386,8 +386,12 @@ class SwarmNode:
         return self._describe_unreachable()
 
     def _describe_unreachable(self) -> tuple[str, ...]:
+        mark = self._find_unreachable()
+        return (f"{mark.summary} {mark.remedy}",) if mark else ()
+
+    def _find_unreachable(self) -> Unreachable | None:
         mark = self._parts.unreachable if self._life.identity is not None else None
-        return (f"{mark.summary} {mark.remedy}",) if mark and mark.problem else ()
+        return mark if mark and mark.problem else None
 
     def _is_settled(self) -> bool:
         """Tell whether the node works in the role in which it joined."""
@@ -480,7 +484,12 @@ class SwarmNode:
         return [*checks, *check_backups(manager.store.view(), self._clock.wall())]
 
     async def check_node(self) -> Sequence[Check]:
-        """Check this node, whatever its state."""
+        """Check this node, whatever its state, and add what the leader has found out about it."""
+        checks, mark = await self._check_machine(), self._find_unreachable()
+        found = [Check("networks", "failure", mark.summary, mark.remedy)] if mark else []
+        return [*checks, *found]
+
+    async def _check_machine(self) -> Sequence[Check]:
         from node.doctor.checkup import check_node  # noqa: PLC0415 -- not every node is asked
 
         await self._parts.disk.look()
@@ -513,7 +522,7 @@ class SwarmNode:
 
     async def _examine(self, examination: Examination) -> ExaminationResult:
         if isinstance(examination, MachineExamination):
-            return MachineReport(tuple(await self.check_node()), self._clock.wall())
+            return MachineReport(tuple(await self._check_machine()), self._clock.wall())
         return await self._network.examine(examination)
 
     async def read_barrier(self) -> None:

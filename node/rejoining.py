@@ -172,8 +172,9 @@ async def _wait_connected(agent: Agent, is_connected: Callable[[], bool]) -> Non
             while not (is_connected() or agent.refusal):  # noqa: ASYNC110 -- several things change
                 await asyncio.sleep(_LOOK_SECONDS)
     except TimeoutError:
+        reason = "; ".join(agent.troubles()) or "check that the managers can reach its address"
         raise UnavailableError(
-            f"this node has not reconnected yet and keeps retrying: {'; '.join(agent.troubles())}"
+            f"this node has not reconnected yet and keeps retrying: {reason}"
         ) from None
     if agent.refusal:
         raise DeniedError(agent.refusal)

@@ -13,7 +13,7 @@ import msgspec
 
 from manager.store import View
 from manager.store.peers import describe_peer
-from proto.networking.encryption import has_switched
+from proto.networking.encryption import WIREGUARD_REMEDY, has_lost_tunnel, has_switched
 from proto.networking.networks import OverlayPeer, tunnel_ports
 from proto.objects import Node
 
@@ -82,7 +82,10 @@ def describe_ports(
 
 
 def explain_address(node: ExaminedNode, ports: str) -> Cause | None:
-    """Explain why nothing reaches a node; None if it has the address to which others send."""
+    """Explain why nothing reaches a node; None if it has what others send to."""
+    if node.peer and has_lost_tunnel(node.peer):
+        problem = f"{node.label} has no WireGuard any more, and other nodes send it no clear text."
+        return Cause("address", problem, f"On {node.name}, {WIREGUARD_REMEDY}.")
     if not node.own_addresses or node.address in node.own_addresses:
         return None
     if node.seen_address in node.own_addresses:

@@ -48,7 +48,9 @@ def _find_faults(view: View, nodes: list[Node]) -> Iterator[Check]:
         what = "Their swarmd is too old to encrypt all container traffic."
         yield Check(_TOPIC, "warning", what, "Upgrade them, or remove them.", names_of(old))
     if unable:
-        what = "These nodes have no WireGuard, so they cannot encrypt container traffic."
+        what = (
+            "These nodes have no WireGuard, so their traffic is in clear text or dropped."
+        )
         remedy = f"On each of them, {WIREGUARD_REMEDY}. {_OR_TURN_OFF}"
         yield Check(_TOPIC, grade, what, remedy, names_of(unable))
     if waiting:
@@ -69,7 +71,7 @@ def _find_faults(view: View, nodes: list[Node]) -> Iterator[Check]:
             _TOPIC,
             grade,
             f"These pairs of nodes still send clear text, as their tunnel is not up: {listed}.",
-            f"Allow UDP ports {first} and {second} between them; they then switch within seconds. "
+            f"Allow UDP ports {first} and {second} between them, and check that their swarmd runs. "
             f"{_OR_TURN_OFF}",
             names_of({node.id: node for pair in rest for node in pair}.values()),
         )

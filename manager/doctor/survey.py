@@ -19,9 +19,11 @@ from manager.doctor.addresses import (
     explain_pair,
 )
 from manager.store import View
+from manager.store.peers import describe_peer
 from proto.ids import NodeID
 from proto.levels import FEATURE_LEVEL
 from proto.monitoring.checks import some_of
+from proto.networking.encryption import has_lost_tunnel
 from proto.networking.examination import PathReport
 from proto.objects import Node, NodeAvailability, NodeRole, NodeState, Unreachable
 
@@ -99,7 +101,8 @@ class Survey:
         """Return the marks that have to change."""
         marks: Marks = {}
         kept: dict[NodeID, Node] = {}
-        for node in sorted((node for node in view.nodes if not node.is_lost), key=self._rank):
+        nodes = (node for node in view.nodes if not node.is_lost)
+        for node in sorted(nodes, key=lambda node: self._rank(view, node)):
             misses = {n: count for n, count in self._misses.get(node.id, {}).items() if n in kept}
             broken = [kept[n] for n in sorted(misses) if misses[n] == MISSES_MAX]
             has_passed = bool(misses) and not any(misses.values())
@@ -113,11 +116,12 @@ class Survey:
                 marks[node.id] = mark
         return marks
 
-    def _rank(self, node: Node) -> tuple[object, ...]:
+    def _rank(self, view: View, node: Node) -> tuple[object, ...]:
         """Prefer the nodes that are in use, then those that reach most of their peers."""
         failing = len(self._list_failing(node.id)) / (len(self._misses.get(node.id, ())) or 1)
         is_idle = node.spec.availability is not NodeAvailability.ACTIVE
-        return _is_marked(node), failing, is_idle, _seniority(node)
+        is_keyless = has_lost_tunnel(describe_peer(view, node))
+        return is_keyless, _is_marked(node), failing, is_idle, _seniority(node)
 
     def _list_failing(self, node_id: NodeID) -> list[NodeID]:
         return [peer for peer, count in self._misses.get(node_id, {}).items() if count]

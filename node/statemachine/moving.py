@@ -10,6 +10,7 @@ machine does not have the node's address. `copies` distinguishes the two.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from ipaddress import IPv4Address, IPv6Address, ip_address
 
 from msgspec.structs import replace
 
@@ -22,6 +23,7 @@ from node.host.addresses import (
     resolve_listen,
 )
 from node.stored.identity import Anchor, Identity
+from proto.errors import InvalidError
 from proto.parsing.address import join_port, split_port
 
 type Machine = Sequence[InterfaceAddress]
@@ -84,7 +86,7 @@ def change_addresses(
     Clients of `init` send the default listen address if the user gave none, so it changes nothing.
 
     Raises:
-        InvalidError: an address cannot be read.
+        InvalidError: an address cannot be read, or the node could not work with it.
     """
     listen = identity.listen_addr
     if request.listen_addr not in {"", LISTEN_DEFAULT if isinstance(request, InitRequest) else ""}:
@@ -109,7 +111,42 @@ def change_addresses(
         )
     if data_path := resolve_data_path(request.data_path_addr, machine):
         changed = replace(changed, data_path_addr=data_path, data_path_anchor=None)
+    _check_listening(identity, changed, machine)
+    if isinstance(request, RejoinRequest):
+        _check_reachable(identity, changed)
     return changed
+
+
+def _check_listening(old: Identity, new: Identity, machine: Machine) -> None:
+    """Refuse an address on which a manager could not open its ports."""
+    address = _parse_host(new.listen_addr)
+    is_possible = address.is_unspecified or address.is_loopback or is_own(new.listen_addr, machine)
+    if new.listen_addr != old.listen_addr and not is_possible:
+        raise InvalidError(f"cannot listen on {address}: this machine does not have that address")
+
+
+def _check_reachable(old: Identity, new: Identity) -> None:
+    """Refuse addresses that would cut a node off from the others."""
+    for before, after in zip(_list_hosts(old), _list_hosts(new), strict=True):
+        if after.is_loopback and not before.is_loopback:
+            raise InvalidError(f"other nodes cannot reach {after}: use an address of a network")
+    before, after = _list_hosts(old)[-1], _list_hosts(new)[-1]
+    if after.version != before.version:
+        raise InvalidError(
+            f"this node's container traffic uses IPv{before.version}, as that of all nodes must: "
+            f"add --data-path-addr with an IPv{before.version} address, or leave and join again"
+        )
+
+
+def _list_hosts(identity: Identity) -> tuple[IPv4Address | IPv6Address, ...]:
+    """Return the addresses for listening, for other daemons, and for container traffic."""
+    advertised = _parse_host(identity.advertise_addr)
+    data_path = ip_address(identity.data_path_addr or advertised)
+    return _parse_host(identity.listen_addr), advertised, data_path
+
+
+def _parse_host(address: str) -> IPv4Address | IPv6Address:
+    return ip_address(split_port(address, "address")[0])
 
 
 def _advertise(identity: Identity, advertise_addr: str) -> Identity:

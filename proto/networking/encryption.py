@@ -44,6 +44,11 @@ def has_switched(one: OverlayPeer, other: OverlayPeer) -> bool:
     )
 
 
+def has_lost_tunnel(peer: OverlayPeer) -> bool:
+    """Tell whether a node has no key, although pairs with it may have switched."""
+    return peer.clear_peers is not None and not peer.tunnel_key
+
+
 def list_switched(peers: Mapping[NodeID, OverlayPeer], own: OverlayPeer) -> set[NodeID]:
     """Return the peers with which a node has switched."""
     return {key for key, peer in peers.items() if key != own.node_id and has_switched(own, peer)}

@@ -143,6 +143,8 @@ def _update(console: Console, flags: Flags, _arguments: list[str]) -> None:
     spec = merged(cluster["Spec"], _with_certificates(flags))
     put_cluster(console, cluster, spec)
     console.line("Swarm updated.")
+    if flags.is_on("encrypt-traffic"):
+        console.warn("Pairs of nodes send clear text until their tunnel works: see swarm doctor.")
     if _is_autolocked(spec) and not before:
         _print_unlock(console, _unlock_key(console))
 

@@ -2,10 +2,11 @@
 
 import pytest
 
+from overlay.wireguard.tunnel_config import TunnelReport
 from proto.networking.encryption import list_switched
 
 from .test_nodes import cluster
-from .test_unreachable import block
+from .test_unreachable import block, list_marked
 
 __all__ = ["cluster"]
 
@@ -38,3 +39,14 @@ def test_pairs_switch_one_by_one_through_a_change_of_the_leader(cluster):
     block(cluster, "n1", "n2", "n3", seconds=0)
     cluster.tell("after 0 reboot n2 for 10", "after 0 reboot n3 for 10", "wait 90")
     assert list_pairs(cluster) == everybody
+
+
+@pytest.mark.parametrize("cluster", ["cluster 1 1"], indirect=True)
+def test_node_that_has_lost_wireguard_is_the_one_that_is_marked(cluster, monkeypatch):
+    """Although it is the manager; and the doctor blames no firewall."""
+    monkeypatch.setattr(cluster.hosts["n1"], "_report_tunnels", TunnelReport)
+    cluster.tell("after 0 restart n1 for 1", "wait 10")
+    block(cluster, "n1")
+    assert list_marked(cluster) == ["n1"]
+    said = cluster.run("n1", "doctor").output
+    assert ("has no WireGuard any more" in said, "Allow UDP" in said) == (True, False)

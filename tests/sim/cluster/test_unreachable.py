@@ -46,6 +46,7 @@ def test_join_says_so_and_waiting_tasks_stay_away(cluster):
     assert cluster.list_running() == cluster.list_running("batch") != []
     assert all(_REASON in list_errors(cluster, name) for name in needs)
     assert "gets no new tasks" in cluster.run("n1", "doctor").output
+    assert "gets no new tasks" in cluster.run("n2", "doctor").output
     nodes = cluster.find_leader().store.view().nodes
     assert all(node.is_open for node in nodes), "users' tasks stay on the manager"
     block(cluster, seconds=20)

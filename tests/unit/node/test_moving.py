@@ -7,6 +7,7 @@ from engine.interfaces.backend import InitRequest, RejoinRequest
 from node.host.addresses import InterfaceAddress
 from node.statemachine.moving import change_addresses, find_lost, locate
 from node.stored.identity import Identity
+from proto.errors import InvalidError
 
 # As an earlier release has stored it.
 STORED = msgspec.json.decode(
@@ -99,3 +100,20 @@ def test_operator_changes_what_is_given_for_good(given, advertise, listen, data_
     assert (found.advertise_addr, found.listen_addr) == (advertise, listen)
     assert found.chosen_data_path == data_path
     assert found.is_own_address is not advertise.startswith("203.")
+
+
+@pytest.mark.parametrize(
+    ("given", "message"),
+    [
+        ({"listen_addr": "10.0.0.99"}, "does not have that address"),
+        ({"listen_addr": "127.0.0.1"}, "cannot reach 127.0.0.1"),
+        ({"advertise_addr": "127.0.0.1"}, "cannot reach 127.0.0.1"),
+        ({"data_path_addr": "127.0.0.1"}, "cannot reach 127.0.0.1"),
+        ({"advertise_addr": "fd00::3"}, "uses IPv4"),
+        ({"data_path_addr": "fd00::3"}, "uses IPv4"),
+    ],
+)
+def test_address_that_would_cut_the_node_off_is_refused(given, message):
+    """Nothing is stored then."""
+    with pytest.raises(InvalidError, match=message):
+        change_addresses(STORED, RejoinRequest(**given), machine(BOTH))
