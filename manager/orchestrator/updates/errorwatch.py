@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from manager.access.quotas import check_services
 from manager.health.judge import is_paused_by_failure
 from manager.health.probation import Moment, find_fault
-from manager.orchestrator.rollout import is_active
+from manager.orchestrator.rollout import is_active, is_first_batch_observed
 from manager.orchestrator.updates.aftermath import end_pause, mark_failed, may_return
 from manager.orchestrator.updates.errorrates import closed_port, error_rise, explain_silence
 from manager.proxy.reports import read_outcome
@@ -46,7 +46,10 @@ async def watch_error_rates(store: Store, traffic: TrafficLog, clock: Clock) -> 
             or closed_port(service, view.tasks.find("service_id", service.id))
             or explain_silence(service, outcome)
         ):
-            return mark_failed(service, UpdateCause.REQUESTS_FAILED, reason, is_late=False)
+            # On a quiet site, the first requests may come only after the first batch.
+            is_untried = not outcome.has_answered and not is_first_batch_observed(service)
+            is_late = is_untried and may_return(view, service, now.wall)
+            return mark_failed(service, UpdateCause.REQUESTS_FAILED, reason, is_late=is_late)
         if may_return(view, service, now.wall) and (
             fault := find_fault(view, service, traffic.outcomes, now)
         ):

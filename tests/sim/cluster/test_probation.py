@@ -310,6 +310,11 @@ def test_plot(plot):
     check_plot(1, plot)
 
 
+def test_version_that_gets_its_first_requests_after_the_canary_is_taken_back():
+    """Its update is still going then."""
+    check_plot(1212, Plot("broken", "stack deploy", pause=2, visits_from=0, replicas=2))
+
+
 @pytest.mark.repeated
 @pytest.mark.parametrize("seed", choose_seeds(1, 100))
 def test_drawn_plot(seed):
