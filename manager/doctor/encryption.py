@@ -48,9 +48,7 @@ def _find_faults(view: View, nodes: list[Node]) -> Iterator[Check]:
         what = "Their swarmd is too old to encrypt all container traffic."
         yield Check(_TOPIC, "warning", what, "Upgrade them, or remove them.", names_of(old))
     if unable:
-        what = (
-            "These nodes have no WireGuard, so their traffic is in clear text or dropped."
-        )
+        what = "These nodes have no WireGuard, so their traffic is in clear text or dropped."
         remedy = f"On each of them, {WIREGUARD_REMEDY}. {_OR_TURN_OFF}"
         yield Check(_TOPIC, grade, what, remedy, names_of(unable))
     if waiting:

@@ -29,14 +29,12 @@ from manager.store.tasks.slots import is_wanted, slot_of
 from manager.store.tasks.spec_versions import is_up_to_date
 from proto.deployments.outcomes import DeploymentOutcome, RolloutCause
 from proto.objects import (
-    NANOSECONDS,
     ReplicatedMode,
     Rollout,
     RolloutFailure,
     Service,
     Task,
     UpdateCause,
-    UpdateConfig,
     UpdateState,
     UpdateStatus,
     is_job,
@@ -53,6 +51,8 @@ from proto.text import printable
 FAILURES_KEPT_MAX = 20
 TEXT_CHARACTERS_MAX = 1_000
 
+_PLACED_SECONDS = 5.0
+"""A global service that has no task after this time suits no node."""
 _EXITS = (
     "its tasks exit with 0 and are restarted: for a one-off task, set the restart condition to "
     "on-failure"
@@ -168,9 +168,12 @@ def _judge_tasks(view: View, service: Service, since: float, now: float) -> Verd
     if isinstance(spec.mode, ReplicatedMode):
         is_whole = len(done) >= spec.mode.replicas
     else:
-        seconds = (spec.update or UpdateConfig()).monitor_ns / NANOSECONDS
-        is_whole = bool(done) or (not tasks and has_elapsed(service.updated_at, seconds, now))
-        is_whole = is_whole and done >= {slot_of(task) for task in tasks if is_wanted(task)}
+        is_whole = bool(done) or (
+            not tasks and has_elapsed(service.updated_at, _PLACED_SECONDS, now)
+        )
+        # Without a status, the tasks of the former version still await the start of the update.
+        due = tasks if service.update_status else view.tasks.find("service_id", service.id)
+        is_whole = is_whole and done >= {slot_of(task) for task in due if is_wanted(task)}
     if is_whole:
         return Verdict(service, Progress.SETTLED)
     unproven = (row for slot, row in replicas.items() if slot not in done)

@@ -99,7 +99,7 @@ def test_tunnels_that_fail_hold_no_other_network_up(tmp_path: Path) -> None:
         cluster.add(overlay(2, is_encrypted=True))
         cluster.members.append(new)
         cluster.know(new, 11, clear, service="web")
-        with pytest.raises(UnavailableError, match="net2 is encrypted"):
+        with pytest.raises(UnavailableError, match="does not support encrypted networks"):
             await cluster.tell()
         server = await cluster.start(new, 11, clear)
         assert await _answers(cluster, client, server)
