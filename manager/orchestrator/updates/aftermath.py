@@ -51,11 +51,17 @@ def mark_failed(service: Service, cause: UpdateCause, detail: str, *, is_late: b
     return replace(service, update_status=status, served_version=service.previous_spec_version)
 
 
+def may_recover(view: View, service: Service, now: float) -> bool:
+    """Tell whether time or a request can end a pause, without any change of the tasks."""
+    replicas = list_updated(view, service, now)
+    return bool(replicas) and not any(row.newest.status.closed_ports for row in replicas)
+
+
 def end_pause(view: View, service: Service, outcome: Outcome, now: float) -> Service | None:
     """Return a service with its update completed, if all its replicas have recovered from it."""
     status, replicas = service.update_status, list_updated(view, service, now)
     assert status is not None
-    if not replicas or any(not r.is_proven or r.newest.status.closed_ports for r in replicas):
+    if not may_recover(view, service, now) or not all(row.is_proven for row in replicas):
         return None
     if status.failure and outcome.answering.isdisjoint(row.newest.id for row in replicas):
         return None

@@ -11,7 +11,7 @@ from manager.access.quotas import check_services
 from manager.health.judge import is_paused_by_failure
 from manager.health.probation import Moment, find_fault
 from manager.orchestrator.rollout import is_active, is_first_batch_observed
-from manager.orchestrator.updates.aftermath import end_pause, mark_failed, may_return
+from manager.orchestrator.updates.aftermath import end_pause, mark_failed, may_recover, may_return
 from manager.orchestrator.updates.errorrates import closed_port, error_rise, explain_silence
 from manager.proxy.reports import read_outcome
 from manager.reconciler.loop import Reconciler, Retry
@@ -19,7 +19,7 @@ from manager.reconciler.schedule import IDLE, Result
 from manager.store import Store, Transaction, View
 from proto.clock import Clock
 from proto.errors import DeniedError, SwarmError
-from proto.objects import ProxySettings, Service, UpdateCause
+from proto.objects import ProxySettings, Service, Task, UpdateCause
 from proto.routing.traffic import TrafficLog
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
@@ -62,7 +62,9 @@ async def watch_error_rates(store: Store, traffic: TrafficLog, clock: Clock) -> 
             row
             for row in view.services
             if row.update_status is not None
-            if is_routed(view, row) or is_paused_by_failure(row) or may_return(view, row, now.wall)
+            if is_routed(view, row)
+            or may_return(view, row, now.wall)
+            or (is_paused_by_failure(row) and may_recover(view, row, now.wall))
         ]
         for service in watched:
             if (changed := judge(view, service, now)) is not None:
@@ -74,7 +76,7 @@ async def watch_error_rates(store: Store, traffic: TrafficLog, clock: Clock) -> 
 
     retry = Retry("error_rates_not_judged", CHECK_SECONDS)
     loop = Reconciler(reconcile, retry, pause_seconds=CHECK_SECONDS)
-    await loop.run(store.watch(Service, ProxySettings))
+    await loop.run(store.watch(Service, ProxySettings, Task))
 
 
 def _store_verdict(tx: Transaction, judged: Service, changed: Service) -> None:

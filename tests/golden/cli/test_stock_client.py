@@ -360,7 +360,7 @@ def test_sends_the_credentials_that_docker_sends(
     (login / "stack.yml").write_text(STACK.format(image=image))
 
     def sent(path: str) -> dict[str, str]:
-        if engine.requests[-1].path == DEPLOY_PATH:
+        if any(request.path == DEPLOY_PATH for request in engine.requests):
             header = engine.posted(DEPLOY_PATH).json()["Services"][-1]["RegistryAuth"]
         else:
             header = engine.posted(path).headers["X-Registry-Auth"]

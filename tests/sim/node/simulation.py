@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from manager.control import Control
+from manager.health.probation import PROBATION_SECONDS
 from proto.errors import SequenceConflictError, SwarmError
 from proto.objects import NodeAvailability
 from proto.sessions.assignments import StatusUpdate
@@ -28,7 +29,7 @@ from .user import is_troubled, made, repaired
 
 STEPS_MIN, STEPS_MAX = 10, 25
 RECOVERY_SECONDS_MAX = 900.0
-CALM_SECONDS = 120.0
+CALM_SECONDS = PROBATION_SECONDS + 120.0
 TRAP_SECONDS_MAX = 15.0
 IDLE_SECONDS = 3600.0
 UPDATE_HOURS_MAX = 12

@@ -98,6 +98,6 @@ FIRST_DRAW = {
         (update._lacks_nodes, "if not draft.rules.is_bound_to_nodes or", "if True or"),
     ],
     "fbc2bdb1 users' tasks keep running when a dead manager is demoted": [
-        (places._counts, "if was_manager and", "if False and")
+        (places._counts, "or (was_manager and", "or (False and")
     ],
 }
