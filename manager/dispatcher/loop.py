@@ -80,6 +80,7 @@ from proto.monitoring.metrics import Histogram
 from proto.monitoring.usage import REPORTED_MAX, LatestUsage, TaskUsage
 from proto.networking.examination import RESULTS, Examination, ExaminationAnswer, ExaminationResult
 from proto.objects import (
+    Account,
     AttachmentRequest,
     Cluster,
     Departure,
@@ -108,7 +109,7 @@ from proto.system.waiting import until_first
 
 log: structlog.stdlib.BoundLogger = structlog.stdlib.get_logger()
 
-WATCHED_KINDS = (Task, Node, Cluster, Service, RetiringService, Network, *PROXY_KINDS)
+WATCHED_KINDS = (Task, Node, Cluster, Service, RetiringService, Network, Account, *PROXY_KINDS)
 """The objects whose changes can concern a node."""
 
 START_SECONDS_MAX = 2.0

@@ -1,5 +1,7 @@
 """What the manual says of nodes that are lost and return, with its times."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from .cluster import open_cluster
@@ -100,3 +102,14 @@ def test_node_that_is_cut_off_serves_and_keeps_its_starting_task(cluster, is_upd
     cluster.wait(60)
     assert cluster.list_running("web") == running
     assert list_served(cluster, "n1") == [task.config for task in running] != []
+
+
+@pytest.mark.parametrize("cluster", ["cluster 1 0"], indirect=True)
+def test_single_server_learns_what_users_may_reach_with_the_first_user(cluster):
+    """No heartbeat prompts its leader, and without the policy the node's ports stay open."""
+    told = []
+    cluster.hosts["n1"].node.share_reach(
+        SimpleNamespace(follow=lambda _id, data: told.append(data))
+    )
+    cluster.tell("wait 600", "n1$ user create ann", "wait 1")
+    assert any(told)
