@@ -3,7 +3,7 @@
 VXLAN believes every frame that reaches its port. So `table inet swarm_overlay` lets it in only from
 the tunnels, and between the addresses of nodes that have not switched to theirs (`sw_nodes`).
 Frames of encrypted networks come from the tunnels only. WireGuard is accepted between all addresses
-of all nodes (`sw_members`), and no container sends anything to these ports of a node:
+of all nodes (`sw_cluster`), and no container sends anything to these ports of a node:
 neither to its own node nor, forwarded, to another one, for which masquerading would make it this
 node's. Containers may use the port with the rest of the world.
 
@@ -25,7 +25,7 @@ from overlay.names import ipv6_of
 from overlay.vxlan import masquerading
 from proto.networking.networks import tunnel_networks, tunnel_ports
 
-_CONFINED, _NODES, _MEMBERS = "sw_confined", "sw_nodes", "sw_members"
+_CONFINED, _NODES, _MEMBERS = "sw_confined", "sw_nodes", "sw_cluster"
 # An empty chain whose name ends in the port says which one the table is for.
 _PORT = "sw_port-"
 _FAMILIES = (("ip", "4", "ipv4_addr"), ("ip6", "6", "ipv6_addr"))
