@@ -86,9 +86,18 @@ def mark_gone(tx: Transaction, row: BackupSet) -> None:
         tx.delete(BackupSet, row.id)
 
 
-def mark_missing(tx: Transaction, node_id: NodeID, volumes: Mapping[str, VolumeFacts]) -> None:
-    """Apply `mark_gone` to the sets of a node that are not among its volumes."""
+def mark_missing(
+    tx: Transaction, asked: View, node_id: NodeID, volumes: Mapping[str, VolumeFacts]
+) -> None:
+    """Apply `mark_gone` to the sets of a node that are not among its volumes.
+
+    `asked` is the state from before the node listed them. The list says nothing of a volume that a
+    set got later, as by a restore.
+    """
+    known = {(row.id, row.volume_created_at) for row in list_sets_on(asked, node_id)}
     for row in list_sets_on(tx, node_id):
+        if (row.id, row.volume_created_at) not in known:
+            continue
         facts = volumes.get(row.name)
         is_missing = facts is None or facts.created_at != row.volume_created_at
         # A replicated volume may be on its way to or from this node.

@@ -55,8 +55,9 @@ async def update_sets(
     Raises:
         SwarmError: the node cannot be asked.
     """
-    url = target.url if (target := get_target(store.view())) else ""
-    inventory = await fetch_inventory(store.view(), links, node, url)
+    asked = store.view()
+    url = target.url if (target := get_target(asked)) else ""
+    inventory = await fetch_inventory(asked, links, node, url)
     view = store.view()
     volumes = {facts.name: facts for facts in inventory.volumes if is_volume_name(facts.name)}
     volumes |= {facts.name: facts for facts in inventory.others if is_volume_name(facts.name)}
@@ -68,7 +69,7 @@ async def update_sets(
 
     def forget(tx: Transaction) -> None:
         tx.allow_parts()
-        mark_missing(tx, node.id, volumes)
+        mark_missing(tx, asked, node.id, volumes)
         record_disk(tx, url, node.id, is_same=inventory.is_target_on_data_disk)
 
     await store.update(forget)

@@ -487,7 +487,7 @@ class DataStory(Story):
                 settings.store_target(tx, TARGET, KEYS, self.rng)
             for node in self.list_ready():
                 volumes = {facts.name: facts for facts in self.list_facts(node.id)}
-                mark_missing(tx, node.id, volumes)
+                mark_missing(tx, tx, node.id, volumes)
                 for name, facts in volumes.items():
                     record_volume(tx, node, facts, self.rng)
                     if (row := find_set(tx, node.id, facts)) and row.users:

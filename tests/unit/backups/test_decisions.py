@@ -112,7 +112,7 @@ def test_removed_volume_keeps_its_backups_and_is_verified_weekly(story):
     """A new volume of its name does not get them."""
     old = story.deploy_volume("db")
     story.add_backup(old)
-    story.run(lambda tx: mark_missing(tx, "w1", {}))
+    story.run(lambda tx: mark_missing(tx, tx, "w1", {}))
     story.now += 8 * DAY
     new = story.report_volume("db", "w1")
     assert (len(story.get(old).entries), story.get(new).entries) == (1, ())
@@ -137,7 +137,7 @@ def test_member_reaches_only_the_backups_of_their_collection(story):
     """Not even by creating a volume with the name of one that was removed."""
     bank = story.deploy_volume("db", collection=BANK)
     backup = story.add_backup(bank)
-    story.run(lambda tx: mark_missing(tx, "w1", {}))
+    story.run(lambda tx: mark_missing(tx, tx, "w1", {}))
     story.now += 1
     shop = story.report_volume("db", "w1", collection=SHOP)
     for choice in ({}, {"backup_id": backup}):
@@ -241,6 +241,22 @@ def test_restored_cluster_holds_services_until_their_volumes_have_a_node(story):
     story.run(lambda tx: requests.cancel_restore(tx, ADMINISTRATOR, VolumeChoice(name="db")))
     assert find_start_wait(story.view, "db", story.now) is None
     assert len(story.get(sets[0]).entries) == 1
+
+
+def test_list_from_before_a_restore_does_not_free_its_volume(story):
+    """Otherwise another node's volume of the same name would be restored over it."""
+    sets = [story.report_volume("twin", node) for node in ("m1", "m2")]
+    state = story.view
+    for set_id in sets:
+        story.add_backup(set_id)
+    recover(story, state)
+    place_awaited(story)
+    asked, node = story.view, story.view.nodes.get("new")
+    (row,) = (row for row in map(story.get, sets) if row.destination)
+    facts = VolumeFacts(name="twin", created_at=1, collection="/")
+    story.run(lambda tx: placement.adopt_volume(tx, row, node, facts))
+    story.run(lambda tx: mark_missing(tx, asked, "new", {}))
+    assert place_awaited(story) == [("twin", "each node that fits has a volume of this name")]
 
 
 def test_members_volume_says_why_it_waits_for_a_worker(story):
