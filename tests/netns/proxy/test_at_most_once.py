@@ -81,6 +81,9 @@ async def test_every_fault_with_every_client(site, tasks):
         # curl may notice that it cannot go on sending before it reads the response.
         if path.startswith("/unread") and "GET" not in path and status == "broken":
             actual[path] = (502, count)
+        # The proxy may see the break before it has passed the response's head on.
+        if path.startswith("/partial") and status == 502:
+            actual[path] = ("broken", count)
     assert {path: got for path, got in actual.items() if got != expected[path]} == {}
     attempts = {path: count for path, (_, count) in expected.items()}
 
