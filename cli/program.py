@@ -113,6 +113,10 @@ class Console:
 type Run = Callable[[Console, Flags, list[str]], None]
 
 
+_PROJECT_OPTIONS = frozenset({"-f", "--file", "-p", "--project-name", "--env-file", "--profile"})
+"""Compose has these before its command."""
+
+
 class Spec(NamedTuple):
     """The declaration of a command.
 
@@ -123,6 +127,7 @@ class Spec(NamedTuple):
         least: the least number of arguments.
         most: the largest number of arguments; None for any number.
         interspersed: whether flags may follow the first argument.
+        habits: further flags, which the help leaves out: they have no effect, or a refusal.
     """
 
     run: Run
@@ -131,6 +136,7 @@ class Spec(NamedTuple):
     least: int = 0
     most: int | None = 0
     interspersed: bool = True
+    habits: tuple[Flag, ...] = ()
 
 
 class Command(click.Command):
@@ -150,7 +156,9 @@ class Command(click.Command):
         if any(flag.short == "h" for flag in self.spec.flags):
             known = (*self.spec.flags, HELP_FLAG._replace(short=""))
         try:
-            found, rest = flag_parser.parse(args, known, interspersed=self.spec.interspersed)
+            found, rest = flag_parser.parse(
+                args, (*known, *self.spec.habits), interspersed=self.spec.interspersed
+            )
         except FlagError as error:
             raise FlagError(f"{error.message}\n\n{self.hint(ctx)}") from error
         if found.is_on("help"):
@@ -322,7 +330,13 @@ class LazyGroup(click.Group):
         if not args and not ctx.resilient_parsing:
             click.echo(self.get_help(ctx))
             ctx.exit()
-        return super().parse_args(ctx, args)
+        try:
+            return super().parse_args(ctx, args)
+        except click.NoSuchOption as error:
+            if ctx.parent is None and error.option_name in _PROJECT_OPTIONS:
+                name = error.option_name
+                raise FlagError(f"{name} comes after the command, as in swarm up {name}") from error
+            raise
 
     @override
     def get_help(self, ctx: click.Context) -> str:

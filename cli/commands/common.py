@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from cli.connection.transport import filters, quoted
@@ -217,6 +217,8 @@ def await_end(
     query: dict[str, str | None],
     what: str,
     check: Callable[[], None] = lambda: None,
+    *,
+    services: Container[str] | None = None,
 ) -> None:
     """Wait until no container of some tasks runs any more, on nodes that can say so.
 
@@ -225,6 +227,7 @@ def await_end(
         query: chooses the tasks.
         what: names their containers in a message.
         check: raises an error if they will not end.
+        services: the IDs of those whose tasks count, for removed ones, which no filter can name.
     """
     from proto.states import TaskState  # noqa: PLC0415 -- only with --wait
 
@@ -233,6 +236,7 @@ def await_end(
             task.get("NodeID", "")
             for task in console.engine.get("/tasks", query)
             if not TaskState[task["Status"]["State"].upper()].is_terminal
+            if services is None or task["ServiceID"] in services
         }
         nodes = console.engine.get("/nodes") if places else []
         down = {

@@ -32,6 +32,7 @@ class Flag(NamedTuple):
         short: the one-letter form; "" if there is none.
         parse: reads a value, and raises `InvalidError` for one that is not valid.
         many: whether the flag may be repeated. Its value is then a list.
+        refusal: why the flag is an error, and what to do instead.
     """
 
     name: str
@@ -40,6 +41,7 @@ class Flag(NamedTuple):
     short: str = ""
     parse: Callable[[str], Any] = str
     many: bool = False
+    refusal: str = ""
 
     def display(self) -> str:
         """The flag as it is written in error messages."""
@@ -247,6 +249,8 @@ class Scan:
 
             message = f'invalid argument {quote(text)} for "{flag.display()}" flag: {error.message}'
             raise FlagError(message) from error
+        if flag.refusal and value:
+            raise CommandError(f"--{flag.name} is not supported: {flag.refusal}")
         if flag.many:
             self._found.setdefault(flag.name, []).append(value)
         else:

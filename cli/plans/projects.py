@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from typing import Any, NamedTuple
 
+from cli.errors import CommandError
 from proto.parsing.names import NAMESPACE_LABEL
 from proto.services import choices
 from proto.services.choices import RUN_LABEL
@@ -29,6 +30,53 @@ def is_stopped(service: Any) -> bool:
     return choices.is_stopped(service["Spec"].get("Labels") or {}) and not replicated.get(
         "Replicas"
     )
+
+
+def is_idle(service: Any) -> bool:
+    """Tell whether a service is stopped, or has no replicas."""
+    replicated = (service["Spec"].get("Mode") or {}).get("Replicated") or {}
+    return is_stopped(service) or replicated.get("Replicas") == 0
+
+
+def is_unstarted(service: Any) -> bool:
+    """Tell whether a service has no replicas, not even for `start`, as after a first `run`."""
+    return is_idle(service) and not is_stopped(service)
+
+
+def mark_stopped(spec: Any) -> None:
+    """Make a spec that of a stopped service.
+
+    Raises:
+        CommandError: it is a job.
+    """
+    if is_job({"Spec": spec}):
+        raise CommandError(
+            f"service {spec['Name']} is a job and runs to completion: to stop it now, remove it "
+            f"with swarm service rm {spec['Name']}"
+        )
+    modes, labels = spec.get("Mode") or {}, spec.get("Labels") or {}
+    is_global = modes.get("Global") is not None
+    replicas = 0 if is_global else (modes.get("Replicated") or {}).get("Replicas", 1)
+    if replicas or choices.STOPPED.label not in labels:
+        spec["Labels"] = {**labels, choices.STOPPED.label: str(replicas)}
+    if not is_global:
+        spec["Mode"] = {"Replicated": {"Replicas": 0}}
+
+
+def list_differences(changes: Iterable[Any]) -> dict[str, str]:
+    """Return how a plan changes what the tasks of each service get, by its name."""
+    found = {}
+    for change in changes:
+        details = change.get("Details") if change.get("ReplacesTasks") else None
+        if change["Kind"] == "service" and change["Action"] == "create":
+            found[change["Name"]] = "it is new"
+        elif change.get("NewContents"):
+            found[change["Name"]] = "its files have changed"
+        elif details:
+            # Only the key, since a value may be a password.
+            keys = dict.fromkeys(line.partition(":")[0].strip() for line in details)
+            found[change["Name"]] = ", ".join(keys)
+    return found
 
 
 def is_completed(service: Any) -> bool:
@@ -62,6 +110,16 @@ def list_dependencies(stack: str, service: Any, services: Iterable[Any]) -> list
         others = [left.pop(f"{stack}_{name}", None) or left.pop(name, None) for name in names]
         found += filter(None, others)
     return sorted(found[1:], key=lambda other: other["Spec"]["Name"])
+
+
+def list_dependents(stack: str, chosen: Iterable[Any], services: Collection[Any]) -> list[Any]:
+    """Return some services, and those that depend on them, also through others."""
+    ids = {service["ID"] for service in chosen}
+    return [
+        service
+        for service in services
+        if any(row["ID"] in ids for row in (service, *list_dependencies(stack, service, services)))
+    ]
 
 
 class StackVolume(NamedTuple):

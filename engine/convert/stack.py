@@ -43,7 +43,8 @@ class WireDeployment(msgspec.Struct, frozen=True, rename="pascal", forbid_unknow
     secrets to the stack's secret variables, whose values become their data. `Commit` counts only
     in the cluster's own deployments from git. `Substitutions` names the variables that do not get
     their stored or last values. `Uploads` names the volumes that the client fills: a dry run says
-    where, and a deployment is refused unless its tasks get their data.
+    where, and a deployment is refused unless its tasks get their data. `Deferred` has the specs of
+    the files' other services, which are neither deployed nor removed.
     """
 
     networks: list[Spec] = []
@@ -59,6 +60,7 @@ class WireDeployment(msgspec.Struct, frozen=True, rename="pascal", forbid_unknow
     project: WireProject | None = None
     substitutions: dict[str, Substitution] = {}
     uploads: list[str] = []
+    deferred: list[Spec] = []
 
     @override
     def __repr__(self) -> str:

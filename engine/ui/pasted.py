@@ -103,7 +103,7 @@ def converted(
         home=f"{_DIRECTORY}/~",
         variables=variables,
         read=files.text,
-        is_dotenv_partial=True,
+        partial_dotenvs=[dotenv],
         profiles=frozenset(asked.profiles),
         note_compose_file=texts.__setitem__,
         warn=warnings.append,

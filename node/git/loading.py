@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from cli.commands.stacks.files import DEFAULT_FILES, LoadedStack, find_default_files, with_builds
+from cli.commands.stacks.files import LoadedStack, with_builds
 from cli.commands.stacks.project import with_project
 from cli.errors import CommandError
 from cli.program import Console
@@ -21,6 +21,7 @@ from proto.deployments.gitwire import HOST_VARIABLE, CommitJob
 from proto.errors import InvalidError, SwarmError
 from proto.text import system_reason
 from stack.builds import ServiceBuild
+from stack.loading.filenames import DEFAULT_FILES, find_default_files, find_new_override
 from stack.loading.manifest import DOT_ENV, LoadSettings, Manifest, load
 from stack.report import LoadError
 from stack.schema.keys import BUILD
@@ -88,6 +89,10 @@ def _read_files(
             remedy = f"name the file with `swarm stack follow {job.stack} --compose-file FILE`"
             losses.refuse_unless_forced(job, problem, remedy, warn)
         return directory, [(DEFAULT_FILES[0], adapt.write_compose_file(job))]
+    if not job.files and (override := find_new_override(names, losses.list_former_files(job))):
+        problem = f"the stack was deployed without {override}, which Compose applies to {names[0]}"
+        remedy = f"name the files with `swarm stack follow {job.stack} --compose-file FILE`"
+        losses.refuse_unless_forced(job, problem, remedy, warn)
     files = []
     for name in names:
         try:
@@ -232,4 +237,4 @@ def read_commit(
         _check_losses(job, loaded, warn)
     required = list_passed_on(loaded.manifest) | references
     unset = list_unset(loaded.variables, job.last_variables, required, loaded.texts.values())
-    return built._replace(problems=(*built.problems, *problems), unset=unset), builds
+    return built._replace(problems=(*built.problems, *problems), substitutions=unset), builds

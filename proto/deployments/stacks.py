@@ -35,6 +35,8 @@ class Substitution(StrEnum):
     DOTENV = "dotenv"
     SECRET = "secret"  # noqa: S105 -- a kind
     """A value from any of these, in the place of a secret variable."""
+    FILE = "file"
+    """Another value in a `.env` that tasks get as a file."""
     EMPTY = "empty"
     DEFAULT = "default"
 

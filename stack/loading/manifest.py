@@ -6,7 +6,7 @@ The caller provides the function that reads files, and the environment variables
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -80,10 +80,11 @@ class LoadSettings(msgspec.Struct, frozen=True, kw_only=True):
         has_dotenv: whether `.env` beside an included file is read, as that beside the first one is.
         read: returns the text of a file, given its absolute path; raises `OSError`.
         profiles: the active profiles. Services that only have other profiles are omitted.
+        services: the services whose profiles are active too.
         expands: whether `$NAME` in the files stands for a variable.
         note_compose_file: is told the name and the text of each compose file that is read.
         warn: is told each warning.
-        is_dotenv_partial: whether `.env` only has changes to the stack's variables, as in the UI.
+        partial_dotenvs: the paths of each `.env` that only has changes to the stack's variables.
         builds_all: whether services with `build` are built even if they have an image.
         secret_values: those of the secret variables, for build secrets; only the leader has them.
         is_compose: whether the files mean what they do for Docker Compose, not for `docker stack`.
@@ -95,11 +96,12 @@ class LoadSettings(msgspec.Struct, frozen=True, kw_only=True):
     variables: Variables
     read: Callable[[str], str]
     profiles: frozenset[str] = frozenset()
+    services: frozenset[str] = frozenset()
     expands: bool = True
     has_dotenv: bool = True
     note_compose_file: Callable[[str, str], None] = lambda _name, _text: None
     warn: Callable[[str], None] = lambda _message: None
-    is_dotenv_partial: bool = False
+    partial_dotenvs: Collection[str] = ()
     builds_all: bool = False
     secret_values: Mapping[str, str] = {}
     is_compose: bool = False
@@ -154,7 +156,9 @@ def load(files: Sequence[tuple[str, str]], settings: LoadSettings) -> Manifest:
         if settings.is_compose:
             settings = _apply_compose_variables(files, settings)
         manifest = _Loader(settings, progress).files(files)
-        services, disabled = split_by_profiles(manifest["services"], settings.profiles)
+        named = (manifest["services"].get(name, {}) for name in settings.services)
+        profiles = settings.profiles.union(*(row.get("profiles", ()) for row in named))
+        services, disabled = split_by_profiles(manifest["services"], profiles)
         check_profiles(manifest["services"], settings.profiles, settings.variables, report)
         for name, service in services.items() if settings.is_compose else ():
             progress.loaders[name].complete_service(name, service)
@@ -552,7 +556,7 @@ class _Loader:
                 )
             else:
                 read = variables_in(content, self._name_of(path), variables, here, is_raw=is_raw)
-            is_partial = self._settings.is_dotenv_partial and self._name_of(path) == DOT_ENV
+            is_partial = path in self._settings.partial_dotenvs
             found |= complete_dotenv(read, variables) if is_partial else read
         own = service.get("environment", {})
         known = self._progress.from_env_files

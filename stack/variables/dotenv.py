@@ -34,7 +34,7 @@ _SURROGATE = re.compile("[\udc00-\udfff]")
 
 
 def read_dotenv(
-    text: str, environment: Mapping[str, str], path: str, stored: Mapping[str, str] = {}
+    text: str, environment: Mapping[str, str], path: str, *others: Mapping[str, str]
 ) -> dict[str, str]:
     """Return the variables of a file.
 
@@ -42,13 +42,13 @@ def read_dotenv(
         text: the content of the file.
         environment: what values may refer to, beside the variables above them; it overrides these.
         path: the name of the file, for messages. They never contain a value, as it may be secret.
-        stored: what values may refer to as well; the file overrides these.
+        others: what values may refer to as well; the file overrides these.
 
     Raises:
         InvalidError: a line is malformed.
     """
     found: dict[str, str] = {}
-    known = Variables(environment, found, stored).with_references()
+    known = Variables(environment, found, *others).with_references()
     text = text.replace("\r\n", "\n")
     at = _end(_SKIPPED.match(text))
     while at < len(text):

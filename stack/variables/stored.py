@@ -8,6 +8,7 @@ from typing import Any, override
 
 from proto.deployments.gitwire import HOST_VARIABLE
 from proto.deployments.stacks import Substitution, is_password_name
+from stack.compose_mode import PROJECT_MOUNT
 from stack.variables.interpolation import SecretVariableError, Variables
 from stack.variables.secret_references import find_references
 
@@ -56,9 +57,24 @@ def read_stand_in(variables: Variables) -> dict[str, str]:
 
 
 def complete_dotenv(given: Mapping[str, str], variables: Variables) -> dict[str, str]:
-    """Add the stack's variables to a `.env` that only has changes; secret ones stay references."""
+    """Add the stack's variables to a `.env` that only has changes; secret ones stay references.
+
+    One that both have gets the value of `${NAME}`, so `list_overridden` notices each change.
+    """
     own = read_stand_in(variables)
-    return own | {k: v for k, v in given.items() if not find_references(own.get(k, ""))}
+    plain = (name for name in given if name in own and not find_references(own[name]))
+    return {**given, **own} | {name: variables.with_references()[name] for name in plain}
+
+
+def is_delivered(manifest: Mapping[str, Any], path: str) -> bool:
+    """Tell whether tasks get a file of the project: as a mount, a secret or a config."""
+    mounts = (row for keys in manifest["services"].values() for row in keys.get("volumes", ()))
+    files = (
+        row for section in ("secrets", "configs") for row in manifest.get(section, {}).values()
+    )
+    return any(row.get("type") == PROJECT_MOUNT and row["source"] == path for row in mounts) or any(
+        row.get("file") == path for row in files
+    )
 
 
 def list_passed_on(manifest: Mapping[str, Any]) -> set[str]:

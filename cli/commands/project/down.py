@@ -8,19 +8,28 @@ from collections.abc import Collection, Iterator, Sequence
 from http import HTTPStatus
 
 from cli.commands import common
-from cli.commands.project.locating import LOCATING, Project, open_project
+from cli.commands.project import habits
+from cli.commands.project.locating import FILE, LOCATING, Project, open_project
 from cli.commands.project.timeout import TIMEOUT, check_timeout
 from cli.commands.stacks.objects import stack_filter
-from cli.commands.stacks.stack import REMOVE, is_followed
+from cli.commands.stacks.stack import REMOVE, is_followed, remove_objects
 from cli.commands.volumetrash import print_removal
 from cli.connection.choice import chosen_context
 from cli.connection.endpoint import DEFAULT_CONTEXT
 from cli.connection.transport import filters, quoted
 from cli.errors import CommandError, DaemonError, DeclinedError, joined
 from cli.parsing.flags import Flag, Flags
-from cli.plans.projects import IN_USE, SHARED, StackVolume, choose_volumes, convert_volume
+from cli.plans.partial import Extent, limit_volumes, read_extent
+from cli.plans.projects import (
+    IN_USE,
+    SHARED,
+    StackVolume,
+    choose_volumes,
+    convert_volume,
+    list_dependents,
+)
 from cli.program import Console, Spec
-from proto.errors import SwarmError
+from proto.errors import InvalidError, SwarmError
 from proto.volumes.trashwire import TRASH_PATH
 
 RELEASE_SECONDS_MAX = 30.0
@@ -28,35 +37,78 @@ RELEASE_SECONDS_MAX = 30.0
 _TASK_LABEL = "com.docker.swarm.task.id"
 
 
-def _down(console: Console, flags: Flags, _arguments: list[str]) -> None:
-    project = open_project(console, flags)
-    check_timeout(console, flags, project.services.values())
-    stack, cluster = project.stack, _name_cluster(console)
-    volumes = _plan_volumes(console, project) if flags.is_on("volumes") else []
-    parts = list(_describe_objects(console, project))
+def _down(console: Console, flags: Flags, arguments: list[str]) -> None:
+    whole = open_project(console, flags)
+    stack, cluster = whole.stack, _name_cluster(console)
+    extent = _find_extent(console, flags, whole, arguments)
+    services = {
+        name: row for name, row in whole.services.items() if extent.has(row["Spec"]["Name"])
+    }
+    project, others = whole._replace(services=services), whole.services.keys() - services.keys()
+    check_timeout(console, flags, services.values())
+    volumes = _plan_volumes(console, whole, extent) if flags.is_on("volumes") else []
+    parts = list(_describe_objects(console, project, is_whole=not others))
     trashed = [volume for volume in volumes if not volume.kept_because]
     if parts or trashed:
-        console.line(f"This removes stack {stack} from {cluster}:")
+        console.line(f"This removes {'a part of ' * bool(others)}stack {stack} from {cluster}:")
         console.write("".join(f"  {part}\n" for part in parts))
         if trashed:
             names = ", ".join(sorted({volume.name for volume in trashed}))
             console.line(f"  volumes, into the trash: {names}")
     else:
         console.line(f"Stack {stack} has nothing to remove on {cluster}.")
+    if others and not arguments:
+        names = ", ".join(sorted(others))
+        console.line(f"Services of other files are kept, unless you add --remove-orphans: {names}")
     if not flags.is_on("volumes"):
         console.line("Its volumes are kept.")
     for name, reason in sorted({(v.name, v.kept_because) for v in volumes if v.kept_because}):
         console.line(f"Volume {name} is kept: {reason}")
+    if flags.is_on("dry-run"):
+        return
     if (parts or trashed) and not flags.is_on("yes"):
-        console.write("Go on? [y/N] ")
-        console.flush()
-        if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
-            console.line("")
-            raise DeclinedError(f"stack {stack} was not changed: confirm with --yes")
+        _confirm(console, stack)
     if parts:
-        REMOVE.run(console, Flags(wait=True), [stack])
+        _remove_services(console, project, is_whole=not others)
     if flags.is_on("volumes"):
         _remove_volumes(console, project, volumes)
+
+
+def _confirm(console: Console, stack: str) -> None:
+    console.write("Go on? [y/N] ")
+    console.flush()
+    if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
+        console.line("")
+        raise DeclinedError(f"stack {stack} was not changed: confirm with --yes")
+
+
+def _remove_services(console: Console, project: Project, *, is_whole: bool) -> None:
+    stack, services = project.stack, list(project.services.values())
+    if is_whole:
+        REMOVE.run(console, Flags(wait=True), [stack])
+        return
+    remove_objects(console, stack, {"service": services})
+    ids = {row["ID"] for row in services}
+    common.await_end(console, stack_filter(stack), f"its containers of {stack}", services=ids)
+
+
+def _find_extent(console: Console, flags: Flags, project: Project, names: Sequence[str]) -> Extent:
+    """Return what the arguments name, or else what the files have; without files, everything."""
+    extent, stack = Extent(), project.stack
+    if project.folder or FILE.name in flags:
+        from cli.commands.project.folder import find_folder  # noqa: PLC0415 -- slow to load
+
+        folder = project.folder or find_folder(flags)
+        assert folder is not None, "a file that is named and missing is an error"
+        try:
+            extent = read_extent(stack, folder.survey(console))
+        except InvalidError as error:
+            hint = f"To remove the whole stack without its files, run swarm down -p {stack}"
+            raise CommandError(f"{error.message}\n{hint}") from error
+    if names:
+        chosen = list_dependents(stack, project.select(names).values(), project.services.values())
+        return extent._replace(services={row["Spec"]["Name"] for row in chosen}, volumes=())
+    return extent._replace(services=None) if flags.is_on("remove-orphans") else extent
 
 
 def _name_cluster(console: Console) -> str:
@@ -65,9 +117,11 @@ def _name_cluster(console: Console) -> str:
     return f"the cluster{name} at {console.engine.endpoint.host}"
 
 
-def _describe_objects(console: Console, project: Project) -> Iterator[str]:
+def _describe_objects(console: Console, project: Project, *, is_whole: bool) -> Iterator[str]:
     if project.services:
-        yield f"services, with their revisions: {', '.join(project.services)}"
+        yield f"services{', with their revisions' * is_whole}: {', '.join(project.services)}"
+    if not is_whole:
+        return
     for kind in ("networks", "secrets", "configs"):
         if found := console.engine.get(f"/{kind}", stack_filter(project.stack)):
             yield f"{kind}: {len(found)}"
@@ -82,15 +136,17 @@ def _list_volumes(console: Console) -> tuple[list[StackVolume], set[str]]:
     return list(dict.fromkeys(map(convert_volume, found))), silent
 
 
-def _plan_volumes(console: Console, project: Project) -> list[StackVolume]:
+def _plan_volumes(console: Console, project: Project, extent: Extent) -> list[StackVolume]:
     """Return the stack's volumes.
 
     Raises:
         CommandError: one of them cannot go into the trash now.
     """
     listed, silent = _list_volumes(console)
-    external = project.folder.list_external_volumes(console) if project.folder else set()
-    volumes = choose_volumes(project.stack, listed, console.engine.get("/services"), external)
+    volumes = choose_volumes(
+        project.stack, listed, console.engine.get("/services"), extent.external
+    )
+    volumes = limit_volumes(volumes, project.services.values(), extent)
     for volume in volumes:
         if volume.node_id in silent:
             node = common.node_names(console).get(volume.node_id, volume.node_id)
@@ -168,10 +224,13 @@ DOWN = Spec(
     _down,
     (
         *LOCATING,
-        Flag("remove-orphans", "", "Also remove services that are not in the files (always done)"),
+        Flag("dry-run", "", "Only show what would be removed"),
+        Flag("remove-orphans", "", "Also remove the stack's services that are not in the files"),
         TIMEOUT,
         Flag("volumes", "", "Also put its volumes into the trash, except external and shared", "v"),
         Flag("yes", "", "Do not ask for a confirmation", "y"),
     ),
-    "[OPTIONS]",
+    "[OPTIONS] [SERVICE...]",
+    most=None,
+    habits=habits.DOWN,
 )

@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any
 
 from cli.commands.nodeflag import NODE, with_node
+from cli.commands.project import habits
 from cli.commands.project.locating import FILE, NAME
 from cli.commands.project.targets import find_container
 from cli.connection.transport import CHUNK_BYTES, DuplexStream, Engine, quoted
@@ -149,5 +150,6 @@ EXEC = with_node(
         least=2,
         most=None,
         interspersed=False,
+        habits=habits.EXEC,
     )
 )

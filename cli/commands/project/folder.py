@@ -5,18 +5,21 @@ from __future__ import annotations
 import contextlib
 from typing import NamedTuple, override
 
-from cli.commands.stacks.files import LoadedStack, NoFilesError, load_stack, name_project
+from cli.commands.stacks.files import load_stack, name_project, survey_files
+from cli.commands.stacks.finding import FoundFiles, NoFilesError, find_files
 from cli.commands.stacks.folder import find_origin, name_folder
-from cli.commands.stacks.objects import stack_path
+from cli.commands.stacks.inputs import Inputs
+from cli.commands.stacks.naming import fetch_deployed_files
 from cli.commands.stacks.plan import fetch_project
 from cli.errors import CommandError
 from cli.parsing.flags import Flags
 from cli.program import Console
 from proto.deployments.projects import is_same_project
 from proto.text import printable
+from stack.loading.manifest import Manifest
 
 
-class _QuietConsole(Console):
+class QuietConsole(Console):
     """Leaves the warnings about the files to `swarm up`."""
 
     @override
@@ -25,39 +28,44 @@ class _QuietConsole(Console):
 
 
 class ProjectFolder(NamedTuple):
-    """A project on this machine, with the flags by which `swarm up` would read it."""
+    """A project on this machine, with the flags by which `swarm up` would read it.
+
+    `named_stack` is the value of `-p`.
+    """
 
     stack: str
-    directory: str
+    found: FoundFiles
     flags: Flags
+    named_stack: str = ""
+
+    def find_obstacle(self, console: Console) -> str:
+        """Return why the stack is not this project's; "" if it is."""
+        stored, directory = fetch_project(console, self.stack), self.found.directory
+        if stored["Origin"] == name_folder(directory) or is_same_project(
+            stored["Origin"], find_origin(directory), lambda: self._is_deployed(console)
+        ):
+            return ""
+        origin = printable(stored["Origin"], 1000)
+        return f"belongs to another project ({origin})" if origin else "has other files"
 
     def check_stack(self, console: Console) -> None:
         """Refuse a stack that has this project's name, but belongs to another."""
-        stored = fetch_project(console, self.stack)
-        if stored["Origin"] != name_folder(self.directory) and not is_same_project(
-            stored["Origin"], find_origin(self.directory), lambda: self._is_deployed(console)
-        ):
-            origin = printable(stored["Origin"], 1000)
-            fact = f"belongs to another project ({origin})" if origin else "has other files"
+        if fact := self.find_obstacle(console):
             raise CommandError(
                 f"stack {self.stack} {fact}: if you mean that stack, add -p {self.stack}"
             )
 
-    def list_external_volumes(self, console: Console) -> set[str]:
-        """Return the names of the volumes that the files call external."""
-        volumes = self._load(console).manifest.get("volumes", {})
-        return {item.get("name", key) for key, item in volumes.items() if item.get("external")}
+    def survey(self, console: Console) -> Manifest:
+        """Return the manifest with all profiles; raises as `survey_files`."""
+        return survey_files(console, self.found, self.stack)
 
     def _is_deployed(self, console: Console) -> bool:
         """Tell whether the stack's newest revision has these compose files."""
-        if not (revisions := console.engine.get(stack_path(self.stack, "revisions"))):
+        if not (deployed := fetch_deployed_files(console, self.stack)):
             return False
-        newest = console.engine.get(stack_path(self.stack, f"revisions/{revisions[0]['Revision']}"))
-        return sorted(newest["ComposeFiles"].values()) == sorted(self._load(console).texts.values())
-
-    def _load(self, console: Console) -> LoadedStack:
-        with contextlib.closing(_QuietConsole(console.host, console.context)) as quiet:
-            return load_stack(quiet, self.flags, stack=self.stack)
+        with contextlib.closing(QuietConsole(console.host, console.context)) as quiet:
+            loaded = load_stack(quiet, self.flags, stack=self.stack, found=self.found)
+        return sorted(deployed.values()) == sorted(loaded.texts.values())
 
 
 def find_folder(flags: Flags) -> ProjectFolder | None:
@@ -66,6 +74,8 @@ def find_folder(flags: Flags) -> ProjectFolder | None:
     if "env-file" in flags:
         chosen["env-file"] = flags["env-file"]
     try:
-        return ProjectFolder(*name_project(_QuietConsole(), chosen), chosen)
+        found = find_files(chosen, Inputs())
     except NoFilesError:
         return None
+    named = flags.text("project-name")
+    return ProjectFolder(named or name_project(found), found, chosen, named)

@@ -6,14 +6,22 @@ from collections.abc import Collection
 from typing import Any
 
 from cli.commands import common
+from cli.commands.project import habits
 from cli.commands.project.locating import LOCATING, Project, open_project
-from cli.commands.project.timeout import TIMEOUT, check_timeout
+from cli.commands.project.timeout import TIMEOUT, WAIT_TIMEOUT, check_timeout
 from cli.commands.services import moving
 from cli.commands.stacks.outcome import Outcome
 from cli.commands.stacks.wait import await_stack
 from cli.consent import with_consent
 from cli.parsing.flags import Flag, Flags
-from cli.plans.projects import is_completed, is_job, is_stopped, list_dependencies, order_services
+from cli.plans.projects import (
+    is_completed,
+    is_job,
+    is_stopped,
+    is_unstarted,
+    list_dependencies,
+    order_services,
+)
 from cli.program import Console, Run, Spec
 from proto.deployments.outcomes import Goal
 
@@ -26,6 +34,8 @@ def _stop(console: Console, flags: Flags, arguments: list[str]) -> None:
         if is_job(service) and not arguments:
             if not is_completed(service) or "NextExecution" in service.get("JobStatus", ()):
                 console.warn(f"warning: {name} is a job, which cannot be stopped")
+        elif is_unstarted(service):
+            continue
         elif is_job(service) or not is_completed(service):  # `start` would run it again.
             wanted.append(service)
     check_timeout(console, flags, wanted)
@@ -79,12 +89,15 @@ def start_services(
     if wanted and not flags.is_on("detach"):
         names = [service["Spec"]["Name"] for service in wanted]
         outcome = Outcome(console, project.stack, Goal.SERVING, names)
-        await_stack(console, outcome, quiet=flags.is_on("quiet"))
+        seconds_max = flags.get(WAIT_TIMEOUT.name, 0)
+        await_stack(console, outcome, quiet=flags.is_on("quiet"), seconds_max=seconds_max)
 
 
-def _declare(run: Run, *own: Flag) -> Spec:
-    flags = (*LOCATING, common.DETACH, common.QUIET_PROGRESS, *own)
-    return with_consent(Spec(run, flags, "[OPTIONS] [SERVICE...]", most=None))
+def _declare(run: Run, own: Flag, hidden: tuple[Flag, ...]) -> Spec:
+    flags = (*LOCATING, common.DETACH, common.QUIET_PROGRESS, own)
+    return with_consent(Spec(run, flags, "[OPTIONS] [SERVICE...]", most=None, habits=hidden))
 
 
-RESTART, START, STOP = _declare(_restart, TIMEOUT), _declare(_start), _declare(_stop, TIMEOUT)
+RESTART = _declare(_restart, TIMEOUT, habits.RESTART)
+START = _declare(_start, WAIT_TIMEOUT, habits.START)
+STOP = _declare(_stop, TIMEOUT, habits.STOP)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Sequence
 from pathlib import Path
@@ -12,13 +13,14 @@ from cli.errors import CommandError
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console
 from proto.text import did_you_mean
+from stack.loading.filenames import DEFAULT_FILES
 
 if TYPE_CHECKING:
     from cli.commands.project.folder import ProjectFolder
 
 NAME = Flag("project-name", "string", "Name of the stack (default: this folder's project)", "p")
 FILE = Flag("file", "strings", "Path to a Compose file (default compose.yaml)", "f", many=True)
-ENV_FILE = Flag("env-file", "string", 'Environment file of the project, or "none" (default ".env")')
+ENV_FILE = Flag("env-file", "list", 'File of variables, or "none" (default ".env")', many=True)
 LOCATING = (NAME, FILE, ENV_FILE)
 
 
@@ -54,7 +56,7 @@ class Project(NamedTuple):
 def locate_project(console: Console, flags: Flags) -> Project | None:
     """Return the project that the flags or the folder name, unchecked; None if they name none."""
     folder = None
-    if NAME.name not in flags and (flags.has_any(FILE.name, ENV_FILE.name) or _may_have_files()):
+    if NAME.name not in flags and (flags.has_any(FILE.name, ENV_FILE.name) or may_have_files()):
         from cli.commands.project.folder import find_folder  # noqa: PLC0415 -- slow to load
 
         folder = find_folder(flags)
@@ -63,6 +65,11 @@ def locate_project(console: Console, flags: Flags) -> Project | None:
     )
     if stack is None:
         return None
+    return read_project(console, stack, folder)
+
+
+def read_project(console: Console, stack: str, folder: ProjectFolder | None = None) -> Project:
+    """Return a stack as it is now."""
     found = console.engine.get("/services", {**stack_filter(checked_name(stack)), "status": "true"})
     services = {}
     # A service that was given the stack's label may have the short name of another as its name.
@@ -88,7 +95,11 @@ def open_project(console: Console, flags: Flags) -> Project:
     return project
 
 
-def _may_have_files() -> bool:
+def may_have_files() -> bool:
     """Tell whether loading the reader of compose files can be worth its time."""
-    patterns = ("*.yaml", "*.yml", ".env")
-    return "COMPOSE_FILE" in os.environ or any(any(Path().glob(text)) for text in patterns)
+    if os.environ.keys() & {"COMPOSE_FILE", "COMPOSE_ENV_FILES"} or Path(".env").exists():
+        return True
+    with contextlib.suppress(FileNotFoundError):  # The current directory was removed.
+        folders = (Path.cwd(), *Path.cwd().parents)
+        return any((folder / name).exists() for folder in folders for name in DEFAULT_FILES)
+    return False

@@ -9,13 +9,14 @@ from http import HTTPStatus
 from queue import Queue
 from typing import Any
 
+from cli.commands.project import habits
 from cli.commands.project.locating import ENV_FILE, FILE, NAME, Project, open_project
 from cli.commands.services.logs import LOGS as SERVICE_LOGS
 from cli.commands.services.logs import list_logged, read_query
 from cli.connection.transport import Engine, quoted
 from cli.errors import CommandError, DaemonError
 from cli.output.logstream import FrameReader, LogLine, parse_line
-from cli.parsing.flags import Flag, Flags
+from cli.parsing.flags import Flag, Flags, unsigned
 from cli.plans.projects import is_stopped
 from cli.program import Console, Spec
 from proto.errors import SwarmError
@@ -52,7 +53,7 @@ def _logs(console: Console, flags: Flags, arguments: list[str]) -> None:
     # Only a search, which an empty pattern is too, sorts the lines of several tasks.
     query |= {"grep": query["grep"] or "", "details": "1", "per_service": "1"}
     width = max(map(len, services)) + len("-1")
-    has_failed, has_times = False, flags.is_on("timestamps")
+    has_failed, has_times, slot = False, flags.is_on("timestamps"), flags.get("index")
     for item in _read_project(console, project, services, query):
         if isinstance(item, SwarmError):
             console.warn(item.message)
@@ -60,7 +61,7 @@ def _logs(console: Console, flags: Flags, arguments: list[str]) -> None:
             continue
         for line in item:
             name = names.get(line.origin.service_name)
-            if name is None:
+            if name is None or (slot and str(line.origin.slot) != str(slot)):
                 continue
             name += f"-{line.origin.slot}" if line.origin.slot else ""
             prefix = b"" if flags.is_on("no-log-prefix") else f"{name:{width}}  | ".encode()
@@ -129,9 +130,10 @@ LOGS = Spec(
     (
         *(NAME, FILE._replace(short=""), ENV_FILE),
         *(f for f in SERVICE_LOGS.flags if f.name in _SHARED_FLAGS),
-        Flag("no-color", "", "Print no colours (always done)"),
+        Flag("index", "uint", "Only show the tasks of this slot", "", unsigned),
         Flag("no-log-prefix", "", "Do not print the service's name before each line"),
     ),
     "[OPTIONS] [SERVICE...]",
     most=None,
+    habits=habits.LOGS,
 )

@@ -9,16 +9,30 @@ from typing import Any
 import msgspec
 
 from cli.commands import common
+from cli.commands.project import habits
 from cli.commands.project.locating import LOCATING, open_project
 from cli.commands.stacks.addresses import describe_ports, find_address
 from cli.errors import DaemonError
 from cli.formats.project import VIEW, format_row
 from cli.parsing.flags import Flag, Flags
 from cli.program import Console, Spec
+from proto.errors import InvalidError
 from proto.monitoring.alertwire import ALERTS_PATH
 from proto.services.applicationwire import APPLICATIONS_PATH, WireApplication, WireCondition
 
 _UNKNOWN = WireCondition(label="Unknown", tone="plain")
+
+
+def _parse_status(text: str) -> str:
+    if text not in {"running", "exited"}:
+        raise InvalidError("use running or exited; the column STATE tells more")
+    return text
+
+
+def _parse_filter(text: str) -> str:
+    if not text.startswith("status="):
+        raise InvalidError("use status=running or status=exited")
+    return _parse_status(text.removeprefix("status="))
 
 
 def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
@@ -26,6 +40,12 @@ def _list(console: Console, flags: Flags, arguments: list[str]) -> None:
     if not project.services and not arguments:
         console.warn(f"Stack {project.stack} has no services.")
     services = project.select(arguments) if project.services or arguments else {}
+    if wanted := {*flags.many("status"), *flags.many("filter")}:
+        services = {
+            name: service
+            for name, service in services.items()
+            if ("running" if service["ServiceStatus"]["RunningTasks"] else "exited") in wanted
+        }
     if flags.is_on("services"):
         console.write("".join(f"{name}\n" for name in services))
         return
@@ -62,11 +82,13 @@ PS = Spec(
     _list,
     (
         *LOCATING,
-        Flag("all", "", "Also list stopped and completed services (always done)", "a"),
+        Flag("filter", "list", "As --status, written status=STATUS", "", _parse_filter, many=True),
         common.FORMAT,
         Flag("quiet", "", "Only display service IDs", "q"),
         Flag("services", "", "Only display service names"),
+        Flag("status", "list", 'Only those "running" or "exited"', "", _parse_status, many=True),
     ),
     "[OPTIONS] [SERVICE...]",
     most=None,
+    habits=habits.PS,
 )

@@ -9,9 +9,18 @@ import sys
 import time
 from typing import Any
 
+from cli.commands.project import habits
 from cli.commands.project.execute import choose_streams
 from cli.commands.project.lifecycle import start_services
-from cli.commands.project.locating import FILE, NAME, Project, locate_project
+from cli.commands.project.locating import (
+    FILE,
+    LOCATING,
+    NAME,
+    Project,
+    locate_project,
+    may_have_files,
+    read_project,
+)
 from cli.commands.project.runstream import RunStream
 from cli.connection.transport import filters, quoted
 from cli.errors import CommandError, DaemonError
@@ -27,21 +36,12 @@ from proto.services.runwire import RUNS_PATH
 _POLL_SECONDS_MIN, _POLL_SECONDS_MAX = 0.02, 0.5
 _QUIET_SECONDS = 2.0
 _ENDED = frozenset({"complete", "shutdown", "failed", "rejected", "remove", "orphaned"})
-_NO_CLIENTS = "a command of swarm run gets no clients; reach a task with swarm port-forward"
-_REFUSED = {
-    "detach": "the command ends with its client; for one that goes on, create a job with swarm "
-    "service create --mode replicated-job",
-    "publish": _NO_CLIENTS,
-    "service-ports": _NO_CLIENTS,
-    "use-aliases": _NO_CLIENTS,
-    "volume": "the command runs on a node, with the service's mounts; pass a file as its input",
-    "build": "the command has the deployed image; build and deploy with swarm up first",
-}
 
 
 def _run(console: Console, flags: Flags, arguments: list[str]) -> None:
     name, *command = arguments
-    _refuse_habits(flags)
+    if re.fullmatch(r".*:.*|[0-9]+(/\w+)", flags.text(NAME.name)):
+        raise CommandError(f"-p names the stack, and publishes no port: {habits.NO_CLIENTS}")
     if flags.is_on("no-tty") or flags.is_on("no-TTY"):
         flags = Flags({"interactive": True, **flags, "tty": False})
     has_terminal, has_input = choose_streams(console, flags)
@@ -68,14 +68,6 @@ def _run(console: Console, flags: Flags, arguments: list[str]) -> None:
         raise CommandError("", code)
 
 
-def _refuse_habits(flags: Flags) -> None:
-    for flag, reason in _REFUSED.items():
-        if flags.get(flag):
-            raise CommandError(f"--{flag} is not supported: {reason}")
-    if re.fullmatch(r".*:.*|[0-9]+(/\w+)", flags.text(NAME.name)):
-        raise CommandError(f"-p names the stack, and publishes no port: {_NO_CLIENTS}")
-
-
 def _split_entrypoint(text: str) -> list[str]:
     try:
         return shlex.split(text) or [""]
@@ -87,6 +79,7 @@ def _find_service(console: Console, flags: Flags, name: str) -> tuple[Project | 
     """Return a service of the project; outside one, the service with this full name."""
     if (project := locate_project(console, flags)) is not None:
         project.check(console)
+        project = _apply_files(console, flags, project, name)
         (service,) = project.select([name]).values()
         return project, service
     try:
@@ -101,6 +94,26 @@ def _find_service(console: Console, flags: Flags, name: str) -> tuple[Project | 
             "To run an image, use docker run"
         )
     return None, service
+
+
+def _apply_files(console: Console, flags: Flags, project: Project, name: str) -> Project:
+    """Return the project once it has the files' service. A full name means the deployed one."""
+    folder = project.folder
+    is_full = any(row["Spec"]["Name"] == name for row in project.services.values())
+    if not is_full and folder is None and (FILE.name in flags or may_have_files()):
+        from cli.commands.project.folder import find_folder  # noqa: PLC0415 -- slow to load
+
+        folder = find_folder(flags)
+        if folder and project.services and folder.find_obstacle(console):
+            folder = None  # With -p, a stack can be named from anywhere.
+    if is_full or folder is None:
+        if flags.is_on("build"):
+            raise CommandError("--build needs the project's folder, and the service's short name")
+        return project
+    from cli.commands.project.readying import ready_service  # noqa: PLC0415 -- slow to load
+
+    is_changed = ready_service(console, flags, project, folder, name)
+    return read_project(console, project.stack) if is_changed else project
 
 
 def _start_dependencies(console: Console, project: Project, service: Any) -> None:
@@ -161,23 +174,18 @@ RUN = Spec(
         Flag("env", "list", "Set environment variables", "e", values.environment, many=True),
         Flag("env-from-file", "list", "Read in a file of environment variables", many=True),
         Flag("interactive", "", "Keep STDIN open (default: true)", "i"),
-        *(NAME, FILE),
-        Flag("no-deps", "", "Do not start the stopped services that it depends on"),
+        *LOCATING,
+        Flag("build", "", "Build the image first; only for a service without tasks"),
+        Flag("no-deps", "", "Do not start the services that it depends on"),
         Flag("no-tty", "", "Allocate no pseudo-TTY", "T"),
         Flag("no-TTY", "", "Same as --no-tty"),
-        Flag("rm", "", "Remove the task when it exits (always done)"),
         Flag("tty", "", "Allocate a pseudo-TTY (default: true when run from a terminal)", "t"),
         Flag("user", "string", 'Username or UID (format: "<name|uid>[:<group|gid>]")', "u"),
         Flag("workdir", "string", "Working directory inside the container", "w"),
-        Flag("build", "", "Not supported: deploy with swarm up first"),
-        Flag("detach", "", "Not supported: the command ends with its client", "d"),
-        Flag("publish", "list", "Not supported: the command gets no clients", many=True),
-        Flag("service-ports", "", "Not supported: the command gets no clients", "P"),
-        Flag("use-aliases", "", "Not supported: the command gets no clients"),
-        Flag("volume", "list", "Not supported: it has the service's mounts", "v", many=True),
     ),
     "[OPTIONS] SERVICE [COMMAND] [ARG...]",
     least=1,
     most=None,
     interspersed=False,
+    habits=habits.RUN,
 )

@@ -11,6 +11,7 @@ from cli.connection.transport import filters
 from cli.consent import with_consent
 from cli.errors import CommandError, DaemonError
 from cli.parsing.flags import Flag, Flags, unsigned
+from cli.plans.projects import mark_stopped
 from cli.program import Console, Spec
 from proto.services.choices import STOPPED
 
@@ -68,13 +69,7 @@ def _stop(console: Console, flags: Flags, arguments: list[str]) -> None:
     def stop(reference: str) -> None:
         service = fetch(console, reference)
         spec = service["Spec"]
-        replicated = _replicated(spec, reference)
-        labels = spec.get("Labels") or {}
-        replicas = replicated.get("Replicas", 1)
-        if replicas or STOPPED.label not in labels:
-            spec["Labels"] = {**labels, STOPPED.label: str(replicas)}
-        if spec["Mode"].get("Global") is None:
-            spec["Mode"] = {"Replicated": {"Replicas": 0}}
+        mark_stopped(spec)
         common.print_warnings(console, put_service(console, service, spec))
         console.line(reference)
         stopped.append(service["ID"])
@@ -92,7 +87,7 @@ def _start(console: Console, flags: Flags, arguments: list[str]) -> None:
     def start(reference: str) -> None:
         service = fetch(console, reference)
         spec = service["Spec"]
-        replicated = _replicated(spec, reference)
+        replicated = spec["Mode"].get("Replicated") or {}
         labels = spec.get("Labels") or {}
         if STOPPED.label not in labels:
             raise CommandError(f"service {reference} is not stopped")
@@ -108,25 +103,6 @@ def _start(console: Console, flags: Flags, arguments: list[str]) -> None:
     finally:
         for reference in () if flags.is_on("detach") else started:
             common.wait_for(console, reference, quiet=flags.is_on("quiet"))
-
-
-def _replicated(spec: Any, reference: str) -> Any:
-    """Return the settings of a replicated service, or those that stand for a global one's.
-
-    Raises:
-        CommandError: the service is a job.
-    """
-    modes = spec.setdefault("Mode", {})
-    if modes.get("Global") is not None:
-        return {"Replicas": 0}
-    if modes.get("ReplicatedJob") is not None or modes.get("GlobalJob") is not None:
-        raise CommandError(
-            f"service {reference} is a job and runs to completion: to stop it now, remove it with "
-            f"swarm service rm {reference}"
-        )
-    if modes.get("Replicated") is None:
-        modes["Replicated"] = {"Replicas": 1}
-    return modes["Replicated"]
 
 
 REBALANCE = Spec(

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import cache, partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cli.commands.stacks.files import LoadedStack, load_stack, with_builds
+from cli.commands.stacks.finding import find_files
 from cli.commands.stacks.inputs import Inputs
-from cli.commands.stacks.objects import checked_name, stack_path
+from cli.commands.stacks.naming import check_files, check_name, split_words
+from cli.commands.stacks.objects import checked_name, stack_filter, stack_path
 from cli.commands.stacks.plan import (
     follow_plan,
     report_plan,
@@ -27,6 +29,7 @@ from cli.commands.stacks.up import report_services, review_project
 from cli.errors import CommandError, DaemonError
 from cli.files.contentfile import STDIN
 from cli.parsing.flags import Flags
+from cli.plans.partial import Selection, choose_part, list_volumes
 from cli.program import Console
 from stack.conversion.hostaccess import allowable
 from stack.conversion.requests import Body, Conversion
@@ -36,33 +39,46 @@ if TYPE_CHECKING:
     from stack.builds import ServiceBuild
 
 
-def deploy(console: Console, flags: Flags, stack: str) -> None:
+_WHOLE = Selection()
+
+
+class Prepared(NamedTuple):
+    """A stack whose files are read and converted, and the images that are still to be built."""
+
+    stack: str
+    loaded: LoadedStack
+    conversion: Conversion
+    builds: Mapping[str, ServiceBuild]
+
+
+def deploy(console: Console, flags: Flags, stack: str, selection: Selection = _WHOLE) -> None:
     """Deploy the files as a stack, or say what that would change; "" means their `name`."""
     if stack:
         checked_name(stack)
     if flags.text("resolve-image") not in {"", ALWAYS, CHANGED, NEVER}:
         raise CommandError(f"Invalid option {flags.text('resolve-image')} for flag --resolve-image")
     if flags.is_on("watch"):
-        _watch(console, flags, stack)
+        _watch(console, flags, stack, selection)
     else:
-        _deploy(console, flags, stack, Inputs())
+        _deploy(console, flags, stack, selection, Inputs())
 
 
-def _watch(console: Console, flags: Flags, stack: str) -> None:
+def _watch(console: Console, flags: Flags, stack: str, selection: Selection) -> None:
     from cli.commands.stacks.watch import watch  # noqa: PLC0415 -- only for watching
 
     if flags.is_on("dry-run"):
         raise CommandError("--watch cannot be combined with --dry-run")
     if any(STDIN in given.split(",") for given in flags.many("compose-file")):
         raise CommandError("--watch needs compose files that it can read again, not standard input")
-    watch(console, lambda inputs: follow_plan(console, *_deploy(console, flags, stack, inputs)))
+    once = partial(_deploy, console, flags, stack, selection)
+    watch(console, lambda inputs: follow_plan(console, *once(inputs)))
 
 
-def _deploy(
-    console: Console, flags: Flags, stack: str, inputs: Inputs
-) -> tuple[str, Mapping[str, Any]]:
-    """Deploy once; return the stack's name and the plan."""
-    stack, loaded = _load(console, flags, stack, inputs)
+def prepare_deployment(
+    console: Console, flags: Flags, stack: str, selection: Selection, inputs: Inputs
+) -> Prepared:
+    """Read and convert the files, and print the warnings about them."""
+    stack, loaded = _load(console, flags, stack, selection, inputs)
     loaded, builds = with_builds(stack, loaded)
     allowed: list[str] = []
     if allowable(loaded.manifest["services"].values()):
@@ -71,10 +87,24 @@ def _deploy(
     conversion = Conversion(stack, loaded.manifest, allowed)
     for warning in warnings_of(loaded.manifest, allowed):
         console.warn(warning)
+    return Prepared(stack, loaded, conversion, builds)
+
+
+def _deploy(
+    console: Console, flags: Flags, stack: str, selection: Selection, inputs: Inputs
+) -> tuple[str, Mapping[str, Any]]:
+    """Deploy once; return the stack's name and the plan."""
+    stack, loaded, conversion, builds = prepare_deployment(console, flags, stack, selection, inputs)
+    needed = _list_needed_builds(stack, loaded, builds)
+    if needed and flags.is_on("no-build"):
+        raise CommandError(
+            f"service {min(needed)} has to be built: leave out --no-build, since an unchanged "
+            "build comes from the cache, or give it an image and pull_policy: missing"
+        )
     if loaded.project:
         loaded = review_project(console, flags, stack, loaded, conversion, builds=builds)
 
-    build = cache(partial(_build, console, flags, stack, loaded, builds=builds, inputs=inputs))
+    build = cache(partial(_build, console, flags, stack, loaded, builds=needed, inputs=inputs))
     body, unresolved = deployment_request(console, flags, stack, loaded, conversion, build=build)
     plan = _send(console, flags, stack, loaded, body)
     warnings = [
@@ -88,8 +118,19 @@ def _deploy(
         plan["Warnings"] = [w for w in plan["Warnings"] if not is_about_build(w, build().values())]
     reported = report_plan(console, flags, stack, plan, is_up=is_up)
     if loaded.project and not flags.is_on("dry-run"):
-        report_services(console, stack, [row["Name"] for row in plan["Services"]], reported)
+        deployed = [row["Name"] for row in plan["Services"]]
+        report_services(console, stack, deployed, {*reported, *loaded.part.deferred})
     return stack, plan
+
+
+def _list_needed_builds(
+    stack: str, loaded: LoadedStack, builds: Mapping[str, ServiceBuild]
+) -> dict[str, ServiceBuild]:
+    """Return the builds of the services that are deployed, and those that they begin with."""
+    names = [name for name in builds if f"{stack}_{name}" not in loaded.part.deferred]
+    for name in names:
+        names += [other for other in builds[name].after if other not in names]
+    return {name: build for name, build in builds.items() if name in names}
 
 
 def _build(
@@ -125,26 +166,41 @@ def _record_failed_build(console: Console, stack: str, error: CommandError) -> N
 def _send(console: Console, flags: Flags, stack: str, loaded: LoadedStack, body: Body) -> Any:
     """Upload a project's new data, and then send the deployment; return its plan."""
     nodes: list[str] = []
-    if loaded.uploads:
+    mounted = list_volumes(service["Spec"] for service in body["Services"])
+    if uploads := [
+        row for row in loaded.uploads if row.volume in mounted or not loaded.part.deferred
+    ]:
         from cli.commands.stacks.upload import upload_data  # noqa: PLC0415 -- only with new data
 
-        body = body | {"Uploads": [upload.volume for upload in loaded.uploads]}
+        body = body | {"Uploads": [upload.volume for upload in uploads]}
         if not flags.is_on("dry-run"):
-            nodes = upload_data(console, flags, stack, loaded.uploads, body)
+            nodes = upload_data(console, flags, stack, uploads, body)
     return send_plan(console, flags, stack_path(stack, "deploy"), body, uploaded_to=nodes)
 
 
-def _load(console: Console, flags: Flags, stack: str, inputs: Inputs) -> tuple[str, LoadedStack]:
-    loaded = load_stack(console, flags, inputs, stack)
-    if not stack and "name" not in loaded.manifest:
+def _load(
+    console: Console, flags: Flags, named: str, selection: Selection, inputs: Inputs
+) -> tuple[str, LoadedStack]:
+    found = find_files(flags, inputs)
+    if not (named or selection.run):
+        named, names = split_words(console, found, selection.names)
+        selection = selection._replace(names=names)
+    loaded = load_stack(console, flags, inputs, named, found=found, services=selection.names)
+    if not named and "name" not in loaded.manifest:
         raise CommandError("the stack has no name: give it as an argument, or set name in the file")
-    stack = stack or checked_name(loaded.manifest["name"])
+    stack = checked_name(named or loaded.manifest["name"])
+    check_files(console, found, stack, loaded)
     if loaded.settings is None or not loaded.settings.is_compose:
         return stack, loaded
     from cli.commands.stacks.folder import find_origin  # noqa: PLC0415 -- only for projects
 
     # Only a command that chooses Compose's meaning names the stack's project.
-    origin = find_origin(loaded.settings.directory) if flags.is_on("compose") else ""
+    origin = find_origin(found.directory) if flags.is_on("compose") else ""
+    if origin and not named:
+        check_name(console, found, stack, origin)
+    deployed = console.engine.get("/services", stack_filter(stack)) if selection.needs_state else ()
+    part = choose_part(stack, loaded.manifest["services"], selection, deployed)
+    loaded = loaded._replace(part=part)
     return stack, with_project(
         console, stack, loaded, origin=origin, inputs=inputs, can_upload=True
     )

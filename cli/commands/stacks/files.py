@@ -5,18 +5,22 @@ from __future__ import annotations
 import codecs
 import os
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from msgspec.structs import replace
+
+from cli.commands.stacks.finding import EnvFiles, FoundFiles, find_files
 from cli.commands.stacks.inputs import Inputs
 from cli.commands.stacks.objects import checked_name
 from cli.commands.stacks.plan import fetch_project
 from cli.commands.stacks.variables import ClusterVariables
 from cli.errors import CommandError
-from cli.files.contentfile import STDIN, given_text, read_text
+from cli.files.contentfile import read_text
 from cli.parsing.flags import Flags
+from cli.plans.partial import Part
 from cli.program import Console
 from proto.containers.hostaccess import ALLOWABLE
 from proto.deployments.stacks import Substitution, check_stack_name
@@ -28,30 +32,21 @@ from stack.document import read_document
 from stack.loading.manifest import DOT_ENV, LoadSettings, Manifest, load
 from stack.report import LoadError, Report
 from stack.schema.used_names import undefined_names
-from stack.variables.dotenv import OptionalDotenv, read_dotenv
+from stack.variables.dotenv import OptionalDotenv
 from stack.variables.interpolation import Variables, expand
-from stack.variables.stored import StoredVariables, list_overridden, list_passed_on, list_unset
+from stack.variables.stored import is_delivered, list_overridden, list_passed_on, list_unset
 
 if TYPE_CHECKING:
     from stack.builds import ServiceBuild
     from stack.project.data import Upload
-
-DEFAULT_FILES = (
-    *("compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"),
-    *("stack.yml", "stack.yaml", "docker-stack.yml", "docker-stack.yaml"),
-)
-"""Without --compose-file, the first of these is read. The first four are Docker Compose's."""
-
-
-class NoFilesError(CommandError):
-    """No compose file was named, and the current directory has none."""
 
 
 class LoadedStack(NamedTuple):
     """What the files amount to; `texts` has the compose files as they are written, by name.
 
     With Compose's meaning, `project` is the JSON of a `WireProject`, and `problems` are collected
-    so that they can be reported together with the leader's. `unset` has a commit's lost variables.
+    so that they can be reported together with the leader's. `substitutions` has those that
+    `variables` does not show, and `part` says which services are deployed.
     """
 
     manifest: Manifest
@@ -62,48 +57,51 @@ class LoadedStack(NamedTuple):
     project: dict[str, Any] | None = None
     problems: tuple[str, ...] = ()
     uploads: tuple[Upload, ...] = ()
-    unset: Mapping[str, Substitution] = {}
+    substitutions: Mapping[str, Substitution] = {}
+    found: FoundFiles | None = None
+    part: Part = Part()
 
 
-def _variables(
-    console: Console, flags: Flags, directory: str, inputs: Inputs, stored: Mapping[str, str]
-) -> Variables:
-    """Return the environment, then the file of --env-file or `.env`, then the stack's own."""
-    wanted = flags.text("env-file")
-    if wanted == "none":
-        return Variables(os.environ, stored)
-    inputs.add_file(wanted or str(Path(directory) / DOT_ENV))
-    if wanted:
-        return Variables(
-            os.environ, read_dotenv(given_text(wanted), os.environ, wanted, stored), stored
-        )
-    path = str(Path(directory) / DOT_ENV)
-    read = partial(read_text, path, "surrogateescape")
-    first: Mapping[str, str] = os.environ
-    if secrets := [row["Name"] for row in _list_stored(stored, path) if row["Secret"]]:
-        # A laptop's passwords are for the laptop, also where other lines of the file use them.
-        first = Variables(os.environ, StoredVariables({}, secrets))
-    dotenv = OptionalDotenv(read, first, path, cache(_warner(console)), stored)
-    return Variables(first, dotenv, stored)
+def _read_variables(console: Console, env: EnvFiles, stored: ClusterVariables) -> Variables:
+    rows = () if env.named or env.is_off else _list_stored(stored, env)
+    secrets = [row["Name"] for row in rows if row["Secret"]]
+    return env.read_variables(stored, secrets, cache(_warner(console)))
 
 
-def _list_stored(stored: Mapping[str, str], dotenv: str) -> list[Any]:
+def _list_stored(stored: ClusterVariables, env: EnvFiles) -> list[Any]:
     """Return the JSON of the stack's variables, if a `.env` exists that must not replace them."""
-    if not isinstance(stored, ClusterVariables) or not Path(dotenv).is_file():
+    if not any(Path(path).is_file() for path in env.dotenvs):
         return []
     return list(stored.answer["Variables"]) if stored.answer else []
 
 
-def find_substitutions(flags: Flags, loaded: LoadedStack) -> dict[str, Substitution]:
+def find_substitutions(loaded: LoadedStack) -> dict[str, Substitution]:
     """Return the variables that do not get their stored or last values."""
     variables, stored = loaded.variables, loaded.stored
     if stored is None or not (variables.found or variables.missing) or not stored.answer:
-        return dict(loaded.unset)
-    passed_on = list_passed_on(loaded.manifest)
+        return dict(loaded.substitutions)
+    passed_on, is_named = list_passed_on(loaded.manifest), loaded.found and loaded.found.env.named
     return {
-        **list_overridden(variables, stored, lambda n: n in os.environ or "env-file" in flags),
+        **list_overridden(variables, stored, lambda name: name in os.environ or bool(is_named)),
         **list_unset(variables, stored.answer["LastUsed"], passed_on, loaded.texts.values()),
+        **loaded.substitutions,
     }
+
+
+def _find_delivered_values(
+    manifest: Manifest, env: EnvFiles, stored: ClusterVariables
+) -> dict[str, Substitution]:
+    """Return the stored variables that have other values in a `.env` which tasks get as a file."""
+    paths = [path for path in env.dotenvs if is_delivered(manifest, path)]
+    found = {}
+    for row in _list_stored(stored, env) if paths else ():
+        for path in paths:
+            read = partial(read_text, path, "surrogateescape")
+            dotenv = OptionalDotenv(read, {}, path, lambda _message: None)
+            name = row["Name"]
+            if name in dotenv and (row["Secret"] or dotenv[name] != row["Value"]):
+                found[name] = Substitution.FILE
+    return found
 
 
 def _find_name(files: Sequence[tuple[str, str]], variables: Mapping[str, str]) -> str:
@@ -132,64 +130,53 @@ def _warner(console: Console) -> Callable[[str], None]:
     return lambda message: console.warn(f"warning: {message}")
 
 
-def find_default_files(exists: Callable[[str], bool]) -> list[str]:
-    """Return the first of `DEFAULT_FILES` that a directory has, and its override file."""
-    first = next(filter(exists, DEFAULT_FILES), None)
-    if first is None:
-        return []
-    overrides = (f"{first.rpartition('.')[0]}.override.{ending}" for ending in ("yml", "yaml"))
-    return [first, *list(filter(exists, overrides))[:1]]
+def name_project(found: FoundFiles) -> str:
+    """Return the stack that `swarm up` would deploy."""
+    directory = os.path.normpath(found.directory)
+    return find_project_name(found.files, found.env.read_variables(), directory)
 
 
-def _paths(console: Console, flags: Flags) -> list[str]:
-    """Return the files that the flags name, or else those in the current directory."""
-    paths = [path for given in flags.many("compose-file") for path in given.split(",")]
-    if paths:
-        return paths
-    if flags.is_on("compose") and flags.text("env-file") != STDIN:
-        variables = _variables(console, flags, working_directory(), Inputs(), {})
-        paths = list(filter(None, variables.get("COMPOSE_FILE", "").split(os.pathsep)))
-    paths = paths or find_default_files(lambda name: Path(name).exists())
-    if not paths:
-        raise NoFilesError(
-            "specify a Compose file (with --compose-file): the current directory has no "
-            f"{DEFAULT_FILES[0]}"
-        )
-    console.warn(f"Using {' and '.join(paths)}")
-    return paths
+def _build_settings(found: FoundFiles, variables: Variables, stack: str) -> LoadSettings:
+    return LoadSettings(
+        directory=found.directory,
+        home=str(Path.home()),
+        variables=variables,
+        read=read_text,
+        has_dotenv=not found.env.is_off,
+        is_compose=True,
+        stack=stack,
+    )
 
 
-def working_directory() -> str:
-    """Return the current directory.
+def survey_files(console: Console, found: FoundFiles, stack: str) -> Manifest:
+    """Return a project's manifest with all profiles, whatever faults its values have.
 
     Raises:
-        CommandError: it was removed.
+        LoadError: not even its services can be read.
     """
+    variables = found.env.read_variables(ClusterVariables(console, lambda: stack))
+    settings = replace(_build_settings(found, variables, stack), profiles=frozenset("*"))
     try:
-        return str(Path.cwd())
-    except FileNotFoundError:
-        raise CommandError("the current directory was removed") from None
-
-
-def _find_directory(path: str) -> str:
-    first = Path(path)
-    return str((first if first.is_absolute() else Path(working_directory(), first)).parent)
-
-
-def name_project(console: Console, flags: Flags) -> tuple[str, str]:
-    """Return the stack that `swarm up` would deploy, and the project's folder."""
-    paths = _paths(console, flags)
-    directory, files = _find_directory(paths[0]), [(path, given_text(path)) for path in paths]
-    variables = _variables(console, flags, directory, Inputs(), {})
-    return find_project_name(files, variables, os.path.normpath(directory)), directory
+        return load(found.files, settings)
+    except LoadError as error:
+        if not error.manifest["services"]:
+            raise
+        return error.manifest
 
 
 def load_stack(
-    console: Console, flags: Flags, inputs: Inputs | None = None, stack: str | None = None
+    console: Console,
+    flags: Flags,
+    inputs: Inputs | None = None,
+    stack: str | None = None,
+    *,
+    found: FoundFiles | None = None,
+    services: Collection[str] = (),
 ) -> LoadedStack:
     """Read the files of a stack, and print the warnings about them; `inputs` is told of each file.
 
     With `stack`, the cluster's variables of it count too; "" stands for the name in the files.
+    The profiles of `services` are active.
 
     Raises:
         SwarmError: the message has all errors.
@@ -200,47 +187,42 @@ def load_stack(
         noted.add_file(path)
         return read_text(path)
 
-    paths = _paths(console, flags)
-    for path in paths:
-        noted.add_file(path)
-    directory = _find_directory(paths[0])
-    files = [(path, given_text(path)) for path in paths]
-
-    @cache
-    def find_name() -> str:
-        if stack != "" or flags.text("env-file") == STDIN:
-            return stack or ""
-        local = _variables(console, flags, directory, noted, {})
-        if flags.is_on("compose"):
-            return find_project_name(files, local, os.path.normpath(directory))
-        return _find_name(files, local)
-
-    stored = ClusterVariables(console, find_name)
-    variables = _variables(console, flags, directory, noted, stored)
-    texts: dict[str, str] = {}
-    settings = LoadSettings(
-        directory=directory,
-        home=str(Path.home()),
-        variables=variables,
+    found = found or find_files(flags, noted)
+    if not found.is_named:
+        console.warn(f"Using {found.describe()}")
+    name = stack or ""
+    if stack == "" and flags.is_on("compose"):
+        name = name_project(found)
+    elif stack == "":
+        name = _find_name(found.files, found.env.read_variables())
+    stored, texts = ClusterVariables(console, lambda: name), dict[str, str]()
+    variables = _read_variables(console, found.env, stored)
+    settings = replace(
+        _build_settings(found, variables, name),
         read=read,
         profiles=frozenset(flags.many("profile")),
+        services=frozenset(services),
         expands=not flags.is_on("skip-interpolation"),
-        has_dotenv=flags.text("env-file") != "none",
-        is_dotenv_partial=bool(_list_stored(stored, str(Path(directory) / DOT_ENV))),
+        partial_dotenvs=found.env.dotenvs if _list_stored(stored, found.env) else (),
         note_compose_file=texts.__setitem__,
         warn=_warner(console),
         builds_all=flags.is_on("build") or flags.is_on("watch"),
-        stack=find_name(),
-        is_compose=flags.is_on("compose") or _has_compose_meaning(console, find_name()),
+        is_compose=flags.is_on("compose") or _has_compose_meaning(console, name),
     )
-    manifest, problems = _load_manifest(files, settings, find_name() if settings.is_compose else "")
+    manifest, problems = _load_manifest(found.files, settings, name if settings.is_compose else "")
     if variables.used:
-        _report_variables(console, variables, stored, flags.text("env-file") or DOT_ENV)
+        files = " and ".join(path for path, _ in found.env.named) or DOT_ENV
+        _report_variables(console, variables, stored, files)
     for section in ("secrets", "configs"):
         for item in manifest.get(section, {}).values():
             if "file" in item:
                 noted.add_file(item["file"])
-    return LoadedStack(manifest, variables, texts, settings, stored, problems=problems)
+    return LoadedStack(
+        *(manifest, variables, texts, settings, stored),
+        problems=problems,
+        substitutions=_find_delivered_values(manifest, found.env, stored),
+        found=found,
+    )
 
 
 def _load_manifest(

@@ -86,7 +86,8 @@ def report_plan(
 
     outcome = follow_plan(console, stack, plan, is_detached=is_detached)
     quiet = is_detached or flags.is_on("quiet")
-    return await_stack(console, outcome, quiet=quiet, has_addresses=is_up)
+    seconds_max = flags.get("wait-timeout", 0)
+    return await_stack(console, outcome, quiet=quiet, has_addresses=is_up, seconds_max=seconds_max)
 
 
 def follow_plan(

@@ -40,6 +40,7 @@ def build_trial(
 ) -> Body:
     """Return the request for a dry run of the services without faults; raises `InvalidError`."""
     body, specs = objects_of(conversion.drop_faulty(), loaded.variables, read_content)
+    specs = loaded.part.narrow(body, specs)
     unbuilt = {loaded.manifest["services"][name]["image"] for name in builds}
     body |= {"ComposeFiles": loaded.texts, "Prune": flags.is_on("prune"), "Services": []}
     for name, spec in specs.items():
@@ -50,7 +51,7 @@ def build_trial(
         body["Services"].append(service)
     if loaded.project:
         body["Project"] = loaded.project
-    if substitutions := find_substitutions(flags, loaded):
+    if substitutions := find_substitutions(loaded):
         body["Substitutions"] = substitutions
     check_size(stack, body)
     return body

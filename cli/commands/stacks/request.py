@@ -64,6 +64,7 @@ def deployment_request(
         body, specs = objects_of(conversion, loaded.variables, read_content)
     except InvalidError as error:
         raise CommandError(error.message) from None
+    specs = loaded.part.narrow(body, specs)
     body |= {"ComposeFiles": loaded.texts, "Prune": flags.is_on("prune")}
     if loaded.project:
         body["Project"] = loaded.project
@@ -74,7 +75,7 @@ def deployment_request(
         and loaded.stored.answer
     ):
         body["Variables"] = sorted(variables.found)
-    if substitutions := find_substitutions(flags, loaded):
+    if substitutions := find_substitutions(loaded):
         body["Substitutions"] = substitutions
     built = build()
     body["Services"], unresolved = _services(console, flags, stack, specs, built)

@@ -11,11 +11,14 @@ from typing import Any
 
 from cli.collectionflag import with_collection
 from cli.commands import common
+from cli.commands.project import habits
+from cli.commands.project.locating import ENV_FILE
+from cli.commands.project.timeout import WAIT_TIMEOUT
 from cli.commands.stacks.objects import checked_name, remove_one, stack_filter
 from cli.connection.transport import filters, quoted
 from cli.consent import with_consent
 from cli.errors import CommandError, DaemonError
-from cli.parsing.flags import Flag, Flags, boolean
+from cli.parsing.flags import Flag, Flags, boolean, unsigned
 from cli.program import Console, Spec
 from proto.deployments.outcomes import OnFailure
 from proto.errors import InvalidError, SwarmError
@@ -34,11 +37,22 @@ class _EmptyStackError(CommandError):
 def _deploy(console: Console, flags: Flags, arguments: list[str]) -> None:
     from cli.commands.stacks.deploy import deploy  # noqa: PLC0415 -- see the top
 
+    _take_pull(flags, arguments)
+    deploy(console, flags, checked_name(arguments[0]) if arguments else "")
+
+
+def _take_pull(flags: Flags, arguments: list[str]) -> None:
     if flags.get("pull") is True and arguments[:1] and arguments[0] in _PULLS:
         flags["pull"] = _PULLS[arguments.pop(0)]  # Compose's flag takes a word.
     if not flags.get("pull", True):
         del flags["pull"]
-    deploy(console, flags, checked_name(arguments[0]) if arguments else "")
+
+
+def _parse_scale(text: str) -> tuple[str, int]:
+    name, has_count, count = text.partition("=")
+    if not has_count:
+        raise InvalidError("use SERVICE=NUMBER")
+    return name, unsigned(count)
 
 
 def _parse_pull(text: str) -> bool:
@@ -52,25 +66,25 @@ def _parse_on_failure(text: str) -> str:
 
 
 def _up(console: Console, flags: Flags, arguments: list[str]) -> None:
-    if flags.is_on("force-recreate"):
-        raise CommandError(
-            "--force-recreate is not supported: swarm up replaces the tasks whose image, variables "
-            "or mounted files have changed, and swarm restart replaces any"
-        )
+    from cli.commands.stacks.deploy import deploy  # noqa: PLC0415 -- see the top
+    from cli.plans.partial import Selection  # noqa: PLC0415 -- the same
+
+    _take_pull(flags, arguments)
     files = [*flags.many("compose-file"), *flags.many("file")]
     chosen = {"compose": True, "compose-file": files, "detach": flags.is_on("detach")}
     chosen["prune"] = flags.is_on("prune") or flags.is_on("remove-orphans")
     if not flags.has_any("prune", "remove-orphans"):
         console.engine.common_query = {**console.engine.common_query, "removeOrphans": "1"}
     chosen["on-failure"] = flags.get("on-failure", OnFailure.REVERT)
-    if "project-name" not in flags:
-        chosen["arguments"] = arguments  # One may be meant as a service.
-    else:
-        # Compose would take the argument for a service.
-        if arguments and not (flags.get("pull") is True and arguments[0] in _PULLS):
-            raise CommandError("swarm up deploys all services: with -p it takes no argument")
-        arguments = [*arguments, flags["project-name"]]
-    _deploy(console, Flags({**flags, **chosen}), arguments)
+    selection = Selection(
+        names=arguments,
+        has_dependencies=not flags.is_on("no-deps"),
+        keeps_running=flags.is_on("no-recreate"),
+        starts=not flags.is_on("no-start"),
+        replicas=dict(flags.many("scale")),
+    )
+    stack = checked_name(flags["project-name"]) if "project-name" in flags else ""
+    deploy(console, Flags({**flags, **chosen}), stack, selection)
 
 
 def _config(console: Console, flags: Flags, _arguments: list[str]) -> None:
@@ -146,14 +160,19 @@ def _remove(console: Console, flags: Flags, arguments: list[str]) -> None:
         }
         if not any(found.values()) and not was_followed:
             raise CommandError(f"nothing found in stack: {stack}")
-        *waiting, found["service"] = _order_removal(stack, found["service"])
-        for services in waiting:
-            _remove_objects(console, {"service": services})
-        _remove_objects(console, found)
+        remove_objects(console, stack, found)
         if flags.is_on("wait") or not flags.get("detach", True):
             common.await_end(console, stack_filter(stack), f"its containers of {stack}")
 
     common.each(arguments, remove)
+
+
+def remove_objects(console: Console, stack: str, found: Mapping[str, list[Any]]) -> None:
+    """Remove objects of a stack, given their JSON by kind."""
+    *waiting, last = _order_removal(stack, found["service"])
+    for services in waiting:
+        _remove_objects(console, {"service": services})
+    _remove_objects(console, {**found, "service": last})
 
 
 def _order_removal(stack: str, services: list[Any]) -> Iterator[list[Any]]:
@@ -224,9 +243,6 @@ _FILES = Flag(
     "c",
     many=True,
 )
-_ENV_FILE = Flag(
-    "env-file", "string", 'Environment file for variable interpolation, or "none" (default ".env")'
-)
 _PROFILE = Flag("profile", "strings", "Enable the services of a profile", many=True)
 DEPLOYING = (
     Flag("detach", "", "Exit immediately instead of waiting for the outcome", "d"),
@@ -247,10 +263,10 @@ ON_FAILURE = Flag(
 _COMPOSE = Flag("compose", "", "Read the files as Docker Compose does, like swarm up")
 _FROM_FILES = (
     _FILES,
-    _ENV_FILE,
+    ENV_FILE,
     _PROFILE,
     Flag("build", "", "Also build the services that have both build and image"),
-    Flag("watch", "", "Build and deploy again whenever a source file changes"),
+    Flag("watch", "", "Build and deploy again whenever a source file changes", "w"),
     Flag(
         "pull", "", "Also give services with data the newest image of their tag", parse=_parse_pull
     ),
@@ -271,13 +287,19 @@ UP = with_collection(
                 *DEPLOYING[1:],
                 Flag("detach", "", "Wait only until the new tasks have started", "d"),
                 Flag("file", "strings", "Same as --compose-file", "f", many=True),
-                Flag("force-recreate", "", "Not supported: use swarm restart"),
+                Flag("no-build", "", "Refuse to deploy if an image has to be built"),
+                Flag("no-deps", "", "Leave out the services that the named ones depend on"),
+                Flag("no-recreate", "", "Leave the services that have tasks as they are"),
+                Flag("no-start", "", "Deploy new and stopped services as stopped"),
+                Flag("scale", "list", "Set replicas, as SERVICE=N", "", _parse_scale, many=True),
+                WAIT_TIMEOUT,
                 ON_FAILURE,
                 Flag("remove-orphans", "", "Same as --prune"),
-                Flag("project-name", "string", "Name of the stack, in place of the argument", "p"),
+                Flag("project-name", "string", "Name of the stack", "p"),
             ),
-            "[OPTIONS] [STACK]",
-            most=1,
+            "[OPTIONS] [STACK | SERVICE...]",
+            most=None,
+            habits=habits.UP,
         )
     )
 )
@@ -285,7 +307,7 @@ CONFIG = Spec(
     _config,
     (
         _FILES,
-        _ENV_FILE,
+        ENV_FILE,
         _PROFILE,
         _COMPOSE,
         Flag("skip-interpolation", "", "Print the merged files without interpolating variables"),

@@ -17,6 +17,7 @@ from cli.commands.stacks.project import describe_mounts
 from cli.errors import CommandError
 from cli.formats.stack import plan_lines
 from cli.parsing.flags import Flags
+from cli.plans.projects import is_idle
 from cli.program import Console
 from proto.text import printable
 from stack.conversion.requests import Conversion
@@ -43,8 +44,6 @@ def review_project(
     assert loaded.project is not None
     confirmed = loaded._replace(project=loaded.project | {"Confirmed": True})
     stored = fetch_project(console, stack)
-    if not stored["Meaning"] and stack in flags.many("arguments"):
-        _confirm_name(console, flags, stack, loaded)
     is_foreign = stored["Meaning"] and loaded.project["Origin"] not in {"", stored["Origin"]}
     plan: Any = {}
     if is_foreign or builds or loaded.problems or any(conversion.faults()):
@@ -81,22 +80,6 @@ def _confirm_change(console: Console, flags: Flags, stack: str, question: str, p
             )
 
 
-def _confirm_name(console: Console, flags: Flags, stack: str, loaded: LoadedStack) -> None:
-    """Tell a user who has named a service, as in Compose, that this names a new stack."""
-    if stack not in loaded.manifest["services"]:
-        return
-    console.warn(
-        f"warning: this deploys the whole project as a new stack {stack}, not the service {stack}: "
-        f"leave the name out, or write -p {stack}"
-    )
-    asks = console.is_terminal and sys.stdin is not None and sys.stdin.isatty()
-    if asks and not (flags.is_on("yes") or flags.is_on("dry-run")):
-        console.write("Go on? [y/N] ")
-        console.flush()
-        if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
-            raise CommandError("nothing was deployed")
-
-
 def report_services(
     console: Console, stack: str, deployed: Collection[str], skipped: Collection[str] = ()
 ) -> None:
@@ -108,7 +91,7 @@ def report_services(
     node = cache(partial(find_address, console))
     for service in sorted(services, key=lambda service: service["Spec"]["Name"]):
         name = service["Spec"]["Name"]
-        if name in skipped:
+        if name in skipped or is_idle(service):
             continue
         if name not in deployed:
             console.warn(

@@ -11,6 +11,7 @@ from cli.commands import common
 from cli.commands.stacks.objects import stack_filter
 from cli.commands.stacks.outcome import Outcome
 from cli.commands.stacks.rollout import RolloutReport
+from cli.errors import CommandError
 from cli.output.convergence import Convergence, Line, ServiceSnapshot
 from cli.output.progress import ProgressDisplay
 from cli.program import Console
@@ -51,7 +52,12 @@ class _Progress:
 
 
 def await_stack(
-    console: Console, outcome: Outcome, *, quiet: bool, has_addresses: bool = False
+    console: Console,
+    outcome: Outcome,
+    *,
+    quiet: bool,
+    has_addresses: bool = False,
+    seconds_max: int = 0,
 ) -> set[str]:
     """Wait for the outcome of a change; return the services whose ports were printed.
 
@@ -73,6 +79,11 @@ def await_stack(
             progress.show(views, is_over=ending is not None)
             if ending is not None:
                 break
+            if 0 < seconds_max < console.monotonic - began:
+                raise CommandError(
+                    f"stack {outcome.stack} is not ready after {seconds_max} s. The change stays "
+                    f"in effect: see `swarm ps -p {outcome.stack}`."
+                )
             pause = _FIRST_POLL_SECONDS + _PAUSE_SHARE * (console.monotonic - began)
             time.sleep(min(pause, common.POLL_SECONDS))
     except KeyboardInterrupt:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-from cli.commands.stacks.files import working_directory
+from cli.commands.stacks.finding import working_directory
 from cli.commands.stacks.inputs import Inputs, WatchedInputs
 from cli.commands.stacks.outcome import Outcome
 from cli.program import Console

@@ -88,6 +88,7 @@ async def deployment_of(stack: str, wire: WireDeployment) -> Deployment:
         secrets=await converted("secret", wire.secrets, lambda spec: decoded(spec, FileSpec)),
         configs=await converted("config", wire.configs, lambda spec: decoded(spec, FileSpec)),
         services=await converted("service", wire.services, _wanted_service),
+        deferred=await converted("service", wire.deferred, service_spec_of),
         compose_files=wire.compose_files,
         prunes=wire.prune,
         variables=tuple(sorted(set(wire.variables))[:STACK_OBJECTS_MAX]),

@@ -141,8 +141,8 @@ async def _run_change(
 async def _add_orphans(request: web.Request, deployment: Deployment) -> Deployment:
     view = backend_of(request).control().view()
     omitted = {row.spec.name for row in view.services.find("stack", deployment.stack)}
-    omitted -= {wanted.spec.name for wanted in deployment.services}
-    if not omitted:
+    omitted -= {spec.name for spec in deployment.list_specs()}
+    if not omitted or deployment.deferred:
         return deployment
     from engine.routes.services.orphans import list_orphans
 

@@ -29,6 +29,10 @@ _TEXTS = {
         "the shell or an env file overrides the stack's secret variable {}, and a spec that uses "
         "that value shows it: unset it there to use the stored one"
     ),
+    Substitution.FILE: (
+        "tasks get .env as a file, and it has its own value for the stack's variable {}: remove it "
+        "there, or pass the file with env_file"
+    ),
     Substitution.EMPTY: (
         "the variable {} is not set, but the last deployment had it: set it, also to nothing if "
         "that is meant, or remove it from the file"

@@ -84,7 +84,7 @@ def _list_leftovers(change: Change) -> Iterator[tuple[str, str, bool]]:
     """Yield the new services that write beside one which the file no longer has."""
     if change.deployment is None:
         return
-    wanted = {row.spec.name.lower() for row in change.deployment.services}
+    wanted = {spec.name.lower() for spec in change.deployment.list_specs()}
     omitted = [row for row in change.list_remaining() if row.spec.name.lower() not in wanted]
     for row in (row for row in omitted if row.spec.task.container.mounts):
         for old, new in change.list_changed() if change.after.shows(row) else ():

@@ -46,6 +46,7 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         external_networks: the names of networks that have to exist already.
+        deferred: the other services of its files, which stay as they are.
         compose_files: the texts by their names, which the revision keeps.
         prunes: whether all other services of the stack are removed.
         orphans: those that are removed in any case.
@@ -69,6 +70,7 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
     secrets: tuple[FileSpec, ...] = ()
     configs: tuple[FileSpec, ...] = ()
     services: tuple[WantedService, ...] = ()
+    deferred: tuple[ServiceSpec, ...] = ()
     compose_files: Mapping[str, str] = {}
     prunes: bool = False
     restores: int = 0
@@ -87,7 +89,12 @@ class Deployment(msgspec.Struct, frozen=True, kw_only=True):
 
     def removes(self, service: str) -> bool:
         """Tell whether a service of the stack is removed, if the deployment does not have it."""
-        return self.prunes or service in self.orphans
+        is_deferred = any(spec.name == service for spec in self.deferred)
+        return (self.prunes or service in self.orphans) and not is_deferred
+
+    def list_specs(self) -> list[ServiceSpec]:
+        """Return all services of its files."""
+        return [*self.deferred, *(wanted.spec for wanted in self.services)]
 
 
 class Steps(Protocol):

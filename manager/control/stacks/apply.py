@@ -143,7 +143,7 @@ class _Application:
         self._changed_files: list[File] = []
         self._routed: list[tuple[ServiceSpec, ServiceSpec | None]] = []
         self._is_denied = False
-        self._specs = {wanted.spec.name: wanted.spec for wanted in deployment.services}
+        self._specs = {spec.name: spec for spec in deployment.list_specs()}
         self._homes = _plan_homes(tx, deployment)
         self._has_defaults = deployment.project is not None and not deployment.restores
         self._servers = defaults.list_servers(deployment) if self._has_defaults else set()
@@ -199,7 +199,7 @@ class _Application:
 
     def _put_services(self, omitted: list[Service]) -> None:
         services = self._deployment.services
-        specs = (*(row.spec for row in omitted), *(wanted.spec for wanted in services))
+        specs = (*(row.spec for row in omitted), *self._deployment.list_specs())
         self._one_offs = find_one_offs(self._stack, specs)
         for wanted in sorted(services, key=_has_dynamic_port):
             self._attempt("service", wanted.spec.name, self._put_service, wanted)

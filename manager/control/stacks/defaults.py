@@ -25,8 +25,8 @@ def list_servers(deployment: Deployment) -> set[str]:
     """Return the names of the services whose health another awaits."""
     return {
         f"{deployment.stack}_{name}"
-        for wanted in deployment.services
-        for name, condition in dependencies_of(wanted.spec.labels).items()
+        for spec in deployment.list_specs()
+        for name, condition in dependencies_of(spec.labels).items()
         if condition is Condition.HEALTHY
     }
 

@@ -166,7 +166,7 @@ def _find_question(view: View, stored: StackProject | None, deployment: Deployme
 
 
 def _list_places(deployment: Deployment) -> set[str]:
-    specs = (wanted.spec for wanted in deployment.services)
+    specs = deployment.list_specs()
     return {mount.source for spec in specs for mount in spec.task.container.mounts}
 
 

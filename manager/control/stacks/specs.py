@@ -15,6 +15,7 @@ from proto.errors import InvalidError, SwarmError
 from proto.ids import ConfigID, SecretID
 from proto.objects import File, ReplicatedMode, ServiceSpec
 from proto.services.autoscaling import scaling_rule
+from proto.services.choices import is_stopped
 
 replace = msgspec.structs.replace
 
@@ -29,7 +30,7 @@ def merged_spec(wanted: WantedService, former: ServiceSpec | None) -> ServiceSpe
         InvalidError: the autoscaling rule is invalid.
     """
     spec = wanted.spec
-    rule = scaling_rule(spec.labels)
+    rule = None if is_stopped(spec.labels) else scaling_rule(spec.labels)
     mode = (former or spec).mode
     if rule and isinstance(spec.mode, ReplicatedMode) and isinstance(mode, ReplicatedMode):
         spec = replace(spec, mode=ReplicatedMode(replicas=rule.within(mode.replicas)))

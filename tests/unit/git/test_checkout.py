@@ -38,7 +38,7 @@ def load(tmp_path):
         loaded, _ = read_commit(SimpleNamespace(warn=print, line=print), job, Notes([]))
         if loaded.problems:
             raise LoadError(list(loaded.problems), loaded.manifest)
-        load_files.unset = loaded.unset
+        load_files.unset = loaded.substitutions
         return loaded.manifest["services"]
 
     return load_files
@@ -162,6 +162,15 @@ def test_vanished_compose_file_is_refused_unless_forced(load):
     assert list(load({"docker-compose.yml": WEB % ""}, last_files=last)) == ["web"]
     with pytest.raises(SwarmError, match="has another compose file"):
         load({"docker-compose.yml": "services: {stale: {image: web}}"}, last_files=last)
+
+
+def test_override_with_another_stem_is_applied_but_changes_no_deployed_stack(load):
+    """It may have lain there unread."""
+    base = {"compose.yaml": WEB % ""}
+    files = base | {"docker-compose.override.yml": "services: {more: {image: web}}"}
+    assert list(load(files)) == list(load(files, last_files=files)) == ["web", "more"]
+    with pytest.raises(SwarmError, match=r"deployed without docker-compose\.override\.yml"):
+        load(files, last_files=base)
 
 
 @pytest.mark.parametrize(

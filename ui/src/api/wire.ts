@@ -504,8 +504,9 @@ export interface Deployment {
   SecretVariables: Record<string, string>;
   Commit: CommitResult | null;
   Project: Project | null;
-  Substitutions: Record<string, "shell" | "dotenv" | "secret" | "empty" | "default">;
+  Substitutions: Record<string, "shell" | "dotenv" | "secret" | "file" | "empty" | "default">;
   Uploads: string[];
+  Deferred: Record<string, unknown>[];
 }
 
 export interface DeploymentMark {

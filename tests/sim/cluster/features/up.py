@@ -24,6 +24,7 @@ class Up(Feature):
 
     With `up HOST write`, a running task adds a file to the project's writable folder.
     `up HOST stop` and `up HOST down` halt the project until its next edition.
+    `up HOST web` deploys that service alone, with a new edition.
     """
 
     procedures: ClassVar = {"up": ("cluster 3 0 up", "wait 6", "up n1 1")}
@@ -38,6 +39,8 @@ class Up(Feature):
                 yield f"up {rng.choice(managers)} write"
             if rng.random() < 0.3:
                 yield f"up {rng.choice(managers)} {rng.choice(sorted(_HALTS))}"
+            if rng.random() < 0.3:
+                yield f"up {rng.choice(managers)} web"
 
     def set_up(self):
         self._folder = self.cluster.root / "project"
@@ -50,7 +53,7 @@ class Up(Feature):
         (self._folder / "site").mkdir()
         (self._folder / "data").mkdir()
         (self._folder / "data/laptop").write_text("rows")
-        self._had_rows, self._may_be_halted = [], False
+        self._had_rows, self._may_be_halted, self._may_be_mixed = [], False, False
         self.cluster.require("n1", "stack env set up PW --secret", "private-value")
         self.cluster.require("n1", self._edit("0"))
 
@@ -83,6 +86,14 @@ class Up(Feature):
         elif edition in _HALTS:
             self._may_be_halted = True
             self.cluster.run(host, _HALTS[edition])
+        elif edition == "web":
+            self._may_be_mixed = True  # Also later, since a rollback may return to it.
+            self._edit(edition := str(max(map(int, self._editions)) + 1000))
+            self._editions.add(edition)
+            self._possible.add(edition)
+            files = f"-c {self._folder}/compose.yaml"
+            with skip_waiting():
+                self.cluster.attempt(host, f"up -d --resolve-image never {files} -p up web")
         elif edition == "write":
             for site in self._list_sites()[:1]:
                 self._uploads.append(site / f"upload-{len(self._uploads)}")
@@ -126,7 +137,8 @@ class Up(Feature):
 
     def check(self, manager):
         names = ("up_db", "up_web")
-        if self._may_be_halted:
+        if self._may_be_halted or self._may_be_mixed:
+            self._may_be_mixed = False
             self.perform((manager, str(max(map(int, self._editions)) + 1)))
             self.cluster.wait(60)
         for name in names:
