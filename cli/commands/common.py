@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from cli.connection.transport import filters, quoted
 from cli.errors import CommandError, DaemonError, joined
-from cli.parsing.flags import Flag, Flags, filter_pair, grouped
+from cli.parsing.flags import Flag, Flags, filter_pair, grouped, unsigned
 from cli.program import Console
 from proto.errors import SwarmError
 
@@ -31,6 +31,8 @@ PRETTY = Flag("pretty", "", "Print the information in a human friendly format")
 QUIET_IDS = Flag("quiet", "", "Only display IDs", "q")
 NO_TRUNC = Flag("no-trunc", "", "Do not truncate output")
 NO_RESOLVE = Flag("no-resolve", "", "Do not map IDs to Names")
+ENV_FILE = Flag("env-file", "list", 'File of variables, or "none" (default ".env")', many=True)
+WAIT_TIMEOUT = Flag("wait-timeout", "uint", "Fail after waiting so many seconds", "", unsigned)
 DETACH = Flag("detach", "", "Exit immediately instead of waiting for the service to converge", "d")
 FORCE_EVICTION = Flag("force", "", "Go ahead even if tasks with local volumes have to stop")
 QUIET_PROGRESS = Flag("quiet", "", "Suppress progress output", "q")

@@ -7,8 +7,7 @@ import time
 from collections.abc import Collection, Iterator, Sequence
 from http import HTTPStatus
 
-from cli.commands import common
-from cli.commands.project import habits
+from cli.commands import common, habits
 from cli.commands.project.locating import FILE, LOCATING, Project, open_project
 from cli.commands.project.timeout import TIMEOUT, check_timeout
 from cli.commands.stacks.objects import stack_filter

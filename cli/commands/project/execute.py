@@ -9,8 +9,8 @@ import threading
 from functools import partial
 from typing import Any
 
+from cli.commands import habits
 from cli.commands.nodeflag import NODE, with_node
-from cli.commands.project import habits
 from cli.commands.project.locating import FILE, NAME
 from cli.commands.project.targets import find_container
 from cli.connection.transport import CHUNK_BYTES, DuplexStream, Engine, quoted

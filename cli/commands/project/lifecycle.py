@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
-from cli.commands import common
-from cli.commands.project import habits
+from cli.commands import common, habits
 from cli.commands.project.locating import LOCATING, Project, open_project
-from cli.commands.project.timeout import TIMEOUT, WAIT_TIMEOUT, check_timeout
+from cli.commands.project.timeout import TIMEOUT, check_timeout
 from cli.commands.services import moving
 from cli.commands.stacks.outcome import Outcome
 from cli.commands.stacks.wait import await_stack
@@ -89,7 +88,7 @@ def start_services(
     if wanted and not flags.is_on("detach"):
         names = [service["Spec"]["Name"] for service in wanted]
         outcome = Outcome(console, project.stack, Goal.SERVING, names)
-        seconds_max = flags.get(WAIT_TIMEOUT.name, 0)
+        seconds_max = flags.get(common.WAIT_TIMEOUT.name, 0)
         await_stack(console, outcome, quiet=flags.is_on("quiet"), seconds_max=seconds_max)
 
 
@@ -99,5 +98,5 @@ def _declare(run: Run, own: Flag, hidden: tuple[Flag, ...]) -> Spec:
 
 
 RESTART = _declare(_restart, TIMEOUT, habits.RESTART)
-START = _declare(_start, WAIT_TIMEOUT, habits.START)
+START = _declare(_start, common.WAIT_TIMEOUT, habits.START)
 STOP = _declare(_stop, TIMEOUT, habits.STOP)

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from cli.commands.common import ENV_FILE
 from cli.commands.stacks.objects import checked_name, stack_filter
 from cli.errors import CommandError
 from cli.parsing.flags import Flag, Flags
@@ -20,7 +21,6 @@ if TYPE_CHECKING:
 
 NAME = Flag("project-name", "string", "Name of the stack (default: this folder's project)", "p")
 FILE = Flag("file", "strings", "Path to a Compose file (default compose.yaml)", "f", many=True)
-ENV_FILE = Flag("env-file", "list", 'File of variables, or "none" (default ".env")', many=True)
 LOCATING = (NAME, FILE, ENV_FILE)
 
 

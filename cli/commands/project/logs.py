@@ -9,8 +9,9 @@ from http import HTTPStatus
 from queue import Queue
 from typing import Any
 
-from cli.commands.project import habits
-from cli.commands.project.locating import ENV_FILE, FILE, NAME, Project, open_project
+from cli.commands import habits
+from cli.commands.common import ENV_FILE
+from cli.commands.project.locating import FILE, NAME, Project, open_project
 from cli.commands.services.logs import LOGS as SERVICE_LOGS
 from cli.commands.services.logs import list_logged, read_query
 from cli.connection.transport import Engine, quoted

@@ -8,8 +8,7 @@ from typing import Any
 
 import msgspec
 
-from cli.commands import common
-from cli.commands.project import habits
+from cli.commands import common, habits
 from cli.commands.project.locating import LOCATING, open_project
 from cli.commands.stacks.addresses import describe_ports, find_address
 from cli.errors import DaemonError

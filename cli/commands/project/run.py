@@ -9,7 +9,7 @@ import sys
 import time
 from typing import Any
 
-from cli.commands.project import habits
+from cli.commands import habits
 from cli.commands.project.execute import choose_streams
 from cli.commands.project.lifecycle import start_services
 from cli.commands.project.locating import (

@@ -1,4 +1,4 @@
-"""Compose's timeouts. A task always gets its service's `stop_grace_period`."""
+"""Compose's `--timeout` for stopping. A task always gets its service's `stop_grace_period`."""
 
 from __future__ import annotations
 
@@ -6,13 +6,12 @@ from collections.abc import Iterable
 from typing import Any
 
 from cli.errors import CommandError
-from cli.parsing.flags import Flag, Flags, signed, unsigned
+from cli.parsing.flags import Flag, Flags, signed
 from cli.program import Console
 
 TIMEOUT = Flag(
     "timeout", "int", "Seconds that tasks need to stop; at most stop_grace_period", "t", signed
 )
-WAIT_TIMEOUT = Flag("wait-timeout", "uint", "Fail after waiting so many seconds", "", unsigned)
 
 
 def check_timeout(console: Console, flags: Flags, services: Iterable[Any]) -> None:

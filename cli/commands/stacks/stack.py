@@ -10,10 +10,8 @@ from http import HTTPStatus
 from typing import Any
 
 from cli.collectionflag import with_collection
-from cli.commands import common
-from cli.commands.project import habits
-from cli.commands.project.locating import ENV_FILE
-from cli.commands.project.timeout import WAIT_TIMEOUT
+from cli.commands import common, habits
+from cli.commands.common import ENV_FILE, WAIT_TIMEOUT
 from cli.commands.stacks.objects import checked_name, remove_one, stack_filter
 from cli.connection.transport import filters, quoted
 from cli.consent import with_consent
