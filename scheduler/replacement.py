@@ -48,6 +48,8 @@ def difference_of(old: ServiceSpec, new: ServiceSpec) -> Difference:
     if old.task == new.task:
         return Difference.NONE
     before, after = normalize_template(old.task), normalize_template(new.task)
+    if before.container.labels != after.container.labels:
+        after = _ignore_first_key_label(before, after)
     if before == after:
         return Difference.NONE
     if msgspec.structs.replace(before, placement=after.placement) == after:
@@ -56,6 +58,17 @@ def difference_of(old: ServiceSpec, new: ServiceSpec) -> Difference:
     if is_swap and find_fixed_contents(old) == find_fixed_contents(new):
         return Difference.CONTENTS
     return Difference.TEMPLATE
+
+
+def _ignore_first_key_label(former: TaskSpec, task: TaskSpec) -> TaskSpec:
+    """Let tasks from release 0.4 run on with their read-only key files."""
+    from proto.containers.archives import WRITABLE_LABEL  # noqa: PLC0415 -- late
+
+    if WRITABLE_LABEL in former.container.labels:
+        return task
+    labels = {key: text for key, text in task.container.labels.items() if key != WRITABLE_LABEL}
+    container = msgspec.structs.replace(task.container, labels=labels)
+    return msgspec.structs.replace(task, container=container)
 
 
 def find_fixed_contents(spec: ServiceSpec) -> dict[str, int]:

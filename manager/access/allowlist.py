@@ -135,7 +135,7 @@ LABELS: Mapping[str, Rule] = {
         "swarm.placement.home swarm.publish.addresses swarm.restart.default "
         "swarm.publish.source swarm.stopped swarm.update.canary swarm.update.steps "
         "swarm.update.timeout swarm.versions.kept swarm.volume.stay swarm.volume.writers "
-        "swarm.archives swarm.variables swarm.rebalance.auto swarm.run "
+        "swarm.archives swarm.archives.writable swarm.variables swarm.rebalance.auto swarm.run "
         "swarm.route swarm.update.max-error-rise swarm.update.on-push swarm.update.poll "
         "swarm.job.once swarm.volume.adopts swarm.volume.origin swarm.volumes.from "
         "swarm.project.source swarm.volumes.keep swarm.volume.copy "

@@ -14,6 +14,11 @@ import msgspec
 from proto.errors import InvalidError
 
 ARCHIVES_LABEL = "swarm.archives"
+WRITABLE_LABEL = "swarm.archives.writable"
+"""Lists the targets of the key files that a task may change in its memory, one in each line.
+
+It is apart from `ARCHIVES_LABEL`, so that a task from release 0.4 need not be replaced to get it.
+"""
 ROOT_NAME = "content"
 # Both limits count all archives of a task together.
 UNPACKED_BYTES_MAX = 64 * 1024 * 1024
@@ -21,8 +26,9 @@ ENTRIES_MAX = 20_000
 KEPT_ID = "kept"
 """The user or group name of an entry whose ID counts. Others get those of the container's user."""
 ROLE_HEADER = "SWARM.role"
-IGNORED, ONCE = "ignored", "once"
-"""The roles of files: a working copy never deletes the first, and gets the second only when new."""
+IGNORED, ONCE, KEPT = "ignored", "once", "kept"
+"""The roles of files. A working copy never deletes the first, and gets the second only while it has
+no data. A task's version of the third stays, and is no conflict."""
 
 
 class Archive(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):

@@ -77,7 +77,7 @@ class WireStoredProject(msgspec.Struct, frozen=True, rename="pascal"):
 
     `Volumes` are those with the stack's prefix. `Binds` has the paths to which tasks may have
     written, by service and target. `RemovedVolumes` are those of `Mounts` that do not exist.
-    `FeatureLevel` is the cluster's; only clients of 0.4 read it. `ReadOnlyMounts` are files that
+    `FeatureLevel` is the cluster's. `ReadOnlyMounts` are files that
     stay read-only. `Copies` are the working copies with data, by their name without its last part.
     """
 

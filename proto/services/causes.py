@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from proto.objects import FailureCause, TaskStatus, UpdateCause, UpdateReport, UpdateStatus
+from proto.states import TaskState
 
 
 def read_update_report(status: UpdateStatus) -> UpdateReport:
@@ -13,6 +14,13 @@ def read_update_report(status: UpdateStatus) -> UpdateReport:
 def read_update_cause(status: UpdateStatus | None) -> UpdateCause | None:
     """Return why an update is in its state; None without an update."""
     return None if status is None else read_update_report(status).cause
+
+
+def has_failed_to_start(status: TaskStatus) -> bool:
+    """Tell whether a task's container was created, and its process has certainly never run."""
+    has_process = status.pid or status.running_at or status.exit_code is not None
+    is_created = status.state is TaskState.FAILED and bool(status.container_id)
+    return is_created and not (has_process or status.failure)
 
 
 def is_out_of_memory(status: TaskStatus) -> bool:

@@ -19,6 +19,10 @@ COPY_LABEL = "swarm.volume.copy"
 """Of the mount and the volume of a working copy."""
 FILE, FOLDER = "file", "folder"
 """The subpaths of a copy's content, by its type."""
+DIRECTORY = "directory"
+"""The digest of a folder."""
+LOG_ENDINGS = ("-wal", "-shm", "-journal", ".wal")
+"""What a database adds to its name for the files beside it."""
 LISTED_MAX = 20_000
 """How many paths that tasks have created a node lists."""
 

@@ -21,7 +21,7 @@ from proto.containers.archives import (
 from proto.deployments.projects import PACKED_BYTES_MAX
 from proto.errors import InvalidError
 
-_PRIVATE_NAMES = frozenset({".git", ".env"})
+PRIVATE_NAMES = frozenset({".git", ".env"})
 _TYPES = {
     stat.S_IFREG: tarfile.REGTYPE,
     stat.S_IFDIR: tarfile.DIRTYPE,
@@ -65,8 +65,10 @@ def walk(
     top: Entry,
     skipped: Collection[str],
     note_left_out: Callable[[str], None] = lambda _name: None,
+    *,
+    private: Collection[str] = PRIVATE_NAMES,
 ) -> Iterator[Entry]:
-    """Yield what travels of a path, parents first. The paths `skipped` are left out."""
+    """Yield what travels of a path, parents first: all but `skipped` paths and `private` names."""
     waiting = [top]
     while waiting:
         entry = waiting.pop()
@@ -76,7 +78,7 @@ def walk(
         yield entry
         for child in sorted(folder.list_children(here), reverse=True) if entry.is_folder else ():
             name = posixpath.join(entry.name, child.name)
-            if child.name not in _PRIVATE_NAMES and stat.S_IFMT(child.mode) in _TYPES:
+            if child.name not in private and stat.S_IFMT(child.mode) in _TYPES:
                 waiting.append(child._replace(name=name))
             else:
                 note_left_out(name)

@@ -17,9 +17,9 @@ from proto.text import printable
 from stack.loading.manifest import Manifest
 from stack.project import guessing
 from stack.project.archive import Entry, Folder, describe_files, measure_entries, walk
+from stack.project.guessing import SQLITE_MAGIC
 from stack.project.sources import EMPTY, Source, format_override, list_parents
 
-SQLITE_MAGIC = b"SQLite format 3\0"
 _PLAIN_FOLDER = Entry("", stat.S_IFDIR | 0o755)
 
 
@@ -44,8 +44,8 @@ class Survey(NamedTuple):
 class Surveyor(Protocol):
     """Looks at data on the client's disk. Each method raises `OSError`."""
 
-    def survey(self, path: str, skipped: Collection[str], named: Collection[str]) -> Survey:
-        """Look at all that travels of a path; private files do only if they are `named`."""
+    def survey(self, path: str, skipped: Collection[str]) -> Survey:
+        """Look at all that travels of a path."""
 
     def read_start(self, path: str, size: int) -> bytes:
         """Return the first bytes of a file."""
@@ -58,7 +58,6 @@ class Upload(NamedTuple):
     volume: str
     path: str
     skipped: frozenset[str]
-    named: frozenset[str]
     survey: Survey
 
 
@@ -126,18 +125,17 @@ class DataPlanner:
         skipped = frozenset(self._seeder.list_skipped(mount))
         obstacle = self._find_obstacle(source, mount)
         if self._surveyor is not None:
-            named = frozenset(() if obstacle else self._sources)
-            survey = self._surveyor.survey(source.path, skipped, named)
+            survey = self._surveyor.survey(source.path, skipped)
             _refuse_running(survey.in_use)
             if not obstacle and not survey.is_empty:
                 self._name_left_out(source, survey.left_out)
-                upload = Upload(source.name, mount.volume, source.path, skipped, named, survey)
+                upload = Upload(source.name, mount.volume, source.path, skipped, survey)
                 self.uploads.append(upload)
                 parts = self._pack_blank(source, mount, top) if mount.subpath else []
                 return parts, describe_files(survey.files, survey.size)
         left_out: list[str] = []
         try:
-            found = walk(self._folder, source.path, top, skipped, left_out.append)
+            found = walk(self._folder, source.path, top, skipped, left_out.append, private=())
             entries = self._seeder.admit(found)
             running = (e.name for e in entries if marks_running(posixpath.basename(e.name), e.size))
             in_use = next(running, "")

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
+import copy
 import posixpath
+import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from typing import NamedTuple
@@ -12,9 +15,10 @@ from msgspec.structs import replace
 from proto.containers.archives import ONCE
 from proto.deployments.projects import FILES, VOLUME, WireMount, WireStoredProject
 from proto.errors import InvalidError
+from proto.levels import PREVIOUS_LEVEL
 from proto.monitoring.checks import some_of
 from proto.text import printable
-from proto.volumes.copies import FILE, FOLDER, check_path, is_within, name_copy
+from proto.volumes.copies import FILE, FOLDER, check_path, find_family, name_copy
 from stack.project import editing, guessing
 from stack.project.archive import Entry, Folder, Packer, join_path, measure_entries
 from stack.project.sources import (
@@ -29,12 +33,19 @@ from stack.project.texts import TextFolder
 
 ListIgnored = Callable[[str], Collection[str] | None]
 
+_KEY_NOTE = "a key file, in memory: what a task writes to it ends with that task"
+# The names of an archive's secrets say whether it leaves out what other mounts cover.
+_WHOLE, _VISIBLE = "files", "shown"
+_WHOLE_PART = re.compile(rf"\.{_WHOLE}\d+$")
+
 
 class Packing(NamedTuple):
     """What the mounts of one deployment share. `pack` adds to `contents`, and returns the names."""
 
     packer: Packer
-    walk: Callable[[Source, WireMount, Entry, Callable[[str], None]], Iterable[Entry]]
+    walk: Callable[
+        [Source, WireMount, Entry, Collection[str], Callable[[str], None]], Iterable[Entry]
+    ]
     pack: Callable[[Source, str, list[Entry], str], list[str]]
     warn: Callable[[Source, str], None]
     contents: Mapping[str, bytes]
@@ -59,15 +70,20 @@ class FilePlanner:
         packing: Packing,
         *,
         list_ignored: ListIgnored,
+        covered: Collection[str],
     ) -> None:
-        """Keep the parts of a deployment."""
+        """Keep the parts of a deployment; no task sees the paths that are `covered`."""
         self._stack = stack
         self._stored = stored
         self._folder = folder
         self._sources = sources
         self._packing = packing
         self._list_ignored = list_ignored
+        self._covered = covered
+        # A leader of the last release would replace tasks for the label of their keys.
+        self._labels_keys = stored.feature_level != PREVIOUS_LEVEL
         self.private: list[tuple[Source, WireMount]] = []
+        self._purposes: dict[str, str] = {}
         self.new_copies: list[Source] = []
         self.is_full = False
 
@@ -75,6 +91,7 @@ class FilePlanner:
         """Return a mount with its parts and its note; raises `OSError` and `InvalidError`."""
         self._packing.inputs.append(source.path)
         if top is None and mount.parts and isinstance(self._folder, TextFolder):
+            source.is_key = self._labels_keys and not mount.volume and self._may_be_key(source)
             return self._keep_stored(source, mount)
         is_copy = self._is_copy(source, top)
         is_folder = not guessing.is_file_name(source.name, source.targets)
@@ -89,12 +106,21 @@ class FilePlanner:
             remedy = f"if they write there, set {format_override(source.name, VOLUME)}"
             self._packing.warn(source, f"it does not exist, so tasks get an empty folder; {remedy}")
             return WireMount(source.name, FILES, note="read-only files (none)")
+        if self._may_be_key(source) and editing.is_private(
+            source.name, top, partial(self._read, source)
+        ):
+            source.is_key = self._labels_keys
+            return WireMount(source.name, FILES, parts=self._pack(source, entries), note=_KEY_NOTE)
         note = f"read-only files ({measure_entries(entries)})"
         if not source.override and any(use.is_writable for use in source.uses):
             note += f"; if tasks write there, set {format_override(source.name, WRITABLE)}"
         if not self._follows_mode(source):
             entries = [entry._replace(uid=-1, gid=-1) for entry in entries]
         return WireMount(source.name, FILES, parts=self._pack(source, entries), note=note)
+
+    def _may_be_key(self, source: Source) -> bool:
+        is_default = not source.override and self._follows_mode(source)
+        return is_default and editing.has_private_name(source.name)
 
     def _follows_mode(self, source: Source) -> bool:
         return source.name not in self._stored.read_only_mounts
@@ -113,12 +139,22 @@ class FilePlanner:
 
     def _list_entries(self, source: Source, mount: WireMount, top: Entry) -> list[Entry]:
         left: list[str] = []
-        try:
-            entries = self._packing.packer.admit(
-                self._packing.walk(source, mount, top, left.append)
-            )
-        except InvalidError as error:
-            raise self._explain_size(source, error) from error
+        covered = [path for path in self._covered if path.startswith(f"{source.path}/")]
+        admit, walk = self._packing.packer.admit, partial(self._packing.walk, source, mount, top)
+        entries = None
+        if covered and any(_WHOLE_PART.search(part) for part in mount.parts):
+            # Its tasks have got these paths so far, and would be replaced only to lose them.
+            with contextlib.suppress(InvalidError):
+                entries = admit(walk((), left.append))
+                copy.copy(self._packing.packer).pack(entries, partial(self._read, source))
+                covered = []
+        if covered or entries is None:
+            left.clear()
+            try:
+                entries = admit(walk(covered, left.append))
+            except InvalidError as error:
+                raise self._explain_size(source, error) from error
+        self._purposes[source.path] = _VISIBLE if covered else _WHOLE
         self._packing.inputs.extend(join_path(source.path, entry.name) for entry in entries)
         left = [
             name
@@ -133,7 +169,9 @@ class FilePlanner:
 
     def _pack(self, source: Source, entries: list[Entry]) -> list[str]:
         try:
-            return self._packing.pack(source, source.path, entries, "files")
+            return self._packing.pack(
+                source, source.path, entries, self._purposes.get(source.path, _WHOLE)
+            )
         except InvalidError as error:
             raise self._explain_size(source, error) from error
 
@@ -169,9 +207,8 @@ class FilePlanner:
         if (own := self._sources.get(source.path)) is not None:
             own.is_private = True
         elif all(known.path != source.path for known, _ in self.private):
-            self.private.append(
-                (source, replace(mount, note="a key file, read-only and in memory"))
-            )
+            source.is_key = self._labels_keys
+            self.private.append((source, replace(mount, note=_KEY_NOTE)))
 
     def _fill_copy(self, source: Source, mount: WireMount, entries: list[Entry]) -> WireMount:
         family = f"{self._stack}_{source.name_object(self._stack)}"
@@ -185,41 +222,50 @@ class FilePlanner:
         ignored = self._list_ignored(source.path) if entries else None
         entries = [self._hide_private(source, entry) for entry in entries]
         self._keep_absent_keys(source)
-        known = state if state and state.is_known else None
-        edits = editing.plan_edits(entries, ignored, known, source.settled, read)
-        self._check_conflicts(source, edits.conflicts)
-        self._warn_of_left_out(source, edits.left_out)
-        for entry in edits.entries:
-            if entry.role == ONCE and entry.size and entry.name.endswith(("-wal", "-journal")):
-                raise InvalidError(
-                    f"part of a database is in {printable(entry.name, 300)}: stop the program "
-                    "that uses it, or open and close it once with sqlite3"
-                )
-        parts = self._pack(source, edits.entries) if entries else []
+        entries = editing.add_roles(entries, ignored or (), read)
+        databases = {entry.name for entry in entries if entry.role == ONCE}
+        if state and state.is_known:
+            edits = editing.plan_edits(entries, ignored, state, source.settled, read)
+            self._check_edits(source, edits)
+            # Leaving out the databases would replace the tasks of an unchanged project.
+            plain = [entry for entry in entries if entry.name not in databases]
+            if not (
+                databases and edits.entries == plain and self._is_deployed(source, mount, entries)
+            ):
+                entries = edits.entries
+        _check_logs(entry for entry in entries if entry.name in databases)
+        parts = self._pack(source, entries) if entries else []
         name = name_copy(family, b"".join(self._packing.contents[part] for part in parts))
-        note = f"writable files ({measure_entries(edits.entries)})"
+        note = f"writable files ({measure_entries(entries)})"
         note += f", merged into volume {state.volume}, which has what tasks wrote" if state else ""
         subpath = FILE if entries and not entries[0].is_folder else FOLDER
         return WireMount(source.name, FILES, name, subpath, parts=parts, note=note)
 
-    def _warn_of_left_out(self, source: Source, paths: list[str]) -> None:
-        if databases := list(filter(editing.is_database_part, paths)):
-            reason = "a database goes up only with the first copy"
-            self._packing.warn(source, f"left out: {_list_paths(databases)}; {reason}")
-        if others := [path for path in paths if not editing.is_database_part(path)]:
-            choice = format_override(join_path(source.name, others[0]), KEEP)
-            self._packing.warn(
-                source,
-                f"left out: {_list_paths(others)}; tasks write there too, so such files count as "
-                f"this machine's data: to send one, set {choice}",
-            )
+    def _is_deployed(self, source: Source, mount: WireMount, entries: list[Entry]) -> bool:
+        """Tell whether the last deployment has had exactly these files."""
+        try:
+            archive = copy.copy(self._packing.packer).pack(entries, partial(self._read, source))
+        except InvalidError:
+            return False  # The databases have grown.
+        return name_copy(find_family(mount.volume), archive) == mount.volume
 
-    def _check_conflicts(self, source: Source, paths: list[str]) -> None:
-        if unsettled := [path for path in paths if not is_within(path, source.settled)]:
-            raise InvalidError(_explain_conflicts(source, unsettled))
-        if paths:
-            names = _list_paths([join_path(source.name, path) for path in paths])
+    def _check_edits(self, source: Source, edits: editing.Edits) -> None:
+        conflicts, kept, replaced = (
+            [join_path(source.name, path) for path in paths]
+            for paths in (edits.conflicts, edits.kept, edits.replaced)
+        )
+        if conflicts:
+            raise InvalidError(
+                f"both the project and a task have changed {_list_paths(conflicts)}, or add such "
+                "files there: for each, or for its folder, "
+                f"set {format_override(conflicts[0], REPLACE)} to deliver yours, or "
+                f"`{KEEP}` to leave it to the tasks"
+            )
+        if kept:
+            self._packing.warn(source, f"left out: {_list_paths(kept)}; tasks keep their own")
+        if replaced:
             where = "it is saved in the volume under `replaced`, and no rollback brings it back"
+            names = _list_paths(replaced)
             self._packing.warn(source, f"a task's version of {names} is replaced; {where}")
 
     def _hide_private(self, source: Source, entry: Entry) -> Entry:
@@ -240,11 +286,10 @@ def _list_paths(paths: list[str]) -> str:
     return some_of([printable(path, 200) for path in paths])
 
 
-def _explain_conflicts(source: Source, paths: list[str]) -> str:
-    names = [join_path(source.name, path) for path in paths]
-    each = ", for each of them" * (len(names) > 1)
-    return (
-        f"both the project and a task have changed {_list_paths(names)}: set "
-        f"{format_override(names[0], KEEP)} for the task's version, or `{REPLACE}` for the "
-        f"project's{each}"
-    )
+def _check_logs(databases: Iterable[Entry]) -> None:
+    for entry in databases:
+        if entry.size and entry.name.endswith(("-wal", "-journal")):
+            raise InvalidError(
+                f"part of a database is in {printable(entry.name, 300)}: stop the program "
+                "that uses it, or open and close it once with sqlite3"
+            )

@@ -12,6 +12,8 @@ from collections.abc import Collection, Iterable
 PLACEHOLDERS = frozenset({".gitkeep", ".gitignore", ".keep", ".DS_Store"})
 """A folder with only these counts as empty."""
 
+SQLITE_MAGIC = b"SQLite format 3\0"
+
 _DATA_FOLDER = re.compile(
     r".*data|(.*[-_.])?(data|uploads?|storage|media|logs?|cache|backups?|state|letsencrypt)"
     r"([-_.].*|\d*)"

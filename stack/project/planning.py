@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import posixpath
 import stat
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
+from pathlib import PurePosixPath
 
 from msgspec.structs import replace
 
@@ -14,8 +15,9 @@ from proto.errors import InvalidError
 from proto.text import printable, system_reason
 from stack.loading.manifest import Manifest
 from stack.project import nesting
-from stack.project.archive import Entry, Folder, Packer, join_path, walk
+from stack.project.archive import PRIVATE_NAMES, Entry, Folder, Packer, join_path, walk
 from stack.project.choosing import Chooser
+from stack.project.covering import list_covered
 from stack.project.data import DataPlanner, Seeder, Surveyor, Upload
 from stack.project.files import FilePlanner, ListIgnored, Packing
 from stack.project.rewriting import rewrite_manifest
@@ -144,6 +146,7 @@ class _Planner:
         self._files = FilePlanner(
             *(self._stack, self._stored, self._folder, self._sources, packing),
             list_ignored=list_ignored,
+            covered=list_covered(plan.manifest, self._sources),
         )
         seeder = Seeder(
             self._list_skipped, self._packer.admit, self._pack, self._explain, self._warn
@@ -201,12 +204,17 @@ class _Planner:
         source: Source,
         mount: WireMount,
         top: Entry,
-        note_left_out: Callable[[str], None] = lambda _name: None,
+        covered: Collection[str],
+        note_left_out: Callable[[str], None],
     ) -> Iterable[Entry]:
-        return walk(self._folder, source.path, top, self._list_skipped(mount), note_left_out)
+        skipped = self._list_skipped(mount).union(covered)
+        return walk(self._folder, source.path, top, skipped, note_left_out)
 
     def _list_skipped(self, mount: WireMount) -> set[str]:
-        """Leave out data that is kept elsewhere, also that of services which are not deployed."""
+        """Leave out data that is kept elsewhere, also that of services which are not deployed.
+
+        The project's own `.git` and `.env` stay behind even if its whole folder is data.
+        """
         known = {
             posixpath.normpath(posixpath.join(self._directory, name)): other
             for name, other in self._chooser.stored.items()
@@ -217,7 +225,9 @@ class _Planner:
             if other.kind == HOST or (other.kind != FILES and other.volume != mount.volume)
         }
         skipped |= {path for path, other in self._sources.items() if other.override == EMPTY}
-        return skipped
+        tops = (self._directory, *map(str, PurePosixPath(self._directory).parents))
+        own = {posixpath.join(top, name) for top in tops for name in PRIVATE_NAMES}
+        return skipped | own.difference(self._sources)
 
     def _pack(self, source: Source, path: str, entries: list[Entry], purpose: str) -> list[str]:
         data = self._packer.pack(

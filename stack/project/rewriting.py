@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from proto.containers.archives import ARCHIVES_LABEL, Archive, format_archives
+from proto.containers.archives import ARCHIVES_LABEL, WRITABLE_LABEL, Archive, format_archives
 from proto.deployments.projects import FILES, HOST, PART_LABEL, WireMount
 from proto.volumes.copies import COPY_LABEL
 from stack.loading.manifest import Manifest
@@ -44,9 +44,13 @@ def rewrite_manifest(
         path: tuple(sorted(name for name, choice in source.settled.items() if choice == REPLACE))
         for path, source in sources.items()
     }
+    private = {path for path, source in sources.items() if source.is_key}
     services = {
-        name: _rewrite_service(service, list(_list_mounts(service, inner)), chosen, seeds, replaced)
+        name: _label_keys(
+            _rewrite_service(service, mounts, chosen, seeds, replaced), mounts, private
+        )
         for name, service in manifest["services"].items()
+        for mounts in [list(_list_mounts(service, inner))]
     }
     return manifest | {"services": services, "secrets": secrets, "volumes": volumes}
 
@@ -84,6 +88,15 @@ def _list_mounts(service: _Keys, inner: Mapping[str, list[str]]) -> Iterator[_Ke
             if target not in targets:
                 targets.add(target)
                 yield volume | {"source": path, "target": target}
+
+
+def _label_keys(service: _Keys, mounts: list[_Keys], keys: set[str]) -> _Keys:
+    """Let entrypoints `chown` the key files that are mounted without `:ro`."""
+    own = [mount for mount in mounts if is_project_mount(mount) and mount["source"] in keys]
+    targets = "\n".join(
+        posixpath.normpath(m.get("target", "")) for m in own if not m.get("read_only")
+    )
+    return service | {"labels": service["labels"] | {WRITABLE_LABEL: targets}} if own else service
 
 
 def _rewrite_service(

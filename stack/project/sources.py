@@ -32,7 +32,7 @@ class Source:
     """A mounted path. `name` is relative to the project, and `override` comes from the files.
 
     `settled` has `KEEP` or `REPLACE` for relative paths in it. A file in a working copy that stays
-    in memory `is_private`.
+    in memory `is_private`. Such a file `is_key` wherever it is, and writable without `:ro`.
     """
 
     path: str
@@ -41,6 +41,7 @@ class Source:
     override: str = ""
     settled: dict[str, str] = field(default_factory=dict)
     is_private: bool = False
+    is_key: bool = False
 
     @property
     def targets(self) -> list[str]:

@@ -115,6 +115,10 @@ class SimRuntime:
         self.calls: list[tuple[str, ContainerID]] = []
         self.files: dict[ContainerID, tuple[ContainerFile, ...]] = {}
 
+    def directory_of(self, container_id: ContainerID) -> str:
+        """Return a path that does not exist."""
+        return f"/nonexistent/{container_id}"
+
     def configs(self) -> Mapping[ContainerID, ContainerConfig]:
         """Return the containers' configurations."""
         return {container_id: c.config for container_id, c in self._containers.items()}

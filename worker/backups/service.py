@@ -40,7 +40,7 @@ from worker.copying.messages import Inventory, ListVolumes, VolumeFacts
 from worker.copying.support import find_replica_obstacle
 from worker.copying.volumes import find_obstacle, find_volume
 from worker.diskspace import MakeRoom, make_no_room
-from worker.files import copies
+from worker.runtime.project import copies
 from worker.standalone.containers import StandaloneContainers
 from worker.task.container import ANONYMOUS_LABEL
 from worker.volume.record import Volume

@@ -7,15 +7,21 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from functools import partial
+from pathlib import Path
 
 from disk import jobthread
+from proto.containers.archives import parse_archives
+from proto.containers.embedded import find_embedded_secrets
 from proto.ids import container_id_of
 from proto.parsing.names import clean_target
+from proto.services.choices import RUN_LABEL
 from proto.sessions.assignments import Assignment
 from proto.volumes.copies import is_copy
 from worker.execution.contents import FileContents
 from worker.runtime.api import ContainerArchive, Runtime
-from worker.runtime.archives.delivering import merge_files
+from worker.runtime.project.delivering import merge_files
+from worker.runtime.project.mounting import read_user
+from worker.runtime.project.owners import Writer
 from worker.task.embedded import convert_embedded
 from worker.task.files import file_ids_of
 from worker.task.machine import TaskMachine
@@ -25,12 +31,19 @@ async def deliver_edits(assignment: Assignment, runtime: Runtime, contents: File
     """Merge a task's files into its copies; raises `SwarmError`."""
     if (config := runtime.config(container_id_of(assignment.task.id))) is None:
         return
+    container, directory = assignment.spec.task.container, Path(runtime.directory_of(config.id))
+    user = read_user(directory)
+    is_run = RUN_LABEL in container.labels
+    writer = None if user is None or is_run else Writer(assignment.spec.name, user)
+    secrets = find_embedded_secrets(container)
+    parts = {archive.target: archive.parts for archive in parse_archives(container.labels)}
     found = await contents.get(file_ids_of(assignment))
     mounts = {clean_target(mount.target): mount for mount in config.mounts if mount.seed_record}
-    for file in convert_embedded(assignment.spec.task.container, found, ()).files:
+    for file in convert_embedded(container, found, ()).files:
         mount = mounts.get(clean_target(file.target))
         if isinstance(file, ContainerArchive) and file.is_copy and mount is not None:
-            await jobthread.begin(partial(merge_files, file, mount))
+            versions = {secrets[p].secret_id: secrets[p].version for p in parts[file.target]}
+            await jobthread.begin(partial(merge_files, file, mount, versions, writer))
 
 
 def find_survivors(ended: Assignment, machines: Iterable[TaskMachine]) -> list[Assignment]:

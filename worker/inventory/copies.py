@@ -11,8 +11,8 @@ from disk import jobthread
 from proto.channel.messages import Failed
 from proto.errors import NotFoundError, SwarmError, reason_of
 from proto.volumes.copies import COPY_LABEL
-from worker.files import copies
 from worker.inventory.messages import CopyDescription
+from worker.runtime.project import copies
 from worker.task.summary import ContainerSummary
 from worker.volume.record import Volume
 from worker.volume.store import VolumeStore

@@ -17,8 +17,9 @@ from proto.ids import TaskID
 from proto.objects import VolumeContent
 from proto.volumes.copies import COPY_LABEL
 from proto.volumes.volumereports import VolumeReport
-from worker.files import copies, tree
+from worker.files import tree
 from worker.options.mounts import ANONYMOUS_LABEL
+from worker.runtime.project import copies
 from worker.volume.record import Volume
 from worker.volume.store import VolumeStore
 

@@ -51,7 +51,7 @@ class ContainerMount(Value, frozen=True):
     # Like `fill_record`, for a volume whose first content is a `ContainerArchive`.
     seed_record: str = ""
     # Like `fill_record`, for a project's volume, which the container's user may get
-    # (`volume_owner`).
+    # (`worker.runtime.project.claims`).
     claim_record: str = ""
 
 
@@ -117,12 +117,14 @@ class ContainerArchive(ContainerFile, frozen=True):
         extract: calls a function with each entry, and blocks; None for an empty folder.
         is_seed: whether it fills the volume at `target`, instead of being mounted there.
         is_copy, replaced: as in `proto.containers.archives.Archive`.
+        is_writable: whether the container may change it in memory.
     """
 
     extract: Callable[[Callable[[ArchiveEntry], None]], None] | None = None
     is_seed: bool = False
     is_copy: bool = False
     replaced: tuple[str, ...] = ()
+    is_writable: bool = False
 
 
 class ContainerVariables(ContainerFile, frozen=True):
@@ -546,6 +548,9 @@ class Runtime(Protocol):
     def config(self, container_id: ContainerID) -> ContainerConfig | None:
         """Return how a container was made the last time; None if it never was."""
 
+    def directory_of(self, container_id: ContainerID) -> str:
+        """Return the directory of a container, by which another process can attach to it."""
+
     async def swap_files(self, container_id: ContainerID, files: Sequence[ContainerFile]) -> None:
         """Give a running container new contents of the files that it was created with.
 
@@ -648,9 +653,6 @@ class ConsoleRuntime(Runtime, Protocol):
         Raises:
             ConflictError: it does not run.
         """
-
-    def directory_of(self, container_id: ContainerID) -> str:
-        """Return the directory of a container, by which another process can attach to it."""
 
     def containers_below(self, cgroup_parent: str) -> list[ContainerID]:
         """Return the containers with this `cgroup_parent`, also those of an earlier daemon."""

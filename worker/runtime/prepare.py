@@ -98,7 +98,7 @@ class Preparation:
         mounts += memoryfiles.lay(memoryfiles.owned(self._files, owner), directory, owner)
         mounts += shared.memory_mounts(self._config, directory, owner)
         if self._archives:
-            from worker.runtime.archives import mountpoints  # noqa: PLC0415 -- late
+            from worker.runtime.project import mountpoints  # noqa: PLC0415 -- late
 
             mounts = mountpoints.create_mount_points(directory, mounts, self._config.working_dir)
         self._after_step("memory files")
@@ -114,14 +114,14 @@ class Preparation:
 
     def _claim_volumes(self, root_fd: int) -> None:
         if any(mount.claim_record for mount in self._config.mounts):
-            from worker.runtime.mounts.volume_owner import claim_volumes  # noqa: PLC0415 -- late
+            from worker.runtime.project.claims import claim_volumes  # noqa: PLC0415 -- late
 
             claim_volumes(root_fd, self._config.mounts, self._identity)
 
     def _unpack_archives(self) -> list[ContainerMount]:
         if not self._archives:
             return []
-        from worker.runtime.archives.mounting import unpack_archives  # noqa: PLC0415 -- late
+        from worker.runtime.project.mounting import unpack_archives  # noqa: PLC0415 -- late
 
         return unpack_archives(
             *(self._archives, self._config, self._directory.path, self._identity),

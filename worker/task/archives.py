@@ -9,7 +9,7 @@ import gzip
 import io
 import tarfile
 import zlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 
 from proto.containers.archives import (
@@ -33,7 +33,7 @@ _PERMISSIONS = 0o1777
 
 
 def open_archives(
-    archives: Sequence[Archive], parts: Mapping[str, bytes]
+    archives: Sequence[Archive], parts: Mapping[str, bytes], writable: Collection[str] = ()
 ) -> list[ContainerArchive]:
     """Return a task's archives for the runtime; they share the limits, and can be read once."""
     budget = _Budget()
@@ -44,6 +44,7 @@ def open_archives(
             is_seed=archive.is_seed,
             is_copy=archive.is_copy,
             replaced=archive.replaced,
+            is_writable=archive.target in writable,
             extract=partial(_extract, [parts[name] for name in archive.parts], budget)
             if archive.parts
             else None,

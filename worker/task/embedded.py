@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from proto.containers.archives import Archive, parse_archives
+from proto.containers.archives import WRITABLE_LABEL, Archive, parse_archives
 from proto.containers.embedded import check_embedded_secrets, find_embedded_secrets
 from proto.containers.variables import parse_variables
 from proto.errors import InvalidError
@@ -43,7 +43,7 @@ def convert_embedded(
     if archives := _list_archives(container):
         from worker.task.archives import open_archives  # noqa: PLC0415 -- late
 
-        files += open_archives(archives, data)
+        files += open_archives(archives, data, container.labels.get(WRITABLE_LABEL, "").split("\n"))
     variables = parse_variables(container.labels)
     if variables.files:
         check_values_size(sum(len(data[name]) for name in variables.files.values()))

@@ -18,7 +18,7 @@ from proto.errors import InvalidError
 from proto.text import quoted
 from proto.volumes.uploads import CLIENT, LENGTH_BYTES, Header
 from worker.files import kernel
-from worker.runtime.mounts.volume_owner import CLAIMS, encode_claim
+from worker.runtime.project.claims import CLAIMS, encode_claim
 from worker.volume.store import DATA
 
 _FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC

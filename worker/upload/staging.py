@@ -20,7 +20,7 @@ from proto.world import draw_name
 from worker.copying.volumes import find_volume
 from worker.files import filling, tree
 from worker.runtime.linux import procfs
-from worker.runtime.mounts.volume_owner import CLAIMS
+from worker.runtime.project.claims import CLAIMS
 from worker.upload.receiving import Receiver
 from worker.volume.access import name_taken
 from worker.volume.record import Volume

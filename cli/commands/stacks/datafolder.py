@@ -17,7 +17,6 @@ from proto.volumes.uploads import DEPTH_MAX, Header
 from stack.project.data import Survey, marks_running
 from stack.project.guessing import is_database_file
 
-_PRIVATE_NAMES = frozenset({".git", ".env"})
 _LEFT_OUT_MAX = 1000
 # Databases hold a lock on these while they run.
 _LOCKED_NAMES = frozenset({"ibdata1", "aria_log_control", "lock", "db"})
@@ -45,11 +44,10 @@ class DataWalk:
     def __init__(
         self,
         skipped: Collection[str],
-        named: Collection[str],
         leave_out: Callable[[str], None] = lambda _path: None,
     ) -> None:
         """Take the arguments of `Surveyor.survey`; `leave_out` learns what does not travel."""
-        self._skipped, self._named, self._leave_out = skipped, named, leave_out
+        self._skipped, self._leave_out = skipped, leave_out
         self._person = Person()
 
     def list_items(self, path: str) -> Iterator[Item]:
@@ -82,17 +80,13 @@ class DataWalk:
             return
         with os.scandir(path) as children:
             for child in (child for child in children if child.path not in self._skipped):
-                if child.name in _PRIVATE_NAMES and child.path not in self._named:
-                    self._leave_out(child.path)
-                else:
-                    found = os.lstat(child.path)
-                    yield from self._list_tree(child.path, child.name, found, depth + 1)
+                yield from self._list_tree(child.path, child.name, os.lstat(child.path), depth + 1)
 
 
 class LocalSurveyor:
     """A `stack.project.data.Surveyor` on the disk."""
 
-    def survey(self, path: str, skipped: Collection[str], named: Collection[str]) -> Survey:
+    def survey(self, path: str, skipped: Collection[str]) -> Survey:
         """Look at all that travels of a path, and check that it can be read."""
         left_out: list[str] = []
 
@@ -102,7 +96,7 @@ class LocalSurveyor:
 
         files = size = digest = 0
         in_use, is_empty = "", True
-        for found, header, _ in DataWalk(skipped, named, leave_out).list_items(path):
+        for found, header, _ in DataWalk(skipped, leave_out).list_items(path):
             # A sum does not depend on the order of a folder's entries. Their times do not count.
             facts = found, header.mode, header.uid, header.gid, header.link, header.stamp
             digest += int.from_bytes(hashlib.blake2b(ascii(facts).encode()).digest()[:16])

@@ -157,7 +157,7 @@ class _Bar:
 
 def _encode_folder(upload: Upload, received: dict[str, int], bar: _Bar) -> Iterator[bytes]:
     with _reading():
-        for item in DataWalk(upload.skipped, upload.named).list_items(upload.path):
+        for item in DataWalk(upload.skipped).list_items(upload.path):
             header = item.header
             offset = received.get(header.stamp, 0)
             yield encode_header(msgspec.structs.replace(header, offset=offset))
@@ -196,7 +196,7 @@ def _join_pieces(pieces: Iterator[bytes]) -> Iterator[bytes]:
 
 def _check_unchanged(upload: Upload) -> None:
     """The files have to be of one moment, that of the plan."""
-    found = LocalSurveyor().survey(upload.path, upload.skipped, upload.named)
+    found = LocalSurveyor().survey(upload.path, upload.skipped)
     if found.digest != upload.survey.digest or found.in_use:
         raise _create_change_error(upload.path)
 

@@ -22,6 +22,7 @@ from manager.orchestrator.updates.status import get_status, read_report, set_sta
 from manager.store.tasks.slots import slot_of
 from manager.store.tasks.spec_versions import has_served, is_revertible
 from proto.objects import RestartCondition, Task, UpdateCause, UpdateState
+from proto.services.causes import has_failed_to_start
 from proto.services.choices import UPDATE_TIMEOUT
 from proto.states import TaskState
 
@@ -86,12 +87,15 @@ def _reverts(draft: Draft) -> bool:
     """Tell whether a version that its deployment has put on trial has never worked."""
     service, status = draft.service, get_status(draft)
     assert service is not None
-    if not is_revertible(service) or not status.is_first_batch:
+    tasks = [t for t in chain(draft.tasks(), draft.closed.quiet.values()) if draft.is_present(t)]
+    # A version that has never run, as when its files cannot be delivered, has changed no data.
+    tried = [task.status for task in tasks if task.status.state >= TaskState.STARTING]
+    has_run = not (tried and all(map(has_failed_to_start, tried)))
+    if not is_revertible(service, has_run=has_run) or not status.is_first_batch:
         return False
     if status.failure or is_unanswered(draft):
         return True  # Its tasks have outlived their monitoring time, which then proves nothing.
-    tasks = chain(draft.tasks(), draft.closed.quiet.values())
-    return not any(draft.is_present(t) and has_served(service, t, draft.now) for t in tasks)
+    return not any(has_served(service, task, draft.now) for task in tasks)
 
 
 def _find_cause(draft: Draft, failed: list[Task], stuck: list[Task]) -> tuple[UpdateCause, str]:

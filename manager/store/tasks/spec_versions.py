@@ -76,14 +76,14 @@ def has_served(service: Service, task: Task, now: float) -> bool:
     return bool(status.running_at) and end - status.running_at > monitor
 
 
-def is_revertible(service: Service) -> bool:
+def is_revertible(service: Service, *, has_run: bool = True) -> bool:
     """Tell whether a failure of the present version may bring back one that has served."""
     previous = service.previous_spec
     if previous is None or service.reverting_version != service.spec_version:
         return False
     has_data = previous.task.container.keeps_writes or service.spec.task.container.keeps_writes
     has_served_before = service.served_version == service.previous_spec_version
-    return has_served_before and not has_data
+    return has_served_before and not (has_data and has_run)
 
 
 def find_served_version(view: View, service: Service, now: float) -> int:

@@ -71,7 +71,9 @@ def test_edits_arrive_and_never_overwrite_data(cluster, tmp_path):
     assert "outside a deployment" not in cluster.swarm("m1", "stack", "history", "life").stdout
     (tmp_path / "site/old").unlink()
     project.write({"site/index": "3", "site/laptop": "l"})
-    assert "left out: laptop" in project.up()
+    assert "{./site/laptop: replace}" in project.up(check=False)
+    assert "left out: ./site/laptop" in project.up(**{"x-mounts": {"./site/laptop": "keep"}})
+    (tmp_path / "site/laptop").unlink()
     look = "cd /site; cat index options upload /etc/app.ini; echo; ls"
     assert project.run(look).split() == ["3taskupy", "index", "options", "upload"]
     assert project.run("cat /www/upload", "proxy") == "up"
@@ -89,21 +91,26 @@ def test_edits_arrive_and_never_overwrite_data(cluster, tmp_path):
     assert "leave-data" in refusal
     project.services["web"]["volumes"][0] = "./site:/site"
     cluster.swarm("m1", "stack", "rm", "--detach=false", "life")
-    project.up()
-    assert project.run(look).split()[0] == "3taskupz"
+    assert "have changed ./site/options" in project.up(check=False)
+    project.up(**{"x-mounts": {"./site/options": "replace"}})
+    assert project.run(look).split()[0] == "3bupz"
 
 
 def test_entrypoints_owners_and_keys(cluster, tmp_path):
     """Neither a `chown` nor a mount point is data, so the service leaves a drained node."""
-    command = ["sh", "-c", "chown -R 7:7 /conf/sub /conf/a; touch /conf/a; exec sleep 1000"]
+    command = [
+        "sh",
+        "-c",
+        "chown -R 7:7 /conf/sub /conf/a /conf/*.key /conf/.env; touch /conf/a; exec sleep 1000",
+    ]
     volumes = ["./conf:/conf", "./conf/.env:/conf/.env", "./later:/later", "./x:/conf/deep/x:ro"]
     project = _Project(cluster, tmp_path, "entry", web={"volumes": volumes, "command": command})
     project.write({"conf/a": "1", "conf/sub/b": "2", "conf/own": "3", "x": "x"})
     project.write({"conf/tls.key": "PRIVATE-1", "conf/.env": "PRIVATE-2"})
     os.chown(tmp_path / "conf/own", 999, 998)
     project.up()
-    script = "cd /conf; stat -c %u:%g own a; cat tls.key .env deep/x"
-    assert project.run(script).split() == ["999:998", "7:7", "PRIVATE-1PRIVATE-2x"]
+    script = "cd /conf; stat -c %u:%g own a tls.key .env; cat tls.key .env deep/x"
+    assert project.run(script).split() == ["999:998", *["7:7"] * 3, "PRIVATE-1PRIVATE-2x"]
     (node,) = project.list_tasks("Node")
     names = cluster.docker(node, "volume", "ls", "-q", "-f", "name=entry_conf").stdout.split()
     path = cluster.docker(node, "volume", "inspect", "-f", "{{.Mountpoint}}", *names).stdout.strip()
@@ -154,3 +161,21 @@ def test_what_a_program_writes_as_it_stops_is_kept(cluster, tmp_path):
         project.write({"app/code": edition})
         project.up()
     assert project.run("cat /app/code /app/state", "reader") == "2saved"
+
+
+def test_a_conflict_while_the_old_task_stops_fails_the_deployment(cluster, tmp_path):
+    """The old version runs again with its files, and the user's choice then delivers the edit."""
+    script = "trap 'echo -n saved >> /app/ini; exit' TERM; touch /app/log; sleep 1000 & wait"
+    web = {"volumes": ["./app:/app"], "command": ["sh", "-c", script], "restart": "always"}
+    project = _Project(cluster, tmp_path, "late", web=web)
+    project.write({"app/ini": "1", "app/code": "1"})
+    project.up()
+    until(lambda: "log" in project.run("ls /app"))
+    project.write({"app/ini": "2", "app/code": "2"})
+    assert "a task have changed /app/ini" in project.up(check=False)
+    until(lambda: project.list_tasks("CurrentState")[:1] == ["Running"])
+    assert project.run("cat /app/code /app/ini") == "11saved"
+    assert "{./app/ini: replace}" in project.up(check=False)
+    web["user"] = "7:7"
+    project.up(**{"x-mounts": {"./app/ini": "replace"}})
+    assert project.run("cd /app; touch new log ini && cat code ini") == "22"

@@ -13,8 +13,8 @@ from proto.networking.examination import PATH_SECONDS, PathExamination, PathRepo
 from tests.sim.node import machine
 from tests.support.simruntime import SimScript
 from worker.runtime.api import ResourceUsage
-from worker.runtime.archives.delivering import deliver_files
-from worker.runtime.archives.unpacking import Owner
+from worker.runtime.project.delivering import deliver_files
+from worker.runtime.project.unpacking import Owner
 from worker.standalone.networks import _bridge_at
 
 from .kernel import do_nothing

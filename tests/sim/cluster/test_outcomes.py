@@ -1,6 +1,7 @@
 """A deployment is followed to the end of its rollout, and a failed one keeps its cause."""
 
 import json
+from pathlib import Path
 
 import pytest
 
@@ -345,3 +346,25 @@ def test_server_that_is_not_restarted_is_not_awaited_to_its_end(shop):
     """Compose's `restart: "no"` makes it a one-off service."""
     assert shop.deploy(extra={"image": "web:1", "restart": "no"}).code == 0
     assert shop.list_deployments()[0] == "deployed 2 yes"
+
+
+def test_conflict_at_the_stop_brings_back_the_old_version_despite_its_data(shop):
+    """The new one has never run, and none of its files has arrived."""
+    (site := shop.cluster.root / "site").mkdir()
+    (site / "ini").write_text("1")
+    web = {"image": "web:1", "volumes": ["./site:/site"]}
+    shop.cluster.require(shop.host, shop.write(web=web))
+    (task,) = (row for row in shop.cluster.list_running("shop") if row.service == "shop_web")
+    (copy,) = (Path(m.source, m.subpath) for m in task.config.mounts if m.target == "/site")
+    (copy / "upload").write_text("data")
+    task.host.on_signal.append(lambda _config: (copy / "ini").write_text("saved"))
+    for name in ("ini", "code.py"):
+        (site / name).write_text("2")
+    shop.deploy(web=web | {"image": "web:2"})
+    assert shop.list_images()["web"] == "web:1"
+    assert "a task have changed /site/ini" in shop.explain(3)
+    assert {path.name: path.read_text() for path in copy.iterdir()} == {
+        "ini": "saved",
+        "upload": "data",
+    }
+    assert "shop_web" in {row.service for row in shop.cluster.list_running("shop")}

@@ -2,6 +2,7 @@
 
 import pytest
 
+from proto.containers.archives import WRITABLE_LABEL
 from proto.objects import (
     ConfigReference,
     ContainerSpec,
@@ -42,6 +43,8 @@ def mounts(*targets):
         ({"env": ("A=1", "A=2")}, {"env": ("A=2", "A=1")}, False),
         ({"capability_add": ("kill", "CHOWN")}, {"capability_add": ("CAP_CHOWN", "KILL")}, True),
         ({"args": ("a", "b")}, {"args": ("b", "a")}, False),
+        ({}, {"labels": {WRITABLE_LABEL: "/a.key"}}, True),
+        ({"labels": {WRITABLE_LABEL: ""}}, {"labels": {WRITABLE_LABEL: "/a.key"}}, False),
     ],
 )
 def test_spellings(old, new, is_same):

@@ -26,11 +26,20 @@ def test_plan_has_the_size_and_names_what_is_left_out(tmp_path):
     setup = "mkdir -p data/.git data/a; truncate -s 1T data/a/big; mkfifo data/pipe; >data/a/.env"
     first = plan(tmp_path, "./data:/x", setup=setup)
     assert (first.problems, first.manifest["secrets"], len(first.uploads)) == ([], {}, 1)
-    assert first.mounts[0].note.endswith("with 1 file, 1.1TB")
-    assert all(name in first.warnings[0] for name in (".git", "a/.env", "pipe"))
+    assert first.mounts[0].note.endswith("with 2 files, 1.1TB")
+    assert first.warnings[0].endswith("leaves out pipe")
     second = plan(tmp_path, "./data:/x", stored=test_project.remember(first))
     assert (second.manifest, second.uploads) == (first.manifest, [])
     assert not plan(tmp_path, "./data:/x", overrides={"data": "empty"}).uploads
+
+
+@pytest.mark.parametrize("can_upload", [True, False])
+def test_data_lacks_only_the_projects_own_git_and_env(tmp_path, can_upload):
+    """An application may keep its own. A deployment from git sends a seed."""
+    setup = "mkdir -p .git wiki/.git; touch .env .git/HEAD wiki/.env wiki/.git/HEAD"
+    make = plan if can_upload else test_project.plan
+    found = make(tmp_path, ".:/x", setup=setup, overrides={".": "volume"})
+    assert found.mounts[0].note.endswith("with 2 files, 0B")
 
 
 def test_folder_of_which_nothing_travels_is_no_upload(tmp_path):

@@ -16,7 +16,7 @@ from stack.project.data import Upload
 from worker.runtime.api import ContainerMount
 from worker.runtime.linux import procfs
 from worker.runtime.mounts import rootfs
-from worker.runtime.mounts.volume_owner import claim_volumes
+from worker.runtime.project.claims import claim_volumes
 from worker.runtime.spec.users import ProcessUser
 from worker.upload.staging import Staging, remove_abandoned
 from worker.volume.record import Volume
@@ -38,7 +38,7 @@ class Site:
 
     def plan(self):
         """Return the upload of the folder."""
-        arguments = str(self.folder), frozenset(), frozenset()
+        arguments = str(self.folder), frozenset()
         return Upload("./data", "v", *arguments, LocalSurveyor().survey(*arguments))
 
     def send(self, limit=None, stream=None, piece_bytes=7):
@@ -181,3 +181,17 @@ def test_new_volume_belongs_to_its_first_writer_unless_the_image_has_its_path(si
     site.start(8)
     site.start(9)
     assert site.data.stat().st_uid == 8
+
+
+def test_root_keeps_the_clients_files_only_until_another_user_writes(site):
+    """What its entrypoint has given away stays with that user."""
+    for name in ("own", "given"):
+        (site.folder / name).touch()
+    site.send()
+    for uid, is_reader in ((33, True), (0, False), (33, True)):
+        site.start(uid, read_only=is_reader)
+    assert (site.data / "own").stat().st_uid == 0
+    os.chown(site.data / "given", 999, 999)
+    for uid in (70, 0, 71):
+        site.start(uid)
+    assert [(site.data / name).stat().st_uid for name in ("", "own", "given")] == [70, 70, 999]

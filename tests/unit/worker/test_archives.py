@@ -12,8 +12,8 @@ from proto.errors import InvalidError, RuntimeFailedError
 from tests.support.taskarchives import FOLDER, link_to, open_archive, pack_entries, pack_folder
 from worker.backups.swapping import write_receipt
 from worker.runtime.api import ContainerMount
-from worker.runtime.archives.seeding import seed_volume
-from worker.runtime.archives.unpacking import Owner, unpack_archive
+from worker.runtime.project.seeding import seed_volume
+from worker.runtime.project.unpacking import Owner, unpack_archive
 from worker.task import archives
 from worker.volume.record import Volume
 
@@ -137,8 +137,9 @@ def test_a_subpath_cannot_leave_the_volume(seed, tmp_path):
 @pytest.mark.skipif(ME.uid != 0, reason="only root can give files to other users")
 @pytest.mark.parametrize("packed", [SEED, b""], ids=["files", "empty"])
 def test_a_volume_belongs_to_its_first_writer(seed, volume, packed):
-    """A web server that only reads may start before the application."""
+    """A web server that only reads may start before the application, and so may root."""
     seed(packed, Owner(101, 101), read_only=True)
+    seed(packed, Owner(0, 0))
     seed(packed, Owner(1000, 1000))
     seed(packed, Owner(2000, 2000))
     assert {path.stat().st_uid for path in (volume, *volume.rglob("*"))} == {1000}

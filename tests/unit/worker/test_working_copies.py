@@ -1,25 +1,25 @@
 """A working copy gets the project's edits, and loses nothing that a task has written."""
 
+import json
 import os
-import tempfile
 from pathlib import Path
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
 
-from proto.containers.archives import IGNORED, ONCE
-from worker.files import copies
+from proto.containers.archives import IGNORED, KEPT, ONCE
+from proto.errors import RuntimeFailedError
+from proto.volumes.copies import digest_content
 from worker.runtime.api import ArchiveEntry, ContainerArchive, ContainerMount
-from worker.runtime.archives.delivering import deliver_files, merge_files
-from worker.runtime.archives.unpacking import Owner
+from worker.runtime.project import copies
+from worker.runtime.project.delivering import deliver_files, merge_files
+from worker.runtime.project.owners import Writer
+from worker.runtime.project.unpacking import Owner
+
+ME = Writer("web", Owner(os.getuid(), os.getgid()))
+needs_root = pytest.mark.skipif(ME.user.uid != 0, reason="only root can give files to other users")
 
 
-class CrashError(Exception):
-    """The daemon has ended."""
-
-
-def deliver(volume, files, *, roles=None, replaced=(), crashes=False, targets=(), starts=True):
+def deliver(volume, files, *, roles=None, replaced=(), version=1, writer=ME, **more):
     """Deliver texts by their paths; the path "" makes it a single file."""
 
     def extract(write):
@@ -30,57 +30,17 @@ def deliver(volume, files, *, roles=None, replaced=(), crashes=False, targets=()
             role = (roles or {}).get(name, "")
             write(ArchiveEntry(name, "file", 0o644, [memoryview(text.encode())], role=role))
 
-    def step(_name):
-        if crashes:
-            raise CrashError
-
     archive = ContainerArchive("/m", b"", extract=extract, is_copy=True, replaced=replaced)
-    mount = ContainerMount("bind", "/m", str(volume), "file" if "" in files else "folder")
-    deliver_files(archive, mount, targets, Owner(os.getuid(), os.getgid()), step)
-    if starts:
-        merge_files(archive, mount, step)
+    top = "file" if "" in files else "folder"
+    mount = ContainerMount("bind", "/m", str(volume), top, more.get("read_only", False))
+    deliver_files(archive, mount, more.get("targets", ()), writer.user, lambda _step: None)
+    if more.get("starts", True):
+        merge_files(archive, mount, {"secret": version}, writer)
 
 
 def read(top):
     """Return the texts in a folder."""
     return {str(p.relative_to(top)): p.read_text() for p in top.rglob("*") if p.is_file()}
-
-
-NAMES = st.sampled_from(["a", "b", "d/a", "d/e/a"])
-EDITION = st.dictionaries(NAMES, st.sampled_from(["1", "22", ""]))
-STEP = st.tuples(st.just("deliver"), EDITION, st.booleans()) | st.tuples(
-    st.just("write"), NAMES, st.sampled_from(["task", None])
-)
-
-
-@settings(max_examples=60, deadline=None)
-@given(EDITION, st.lists(STEP, max_size=6))
-def test_a_copy_equals_a_three_way_merge_despite_crashes(first, steps):
-    """A file follows the project while it is as it was delivered."""
-    with tempfile.TemporaryDirectory() as name:
-        volume, base, expected = Path(name), dict(first), dict(first)
-        with pytest.raises(CrashError):
-            deliver(volume, first, crashes=True)
-        assert not copies.holds_data(name)
-        deliver(volume, first)
-        has_differed = False
-        for kind, subject, option in steps:
-            if kind == "write":
-                (path := volume / "folder" / subject).parent.mkdir(parents=True, exist_ok=True)
-                path.write_text(option) if option else path.unlink(missing_ok=True)
-                expected[subject] = option
-            else:
-                try:
-                    deliver(volume, subject, crashes=option)
-                except CrashError:
-                    deliver(volume, subject)
-                same = (n for n in {*base, *subject} if expected.get(n) == base.get(n))
-                expected |= {n: subject.get(n) for n in list(same)}
-                base = subject
-            expected = {n: text for n, text in expected.items() if text is not None}
-            assert read(volume / "folder") == expected
-            has_differed = has_differed or expected != base
-            assert copies.holds_data(name) == has_differed
 
 
 def test_a_task_that_is_only_prepared_changes_no_file(tmp_path):
@@ -154,7 +114,87 @@ def test_no_link_of_a_task_is_followed(tmp_path):
     (volume / "folder/d").symlink_to(outside)
     (volume / "folder/b").unlink()
     (volume / "folder/b").symlink_to(outside / "a")
-    deliver(volume, {"d/a": "2", "d/new": "2", "b": "2"}, replaced=("d",))
+    deliver(volume, {"d/a": "2", "d/new": "2", "b": "2"})
     deliver(volume, {})
-    assert read(outside) == {"a": "1"}
     assert sorted(copies.describe_copy(str(volume)).created) == ["b", "d", "former"]
+    deliver(volume, {"d/a": "2", "b": "2"}, replaced=("",))
+    assert read(volume / "folder") == {"b": "2", "d/a": "2", "former/a": "1"}
+    assert read(outside) == {"a": "1"}
+
+
+def test_a_conflict_stops_an_edit_until_the_user_chooses(tmp_path):
+    """The choice can be changed later, since only what has arrived is on record."""
+    deliver(tmp_path, {"ini": "1", "code": "1"})
+    (tmp_path / "folder/ini").write_text("task")
+    edit = {"ini": "2", "code": "2"}
+    for _ in range(2):
+        with pytest.raises(RuntimeFailedError, match="have changed /m/ini, so no edit has arrived"):
+            deliver(tmp_path, edit, version=2)
+        assert read(tmp_path / "folder") == {"ini": "task", "code": "1"}
+    deliver(tmp_path, edit, roles={"ini": KEPT}, version=3)
+    assert read(tmp_path / "folder") == {"ini": "task", "code": "2"}
+    deliver(tmp_path, edit, replaced=("ini",), version=2)
+    assert read(tmp_path / "folder") == edit
+
+
+def test_no_conflict_stops_a_rollback_or_a_restored_copy(tmp_path):
+    """The task's version stays. This copy has never had the earlier files."""
+    deliver(tmp_path, {"ini": "2", "code": "2"}, version=2)
+    (tmp_path / "folder/ini").write_text("task")
+    deliver(tmp_path, {"ini": "1", "code": "1"}, version=1)
+    assert read(tmp_path / "folder") == {"ini": "task", "code": "1"}
+    (tmp_path / "folder").rename(tmp_path / "former")
+    (tmp_path / "former").copy(tmp_path / "folder")
+    deliver(tmp_path, {"ini": "3", "code": "3"}, version=3)
+    assert read(tmp_path / "folder") == {"ini": "task", "code": "3"}
+
+
+def test_a_file_with_a_databases_log_beside_it_stays(tmp_path):
+    """Its rows are in that log until the next checkpoint."""
+    deliver(tmp_path, {"geo": "1"})
+    (tmp_path / "folder/geo-wal").write_text("rows")
+    deliver(tmp_path, {"geo": "2"})
+    deliver(tmp_path, {})
+    assert read(tmp_path / "folder") == {"geo": "1", "geo-wal": "rows"}
+
+
+def test_the_manifest_of_the_last_release_opens(tmp_path):
+    """It has recorded an edit that never arrived, which `replace` now delivers."""
+    (tmp_path / "folder").mkdir()
+    for name, text in (("a", "1"), ("ini", "task")):
+        (tmp_path / "folder" / name).write_text(text)
+    files = {"a": [digest_content([b"1"]), 0o644, 1, 0, False]}
+    files["ini"] = [digest_content([b"2"]), 0o644, -1, 0, False]
+    stored = {"files": files, "folders": [""], "mount_points": [], "reader": None}
+    (tmp_path / "folder.json").write_text(json.dumps(stored))
+    deliver(tmp_path, {"a": "1", "ini": "2"})
+    assert read(tmp_path / "folder") == {"a": "1", "ini": "task"}
+    deliver(tmp_path, {"a": "2", "ini": "2"}, replaced=("ini",), version=2)
+    assert read(tmp_path / "folder") == {"a": "2", "ini": "2"}
+
+
+def _list_owners(volume):
+    return {path.stat().st_uid for path in (volume / "folder", *(volume / "folder").rglob("*"))}
+
+
+@needs_root
+def test_the_files_go_to_the_first_writer_that_is_not_root(tmp_path):
+    """Neither root nor a further service takes them away."""
+    for service, uid, expected in (("proxy", 101, 101), ("setup", 0, 0), ("app", 7, 7)):
+        writer = Writer(service, Owner(uid, uid))
+        deliver(tmp_path, {"d/a": "1"}, writer=writer, read_only=service == "proxy")
+        assert _list_owners(tmp_path) == {expected}
+    for service, uid in (("setup", 0), ("other", 8), ("other", 9)):
+        deliver(tmp_path, {"d/a": "1"}, writer=Writer(service, Owner(uid, uid)))
+        assert _list_owners(tmp_path) == {7}
+
+
+@needs_root
+def test_the_files_follow_a_services_user_when_it_starts(tmp_path):
+    """So does what it has written. Until then its predecessor needs them."""
+    deliver(tmp_path, {"a": "1"}, writer=Writer("app", Owner(7, 7)))
+    (tmp_path / "folder/upload").touch()
+    os.chown(tmp_path / "folder/upload", 7, 7)
+    for starts, expected in ((False, 7), (True, 8)):
+        deliver(tmp_path, {"a": "1"}, writer=Writer("app", Owner(8, 8)), starts=starts)
+        assert _list_owners(tmp_path) == {expected}

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import os
 import posixpath
-from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -35,18 +33,23 @@ def find_owner(entry: ArchiveEntry, default: Owner, first_id: int = 0) -> Owner:
     return Owner(*(other if own < 0 else owner_on_node(own, first_id) for own, other in ids))
 
 
-def unpack_archive(archive: ContainerArchive, path: Path, owner: Owner, first_id: int = 0) -> None:
-    """Create an archive's top entry as `path`, with all that is below it.
+def unpack_archive(
+    archive: ContainerArchive, path: Path, owner: Owner, first_id: int = 0
+) -> list[ArchiveEntry]:
+    """Create an archive's top entry as `path`, with all that is below it; return the entries.
 
     The owners that it keeps are shifted by `first_id`.
 
     Raises:
         InvalidError: the archive is damaged or too large.
     """
+    entries: list[ArchiveEntry] = []
     with rootfs.opened(path.parent, ".") as root:
-        write = partial(
-            _write_entry, root, path.name, partial(find_owner, default=owner, first_id=first_id)
-        )
+
+        def write(entry: ArchiveEntry) -> None:
+            _write_entry(root, path.name, entry, find_owner(entry, owner, first_id))
+            entries.append(entry)
+
         try:
             if archive.extract is None:
                 write(_EMPTY_FOLDER)
@@ -56,17 +59,16 @@ def unpack_archive(archive: ContainerArchive, path: Path, owner: Owner, first_id
             raise InvalidError(
                 f"cannot unpack the files for {quoted(archive.target)}: {error.message}"
             ) from None
+    return entries
 
 
-def _write_entry(
-    root: int, top: str, choose_owner: Callable[[ArchiveEntry], Owner], entry: ArchiveEntry
-) -> None:
+def _write_entry(root: int, top: str, entry: ArchiveEntry, owner: Owner) -> None:
     above, name = posixpath.split(f"./{top}/{entry.path}".rstrip("/"))
     try:
         parent = beneath.open_plain(root, os.fsencode(above), os.O_PATH | os.O_DIRECTORY)
         try:
             create_entry(parent, name, entry)
-            os.chown(name, *choose_owner(entry), dir_fd=parent, follow_symlinks=False)
+            os.chown(name, *owner, dir_fd=parent, follow_symlinks=False)
         finally:
             os.close(parent)
     except OSError as error:

@@ -1,6 +1,7 @@
 """Unpacks the archives of a container into a tmpfs, and from there into volumes.
 
 <container's directory>/archives/<number>   one archive each, until the container exists
+<container's directory>/user                the IDs of its user, for the delivery at its start
 """
 
 from __future__ import annotations
@@ -13,11 +14,21 @@ from proto.containers.archives import ENTRIES_MAX, UNPACKED_BYTES_MAX
 from proto.parsing.names import clean_target
 from worker.files.owners import owner_on_node
 from worker.runtime.api import ContainerArchive, ContainerConfig, ContainerFile, ContainerMount
-from worker.runtime.archives.delivering import deliver_files
-from worker.runtime.archives.seeding import seed_volume
-from worker.runtime.archives.unpacking import Owner, unpack_archive
 from worker.runtime.mounts import memoryfiles
+from worker.runtime.project.delivering import deliver_files
+from worker.runtime.project.seeding import seed_volume
+from worker.runtime.project.unpacking import Owner, unpack_archive
 from worker.runtime.spec.users import ProcessUser
+
+_USER = "user"
+
+
+def read_user(directory: Path) -> Owner | None:
+    """Return the user of a container; None if an earlier release has created it."""
+    try:
+        return Owner(*map(int, (directory / _USER).read_text().split()))
+    except FileNotFoundError:
+        return None
 
 
 def unpack_archives(
@@ -43,13 +54,16 @@ def unpack_archives(
     on_disk = Owner(user.uid, user.gid)
     in_memory = Owner(owner_on_node(user.uid, first_id), owner_on_node(user.gid, first_id))
     volumes = {clean_target(mount.target): mount for mount in config.mounts if mount.seed_record}
+    (directory / _USER).write_text(f"{user.uid} {user.gid}")
     mounts = []
     # Empty seeds come last, since their subpaths would count as a volume's content.
     for i, archive in enumerate(sorted(archives, key=lambda archive: archive.extract is None)):
         path = place / str(i)
         if not archive.is_seed:
             unpack_archive(archive, path, in_memory, first_id)
-            mounts.append(ContainerMount("bind", archive.target, str(path), read_only=True))
+            mounts.append(
+                ContainerMount("bind", archive.target, str(path), read_only=not archive.is_writable)
+            )
         elif volume := volumes.get(clean_target(archive.target)):  # A backup's helper may lack it.
             if archive.is_copy:
                 targets = [m.target for m in config.mounts] + [file.target for file in files]

@@ -9,6 +9,7 @@ import errno
 import os
 import posixpath
 from collections.abc import Iterable
+from itertools import takewhile
 from pathlib import Path
 
 from disk.files import sync_directory
@@ -18,12 +19,13 @@ from proto.text import quoted
 from worker.files import beneath, filling, kernel
 from worker.runtime.api import ContainerMount
 from worker.runtime.mounts import rootfs
+from worker.runtime.project.unpacking import Owner
 from worker.runtime.spec.users import ProcessUser
 
 CLAIMS = "claims"
-"""Lists, beside an uploaded volume, the entries that were the client's own."""
-# A reader has them. The first writer, who may be another user, takes them over.
-_LENT = "claims.lent"
+"""Lists, beside a volume, the entries that were the client's own."""
+# The same list while a reader has them, and while root has. A writer that is not root keeps them.
+_LENT, _WITH_ROOT = "claims.lent", "claims.root"
 _WITH_GROUP = b"g"
 _GONE = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.EXDEV})
 
@@ -44,7 +46,7 @@ def claim_volumes(root_fd: int, mounts: Iterable[ContainerMount], user: ProcessU
             with rootfs.opened(Path(mount.source), ".") as place:
                 volume = beneath.reopen(place, os.O_RDONLY | os.O_DIRECTORY)
             try:
-                _claim_upload(volume, mount, user)
+                claim_entries(volume, mount, Owner(user.uid, user.gid))
                 if _is_new(root_fd, volume, mount):
                     os.fchown(volume, user.uid, user.gid)
             finally:
@@ -66,29 +68,48 @@ def _is_new(root_fd: int, volume: int, mount: ContainerMount) -> bool:
     return False
 
 
-def _claim_upload(volume: int, mount: ContainerMount, user: ProcessUser) -> None:
-    record = Path(mount.claim_record)
-    for claims in (record / CLAIMS,) if mount.read_only else (record / CLAIMS, record / _LENT):
-        if not path_exists(claims):
+def add_claims(mount: ContainerMount, lines: Iterable[bytes], user: Owner) -> None:
+    """List entries that are created for a container's user, unless that one keeps them."""
+    if name := _name_list(mount, user):
+        with Path(mount.seed_record, name).open("ab") as file:
+            file.writelines(lines)
+            file.flush()
+            os.fsync(file.fileno())
+
+
+def claim_entries(volume: int, mount: ContainerMount, user: Owner) -> None:
+    """Give the listed entries to a user who needs them more than their present one."""
+    record, own = Path(mount.claim_record or mount.seed_record), _name_list(mount, user)
+    for name in takewhile(lambda name: name != own, (CLAIMS, _LENT, _WITH_ROOT)):
+        if not path_exists(claims := record / name):
             continue
         with claims.open("rb") as lines:
-            for line in lines:
+            for line in filter(lambda line: line.endswith(b"\n"), lines):
                 gid = user.gid if line.startswith(_WITH_GROUP) else -1
-                _change_owner(volume, bytes.fromhex(line[1:].decode()), user.uid, gid)
+                path = bytes.fromhex(line[1:].decode())
+                _change_owner(volume, path, user.uid, gid, only_from_root=name == _WITH_ROOT)
         kernel.sync_filesystem(volume)
-        if mount.read_only:
-            claims.rename(record / _LENT)
-        else:
-            claims.unlink()
+        if own and path_exists(record / own):
+            with claims.open("rb") as lines, (record / own).open("ab") as file:
+                file.writelines(lines)
+        elif own:
+            claims.rename(record / own)
+        claims.unlink(missing_ok=True)
         sync_directory(record)
 
 
-def _change_owner(volume: int, path: bytes, uid: int, gid: int) -> None:
+def _name_list(mount: ContainerMount, user: Owner) -> str:
+    return _LENT if mount.read_only else "" if user.uid else _WITH_ROOT
+
+
+def _change_owner(volume: int, path: bytes, uid: int, gid: int, *, only_from_root: bool) -> None:
+    """What an entrypoint has given to another user stays with that one."""
     above, name = posixpath.split(path)
     try:
         parent = beneath.open_plain(volume, above or b".", os.O_PATH | os.O_DIRECTORY)
         try:
-            os.chown(name, uid, gid, dir_fd=parent, follow_symlinks=False)
+            if not (only_from_root and os.lstat(name, dir_fd=parent).st_uid):
+                os.chown(name, uid, gid, dir_fd=parent, follow_symlinks=False)
         finally:
             os.close(parent)
     except OSError as error:

@@ -16,9 +16,10 @@ from proto.errors import InvalidError, RuntimeFailedError
 from proto.text import quoted
 from worker.files import beneath, filling, tree
 from worker.runtime.api import ContainerArchive, ContainerMount
-from worker.runtime.archives.unpacking import Owner, unpack_archive
+from worker.runtime.project.claims import add_claims, claim_entries, encode_claim
+from worker.runtime.project.unpacking import Owner, unpack_archive
 
-# Marks a volume that a reader has seeded. Its first writer, who may be another user, takes it over.
+# Release 0.4 has marked a volume that a reader has seeded with that user, instead of its claims.
 _UNCLAIMED = "unclaimed"
 
 
@@ -38,14 +39,12 @@ def seed_volume(
     try:
         with _open_folder(mount.source) as volume:
             if not filling.is_seeded(record) and filling.is_due(mount.source, record):
-                if mount.read_only:
-                    (record / _UNCLAIMED).write_text(str(owner.uid))
-                with _open_seed(archive, record, scratch, owner) as content:
+                with _open_seed(archive, mount, scratch, owner) as content:
                     filling.fill(content, volume, record, after_step)
             if not mount.read_only:
                 _claim_volume(volume, mount, owner)
             if mount.subpath:
-                _create_subpath(volume, mount.subpath, owner)
+                _create_subpath(volume, mount, owner)
     except OSError as error:
         raise RuntimeFailedError(
             f"cannot prepare the volume at {quoted(mount.target)}: {error.strerror}"
@@ -54,20 +53,23 @@ def seed_volume(
 
 @contextmanager
 def _open_seed(
-    archive: ContainerArchive, record: Path, scratch: Path, owner: Owner
+    archive: ContainerArchive, mount: ContainerMount, scratch: Path, owner: Owner
 ) -> Iterator[int | None]:
     """Provide the unpacked folder; None for an empty seed."""
     if archive.extract is None:
-        if filling.is_begun(record):
+        if filling.is_begun(Path(mount.seed_record)):
             raise RuntimeFailedError(
                 f"the first copy into the volume at {quoted(archive.target)} was interrupted, "
                 "and this task lacks the files: roll the stack back, or remove the volume"
             )
         yield None
         return
-    unpack_archive(archive, scratch, owner)
+    entries = unpack_archive(archive, scratch, owner)
     if not scratch.is_dir():
         raise InvalidError(f"the seed for {quoted(archive.target)} is not a folder")
+    own = (entry for entry in entries if entry.uid < 0)
+    lines = (encode_claim(os.fsencode(e.path or "."), has_group=e.gid < 0) for e in own)
+    add_claims(mount, lines, owner)
     with _open_folder(str(scratch)) as content:
         yield content
     tree.remove(scratch)
@@ -76,6 +78,7 @@ def _open_seed(
 def _claim_volume(volume: int, mount: ContainerMount, owner: Owner) -> None:
     """Give a writer a volume that nobody has written to, whichever task came first."""
     record = Path(mount.seed_record)
+    claim_entries(volume, mount, owner)
     if filling.is_seeded(record):
         return
     if (record / _UNCLAIMED).exists():
@@ -91,6 +94,7 @@ def _claim_volume(volume: int, mount: ContainerMount, owner: Owner) -> None:
     if not filling.is_due(mount.source, record):
         filling.mark_seeded(record)
     elif os.fstat(volume).st_uid == 0:
+        add_claims(mount, [encode_claim(b".", has_group=True)], owner)
         os.fchown(volume, *owner)
 
 
@@ -104,10 +108,12 @@ def _open_folder(path: str | bytes, parent: int | None = None) -> Iterator[int]:
         os.close(folder)
 
 
-def _create_subpath(volume: int, subpath: str, owner: Owner) -> None:
+def _create_subpath(volume: int, mount: ContainerMount, owner: Owner) -> None:
+    subpath = mount.subpath
     try:
         found = beneath.open_beneath(volume, subpath, os.O_PATH)
     except FileNotFoundError:
+        add_claims(mount, [encode_claim(os.fsencode(subpath), has_group=True)], owner)
         names, create = os.fsencode(subpath).split(b"/"), partial(_create_folder, owner)
         found = beneath.make_directories(volume, names, create, beneath.stop_at)
     except OSError as error:
