@@ -113,7 +113,7 @@ def plan_edits(
     sent = {
         up for entry in edits.entries if not entry.is_folder for up in list_ancestors(entry.name)
     }
-    sent.update(state.folders)
+    sent.update(state.folders, edits.replaced)
     needed = (
         entry
         for entry in edits.entries

@@ -197,7 +197,7 @@ class World:
             return open_archives([archive], {"part": version.archive})[0]
 
         user = Owner(version.user, version.user)
-        deliver_files(open_archive(), self.mount, (), user, lambda _step: None)
+        deliver_files(open_archive(), self.mount, ("/m/b", "/m/d/a"), user, lambda _step: None)
         merge_files(open_archive(), self.mount, {"part": version.number}, Writer("web", user))
 
     def list_conflicts(self):
@@ -235,7 +235,8 @@ class World:
                     path.mkdir()
             else:
                 is_edited = old is None or old.content != node.content
-                is_new = is_edited and (put(path, node.content) or not old or old.content is None)
+                is_in_place = old and name in now and old.content == now[name].content
+                is_new = is_edited and (put(path, node.content) or not is_in_place)
             if not os.path.lexists(path) or path.is_symlink() != isinstance(node.content, str):
                 continue
             if is_new or old.uid != node.uid:

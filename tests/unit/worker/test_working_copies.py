@@ -198,3 +198,22 @@ def test_the_files_follow_a_services_user_when_it_starts(tmp_path):
     for starts, expected in ((False, 7), (True, 8)):
         deliver(tmp_path, {"a": "1"}, writer=Writer("app", Owner(8, 8)), starts=starts)
         assert _list_owners(tmp_path) == {expected}
+
+
+@needs_root
+@pytest.mark.parametrize(("has_data", "expected"), [(False, 1000), (True, 101)])
+def test_a_system_user_that_has_not_written_gives_way(tmp_path, has_data, expected):
+    """A web server often mounts a folder without `:ro`, and starts before the application."""
+    for service, uid in (("proxy", 101), ("app", 1000), ("proxy", 101)):
+        deliver(tmp_path, {"a": "1"}, writer=Writer(service, Owner(uid, uid)))
+        if has_data:
+            (tmp_path / "folder/a").write_text("task")
+    assert _list_owners(tmp_path) == {expected}
+
+
+def test_a_file_that_is_a_mount_point_keeps_its_inode(tmp_path):
+    """A container has it mounted before the edit arrives."""
+    deliver(tmp_path, {"d/a": "1"}, targets=["/m/d/a"])
+    with (tmp_path / "folder/d/a").open() as mounted:
+        deliver(tmp_path, {"d/a": "2"}, version=2)
+        assert mounted.read() == "2"

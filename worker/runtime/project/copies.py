@@ -74,10 +74,14 @@ class Content:
         self._stored: bytes | None = None
         self._read: dict[str, tuple[int, ...]] = {}
 
+    def locate(self, path: str) -> str:
+        """Return a path's place in the volume."""
+        return posixpath.join(self.top, path) if path else self.top
+
     @contextlib.contextmanager
     def open_parent(self, path: str) -> Iterator[tuple[int, str]]:
         """Provide the open folder of a path, and its name in that."""
-        above, name = posixpath.split(posixpath.join(self.top, path) if path else self.top)
+        above, name = posixpath.split(self.locate(path))
         with open_folder(self.volume, above) as parent:
             yield parent, name
 

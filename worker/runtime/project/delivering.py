@@ -178,6 +178,7 @@ class _Delivery:
     def __init__(self, content: Content, items: _Items, after_step: Callable[[str], None]) -> None:
         self._content, self._items, self._after_step = content, items, after_step
         self._volume = content.volume
+        self._mounted: dict[str, str] = {}  # The staged files whose targets keep their inodes.
         self.manifest = content.read_manifest() or Manifest()
 
     def apply(self, merge: Merge) -> None:
@@ -211,9 +212,15 @@ class _Delivery:
                         merge.manifest.files[path] = item.describe(
                             status.st_size, status.st_mtime_ns
                         )
+        for path in staged.keys() & {"", *self.manifest.mount_points}:
+            former, is_file = (
+                self._content.find_status(path),
+                self._items[path].entry.kind == "file",
+            )
+            if is_file and former and stat.S_ISREG(former.st_mode):
+                overwriting.keep_former(self._volume, staged[path], self._content.locate(path))
+                self._mounted[path] = staged[path]
         if staged:
-            if self._content.top == FILE:
-                overwriting.keep_former(self._volume)
             kernel.sync_filesystem(self._volume)
         return staged
 
@@ -251,8 +258,8 @@ class _Delivery:
             self._content.open_parent(path) as (parent, name),
         ):
             saved = Path(tempfile.mkdtemp(prefix="", dir=f"/proc/self/fd/{folder}"), name)
-            if not path:
-                os.link(overwriting.FORMER, saved, src_dir_fd=volume)
+            if path in self._mounted:
+                os.link(overwriting.name_former(self._mounted[path]), saved, src_dir_fd=volume)
             elif change and change.is_written and not stat.S_ISDIR(status.st_mode):
                 os.link(name, saved, src_dir_fd=parent, follow_symlinks=False)
             else:
@@ -273,9 +280,9 @@ class _Delivery:
         content, entry = self._content, change.item.entry
         if not is_saved:
             self._check_unchanged(entry.path)
-        if content.top == FILE:
-            overwriting.overwrite(self._volume, staged)
-            owners.set_attributes(content, "", change, owner)
+        if entry.path in self._mounted:
+            overwriting.overwrite(self._volume, staged, content.locate(entry.path))
+            owners.set_attributes(content, entry.path, change, owner)
             return
         former, aside = content.find_status(entry.path), Content(self._volume, staged)
         if former is not None and stat.S_ISDIR(former.st_mode):

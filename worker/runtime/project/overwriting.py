@@ -1,7 +1,8 @@
-"""Gives a copy of a single file new content. All functions block.
+"""Gives a file new content in place. All functions block.
 
-Containers have its inode mounted, so no rename can replace it. Instead both contents are kept
-beside it while it is written, and whoever opens the copy after a crash completes the new one.
+No rename can replace a file that containers have mounted on its own. Instead both contents are
+kept aside while it is written, and whoever opens the copy after a crash completes the new one.
+Paths are those in the volume.
 """
 
 from __future__ import annotations
@@ -12,41 +13,50 @@ import shutil
 import stat
 from typing import BinaryIO
 
-from proto.volumes.copies import FILE
 from worker.files import beneath, kernel
 
-FORMER, _NEXT = "incoming/former", "incoming/next"
+# A link whose text has the two paths of `overwrite`.
+_RECORD = "incoming/being overwritten"
+_GONE = frozenset({errno.ENOENT, errno.ENOTDIR, errno.ELOOP})
 _SECTOR_BYTES = 512
 
 
-def keep_former(volume: int) -> None:
-    """Copy the present content to `FORMER`, which the caller syncs."""
-    os.mknod(FORMER, stat.S_IFREG | 0o600, dir_fd=volume)
-    with _open(volume, FILE) as source, _open(volume, FORMER, os.O_WRONLY) as target:
+def name_former(staged: str) -> str:
+    """Return where the content is kept that a staged file replaces."""
+    return f"{staged}.former"
+
+
+def keep_former(volume: int, staged: str, path: str) -> None:
+    """Copy a file's present content aside; the caller syncs it."""
+    os.mknod(former := name_former(staged), stat.S_IFREG | 0o600, dir_fd=volume)
+    with _open(volume, path) as source, _open(volume, former, os.O_WRONLY) as target:
         shutil.copyfileobj(source, target)
 
 
-def overwrite(volume: int, staged: str) -> None:
-    """Give the file another one's content, after `keep_former`; a full disk leaves it whole."""
-    os.rename(staged, _NEXT, src_dir_fd=volume, dst_dir_fd=volume)
+def overwrite(volume: int, staged: str, path: str) -> None:
+    """Give a file the staged content, after `keep_former`; a full disk leaves it whole."""
+    os.symlink(f"{staged} {path}", _RECORD, dir_fd=volume)
     kernel.sync_filesystem(volume)
-    _write_next(volume)
+    _write(volume, staged, path)
+    os.unlink(_RECORD, dir_fd=volume)
 
 
 def repair(volume: int) -> None:
     """Complete a file whose writing was interrupted, unless a task has written it since."""
     try:
-        is_torn = _is_torn(volume)
-    except FileNotFoundError, NotADirectoryError:
-        return
+        staged, _, path = os.readlink(_RECORD, dir_fd=volume).partition(" ")
+        is_torn = _is_torn(volume, staged, path)
+    except OSError as error:
+        if error.errno in _GONE:
+            return
+        raise
     if is_torn:
-        _write_next(volume)
-    else:
-        os.unlink(_NEXT, dir_fd=volume)
+        _write(volume, staged, path)
+    os.unlink(_RECORD, dir_fd=volume)
 
 
-def _write_next(volume: int) -> None:
-    with _open(volume, _NEXT) as source, _open(volume, FILE, os.O_WRONLY) as target:
+def _write(volume: int, staged: str, path: str) -> None:
+    with _open(volume, staged) as source, _open(volume, path, os.O_WRONLY) as target:
         former, new = os.fstat(target.fileno()), os.fstat(source.fileno())
         try:
             if new.st_size:
@@ -59,21 +69,22 @@ def _write_next(volume: int) -> None:
         os.ftruncate(target.fileno(), new.st_size)
         os.utime(target.fileno(), ns=(new.st_atime_ns, new.st_mtime_ns))  # As in the manifest.
         os.fsync(target.fileno())
-    os.unlink(_NEXT, dir_fd=volume)
 
 
-def _is_torn(volume: int) -> bool:
-    """Tell whether the file has changed, and consists only of sectors of the two contents."""
-    with _open(volume, FILE) as now, _open(volume, FORMER) as old, _open(volume, _NEXT) as new:
+def _is_torn(volume: int, staged: str, path: str) -> bool:
+    """Tell whether a file has changed, and consists only of sectors of the two contents."""
+    with (
+        _open(volume, path) as now,
+        _open(volume, name_former(staged)) as old,
+        _open(volume, staged) as new,
+    ):
         size, *sizes = (os.fstat(file.fileno()).st_size for file in (now, old, new))
         if not min(sizes) <= size <= max(sizes):
             return False
         has_changed = size != sizes[0]
         while found := now.read(_SECTOR_BYTES):
-            before, after = (
-                old.read(_SECTOR_BYTES).ljust(len(found), b"\0"),
-                new.read(_SECTOR_BYTES),
-            )
+            before = old.read(_SECTOR_BYTES).ljust(len(found), b"\0")
+            after = new.read(_SECTOR_BYTES)
             if not before.startswith(found):
                 if not (after + before[len(after) :]).startswith(found):
                     return False
@@ -82,8 +93,8 @@ def _is_torn(volume: int) -> bool:
 
 
 def _open(volume: int, path: str, flags: int = os.O_RDONLY) -> BinaryIO:
-    """Open a regular file; a restore may have put anything into the volume."""
-    place = beneath.open_plain(volume, path, os.O_PATH)
+    """Open a regular file; a task may have put anything in its place."""
+    place = beneath.open_plain(volume, os.fsencode(path), os.O_PATH)
     try:
         if not stat.S_ISREG(os.fstat(place).st_mode):
             raise FileNotFoundError(errno.ENOENT, "it is no regular file", path)

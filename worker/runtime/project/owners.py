@@ -16,11 +16,12 @@ from typing import NamedTuple
 from proto.volumes.copies import list_ancestors
 from worker.files import kernel
 from worker.runtime.api import ArchiveEntry
-from worker.runtime.project.copies import ABSENT, Content
+from worker.runtime.project.copies import ABSENT, Content, has_changes
 from worker.runtime.project.manifest import Manifest
 from worker.runtime.project.merging import Change, Item
 from worker.runtime.project.unpacking import Owner, find_owner
 
+_PEOPLE = range(1000, 60_001)  # Source: UID_MIN and UID_MAX in login.defs(5).
 _TYPES = {"file": stat.S_IFREG, "folder": stat.S_IFDIR, "link": stat.S_IFLNK}
 
 
@@ -34,9 +35,15 @@ class Writer(NamedTuple):
 def claim_files(
     content: Content, manifest: Manifest, items: Mapping[str, Item], writer: Owner
 ) -> None:
-    """Give a writer the files that a reader or root has, which loses nothing by that."""
+    """Give a writer the files of one that loses nothing by that: a reader, root, or a system user.
+
+    Under Compose, a system user could not write to a person's files. One that has done so stays.
+    """
     holder = _find_holder(content, manifest).uid if manifest.reader is None else manifest.reader
-    if manifest.reader is not None or (writer.uid and not holder):
+    is_due = manifest.reader is not None or (writer.uid and not holder)
+    if not is_due and manifest.owner and writer.uid in _PEOPLE and holder not in _PEOPLE:
+        is_due = not has_changes(content.volume)
+    if is_due:
         _hand_over(content, items, items, {holder}, writer)
         manifest.reader, manifest.owner = None, writer
 
