@@ -279,7 +279,7 @@ class World:
             if version.number > self.highest and self.rng.random() < 0.5:
                 self.write()  # As the old task stops.
             if self.list_conflicts():
-                with pytest.raises(RuntimeFailedError, match="so no edit has arrived"):
+                with pytest.raises(RuntimeFailedError, match="so the edit cannot arrive"):
                     self.start(version)
                 self.start(self.running)
                 self.check()

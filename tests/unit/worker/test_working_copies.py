@@ -128,7 +128,7 @@ def test_a_conflict_stops_an_edit_until_the_user_chooses(tmp_path):
     (tmp_path / "folder/ini").write_text("task")
     edit = {"ini": "2", "code": "2"}
     for _ in range(2):
-        with pytest.raises(RuntimeFailedError, match="have changed /m/ini, so no edit has arrived"):
+        with pytest.raises(RuntimeFailedError, match="have changed /m/ini, so the edit cannot"):
             deliver(tmp_path, edit, version=2)
         assert read(tmp_path / "folder") == {"ini": "task", "code": "1"}
     deliver(tmp_path, edit, roles={"ini": KEPT}, version=3)
@@ -217,3 +217,21 @@ def test_a_file_that_is_a_mount_point_keeps_its_inode(tmp_path):
     with (tmp_path / "folder/d/a").open() as mounted:
         deliver(tmp_path, {"d/a": "2"}, version=2)
         assert mounted.read() == "2"
+
+
+def test_an_edit_that_a_reader_has_delivered_is_judged_again_by_the_writer(tmp_path):
+    """The former writer may stop later. What the new one writes is no conflict."""
+    deliver(tmp_path, {"ini": "1", "code": "1"})
+    deliver(tmp_path, edit := {"ini": "2", "code": "2"}, version=2, read_only=True)
+    (tmp_path / "folder/ini").write_text("saved")
+    with pytest.raises(RuntimeFailedError, match="have changed /m/ini,"):
+        deliver(tmp_path, edit, version=2)
+    deliver(tmp_path, edit, version=2, read_only=True)
+    deliver(tmp_path, {"ini": "1", "code": "1"})
+    assert read(tmp_path / "folder") == {"ini": "saved", "code": "1"}
+    assert copies.describe_copy(str(tmp_path)).files["ini"] == digest_content([b"1"])
+    for read_only in (True, False):
+        deliver(tmp_path, edit := {"ini": "1", "code": "3"}, version=3, read_only=read_only)
+    (tmp_path / "folder/code").write_text("task")
+    deliver(tmp_path, edit, version=3)
+    assert read(tmp_path / "folder") == {"ini": "saved", "code": "task"}

@@ -95,15 +95,14 @@ def merge_files(
         # A copy that was restored or moved has another inode, and its service must start on it.
         place = (content.find_status("") or os.fstat(content.volume)).st_ino
         offered = {f"{place}.{secret}": version for secret, version in versions.items()}
-        known = delivery.manifest.versions
-        if merge.conflicts and any(n > known.get(key, n) for key, n in offered.items()):
-            paths = (posixpath.join(mount.target, path).rstrip("/") for path in merge.conflicts)
+        conflicts = merging.judge_edit(delivery.manifest, merge, offered, is_reader=mount.read_only)
+        if conflicts:
+            paths = (posixpath.join(mount.target, path).rstrip("/") for path in conflicts)
             names = some_of([printable(path, 200) for path in paths])
             raise RuntimeFailedError(
-                f"both the project and a task have changed {names}, so no edit has arrived: "
+                f"both the project and a task have changed {names}, so the edit cannot arrive: "
                 "deploy again, which shows how to choose a version"
             )
-        merge.manifest.versions = {key: max(n, known.get(key, 0)) for key, n in offered.items()}
         delivery.apply(merge)
         if writer is not None and not mount.read_only:
             owners.follow_user(content, merge.manifest, items, writer)

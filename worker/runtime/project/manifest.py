@@ -42,6 +42,7 @@ class Manifest(msgspec.Struct, omit_defaults=True):
         reader: the user to whom the files belong, until a task that may write takes them over.
         folder_attributes: those of the `folders`, unless they are the default.
         pending: what an interrupted delivery may have made of files; None if it was deleting one.
+        unseen: the former digests of the files that a reader has edited, until a writer starts.
         versions: the highest version that was delivered of each of the archive's secrets.
         owner: the user and group that have the files of who deploys.
         writers: the user of each service that may write; several while the files change hands.
@@ -53,6 +54,7 @@ class Manifest(msgspec.Struct, omit_defaults=True):
     reader: int | None = None
     folder_attributes: dict[str, Attributes] = {}
     pending: dict[str, Delivered | None] = {}
+    unseen: dict[str, str] = {}
     versions: dict[str, int] = {}
     owner: tuple[int, int] | None = None
     writers: dict[str, set[int]] = {}
@@ -77,5 +79,5 @@ class Manifest(msgspec.Struct, omit_defaults=True):
 
     def has_plain_paths(self) -> bool:
         """Tell whether no path leads out of the content."""
-        paths = (path for path in (*self.files, *self.folders, *self.pending) if path)
+        paths = (path for path in (*self.files, *self.folders, *self.pending, *self.unseen) if path)
         return all({"", ".", ".."}.isdisjoint(p.split("/")) and "\0" not in p for p in paths)

@@ -133,7 +133,10 @@ def describe_intent(before: Manifest, merge: Merge) -> Manifest:
 
 
 def settle_pending(manifest: Manifest, content: Content) -> None:
-    """Record those files of an interrupted delivery that have arrived."""
+    """Record the files that an interrupted delivery has brought, and the edits that are lost.
+
+    Those are the ones that a writer of the former version has overwritten.
+    """
     for path, row in manifest.pending.items():
         now = content.read_digest(path)
         if row is not None and now == row.digest:
@@ -141,6 +144,34 @@ def settle_pending(manifest: Manifest, content: Content) -> None:
         elif now in {"", DIRECTORY} and row is None:
             manifest.files.pop(path, None)
     manifest.pending = {}
+    for path, former in manifest.unseen.items():
+        if (row := manifest.files.get(path)) and content.read_digest(path) != row.digest:
+            del manifest.files[path]
+            manifest.files |= {path: replace(row, digest=former, mtime_ns=0)} if former else {}
+
+
+def judge_edit(
+    before: Manifest, merge: Merge, versions: Mapping[str, int], *, is_reader: bool
+) -> list[str]:
+    """Record the versions of a merge's secrets, and return the conflicts that stop it.
+
+    Only a higher version than the copy has had is an edit. If a reader has delivered it, as it
+    may while the former writer still runs, the first new writer judges it again.
+    """
+    after, known = merge.manifest, before.versions
+    after.versions = {key: max(number, known.get(key, 0)) for key, number in versions.items()}
+    is_edit = any(number > known.get(key, number) for key, number in versions.items())
+    if not is_reader:
+        after.unseen = {}
+    elif is_edit:
+        written = (path for path, change in merge.changes.items() if change.is_written)
+        rows = {path: before.files.get(path) for path in written}
+        after.unseen = {
+            path: row.digest if row else "" for path, row in rows.items()
+        } | before.unseen
+    if not is_edit and not is_reader and versions == known:
+        return [path for path in merge.conflicts if path in before.unseen]
+    return merge.conflicts if is_edit else []
 
 
 class _Planner:
