@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from cli.connection.transport import filters, quoted
+from cli.connection.transport import filters
 from cli.errors import CommandError, DaemonError, joined
 from cli.parsing.flags import Flag, Flags, filter_pair, grouped, unsigned
 from cli.program import Console
@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from cli.output.views import Listing, Row
 
 POLL_SECONDS = 0.2
+STALE_SECONDS_MAX = 60.0
+"""How long a command waits for a manager whose answers may be stale."""
 UP_TO_DATE = {"_up-to-date": ["true"]}
 """The filter for tasks that were made from the present spec of their service."""
 
@@ -186,34 +188,6 @@ def print_warnings(console: Console, answer: Any) -> None:
             console.warn(warning)
 
 
-def wait_for(console: Console, reference: str, *, quiet: bool = False) -> None:
-    """Show the progress of a service until it has converged.
-
-    An interrupt ends the command, and the service goes on.
-
-    Raises:
-        SwarmError: the update paused, or the daemon cannot be reached any more.
-    """
-    from cli.output.convergence import Convergence  # noqa: PLC0415 -- only when attached
-    from cli.output.progress import ProgressDisplay  # noqa: PLC0415 -- likewise
-
-    watch = Convergence(reference)
-    display = ProgressDisplay(is_terminal=console.is_terminal)
-    try:
-        while True:
-            step = watch.observe(_look(console, reference), console.monotonic)
-            if not quiet:
-                console.control("".join(map(display.show, step.lines)))
-                console.flush()
-            if step.is_done:
-                return
-            time.sleep(POLL_SECONDS)
-    except KeyboardInterrupt:
-        if not watch.is_converged and not quiet:
-            console.line("Operation continuing in background.")
-            console.line(f"Use `swarm service ps {reference}` to check progress.")
-
-
 def await_end(
     console: Console,
     query: dict[str, str | None],
@@ -254,18 +228,6 @@ def await_end(
         console.warn(f"node {name} is down: it will stop {what} when it reconnects")
 
 
-def _look(console: Console, reference: str) -> Any:
-    from cli.output.convergence import ServiceSnapshot  # noqa: PLC0415 -- only when attached
-
-    stale_answers = console.engine.stale_answers
-    service = console.engine.get(f"/services/{quoted(reference)}")
-    wanted = {"service": [service["ID"]], **UP_TO_DATE}
-    tasks = console.engine.get("/tasks", {"filters": filters(wanted)})
-    active = active_nodes(console)
-    return ServiceSnapshot(service, tasks, active, console.engine.stale_answers > stale_answers)
-
-
-def active_nodes(console: Console) -> frozenset[str]:
-    """Return the IDs of nodes that are not down."""
-    nodes = console.engine.get("/nodes")
+def select_active(nodes: Iterable[Any]) -> frozenset[str]:
+    """Return the IDs of the nodes that are not down."""
     return frozenset(node["ID"] for node in nodes if node["Status"].get("State") != "down")

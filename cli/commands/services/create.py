@@ -8,7 +8,7 @@ from typing import Any
 from cli.collectionflag import with_collection
 from cli.commands import common
 from cli.commands.services import flags as service_flags
-from cli.commands.services.service import fetch, order_update, put_service, roll_back
+from cli.commands.services.service import fetch, order_update, put_service, roll_back, wait_for
 from cli.connection.transport import filters, quoted
 from cli.consent import list_accepted, post_change, with_consent
 from cli.errors import CommandError, DaemonError
@@ -48,7 +48,7 @@ def _create(console: Console, flags: Flags, arguments: list[str]) -> None:
     common.print_warnings(console, answer)
     console.line(answer["ID"])
     if not flags.is_on("detach"):
-        common.wait_for(console, answer["ID"], quiet=flags.is_on("quiet"))
+        wait_for(console, answer["ID"], quiet=flags.is_on("quiet"))
         _print_addresses(console, flags, answer["ID"])
 
 
@@ -59,7 +59,9 @@ def _print_addresses(console: Console, flags: Flags, service_id: str) -> None:
         print_addresses(console, {service_id})
 
 
-def _update(console: Console, flags: Flags, arguments: list[str]) -> None:
+def _update(
+    console: Console, flags: Flags, arguments: list[str], *, is_restart: bool = False
+) -> None:
     reference = arguments[0]
     orders = [name for name in ("rollback", *PROGRESS) if flags.is_on(name)]
     if flags.is_on("back") and orders != ["cancel"]:
@@ -92,7 +94,7 @@ def _update(console: Console, flags: Flags, arguments: list[str]) -> None:
     common.print_warnings(console, answer)
     console.line(reference)
     if not flags.is_on("detach"):
-        common.wait_for(console, reference, quiet=flags.is_on("quiet"))
+        wait_for(console, reference, quiet=flags.is_on("quiet"), is_new_version=not is_restart)
         _refuse_rolled_back(console, service)
         _print_addresses(console, flags, service["ID"])
 
@@ -135,7 +137,8 @@ def _refuse_without_update(service: Any) -> None:
 
 
 def _restart(console: Console, flags: Flags, arguments: list[str]) -> None:
-    common.each(arguments, lambda name: _update(console, Flags(flags, force=True), [name]))
+    forced = Flags(flags, force=True)
+    common.each(arguments, lambda name: _update(console, forced, [name], is_restart=True))
 
 
 def registry_headers(flags: Flags, image: str) -> dict[str, str]:

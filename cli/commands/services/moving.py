@@ -6,7 +6,7 @@ import time
 from typing import Any
 
 from cli.commands import common
-from cli.commands.services.service import fetch, put_service
+from cli.commands.services.service import fetch, put_service, wait_for
 from cli.connection.transport import filters
 from cli.consent import with_consent
 from cli.errors import CommandError, DaemonError
@@ -102,7 +102,7 @@ def _start(console: Console, flags: Flags, arguments: list[str]) -> None:
         common.each(arguments, start)
     finally:
         for reference in () if flags.is_on("detach") else started:
-            common.wait_for(console, reference, quiet=flags.is_on("quiet"))
+            wait_for(console, reference, quiet=flags.is_on("quiet"), is_new_version=False)
 
 
 REBALANCE = Spec(

@@ -137,6 +137,15 @@ def _tasks(console: Console, flags: Flags, arguments: list[str]) -> None:
         raise CommandError("\n".join(missing))
 
 
+def wait_for(
+    console: Console, reference: str, *, quiet: bool = False, is_new_version: bool = True
+) -> None:
+    """Show the progress of a service until a manager says how it ends; see `await_service`."""
+    from cli.commands.services.wait import await_service  # noqa: PLC0415 -- only when attached
+
+    await_service(console, reference, quiet=quiet, is_new_version=is_new_version)
+
+
 def scale_one(console: Console, reference: str, text: str) -> int:
     """Set the number of a service's replicas, which the user has typed; return it."""
     try:
@@ -196,7 +205,7 @@ def _scale(console: Console, flags: Flags, arguments: list[str]) -> None:
         scaled.append(reference)
     for reference in scaled if not flags.is_on("detach") else ():
         try:
-            common.wait_for(console, reference)
+            wait_for(console, reference)
         except SwarmError as error:
             errors.append(SwarmError(f"{reference}: {error.message}"))
     if errors:
@@ -216,7 +225,7 @@ def order_update(console: Console, flags: Flags, reference: str, order: str) -> 
     put_service(console, service, service["Spec"], query={"progress": order})
     console.line(reference)
     if order == "resume" and not flags.is_on("detach"):
-        common.wait_for(console, reference, quiet=flags.is_on("quiet"))
+        wait_for(console, reference, quiet=flags.is_on("quiet"))
 
 
 def roll_back(console: Console, flags: Flags, reference: str) -> None:
@@ -224,7 +233,7 @@ def roll_back(console: Console, flags: Flags, reference: str) -> None:
     return_to_previous(console, reference, str(flags.get("to", "previous")))
     console.line(reference)
     if not flags.is_on("detach"):
-        common.wait_for(console, reference, quiet=flags.is_on("quiet"))
+        wait_for(console, reference, quiet=flags.is_on("quiet"))
 
 
 def _rollback(console: Console, flags: Flags, arguments: list[str]) -> None:

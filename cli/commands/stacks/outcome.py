@@ -10,10 +10,10 @@ from collections.abc import Collection, Mapping
 from http import HTTPStatus
 from typing import Any, NamedTuple
 
+from cli.commands.common import STALE_SECONDS_MAX
 from cli.commands.stacks.objects import stack_path
 from cli.errors import CommandError, DaemonError
 from cli.formats.deployment import describe_aftermath, summarize_failures
-from cli.output.convergence import STALE_SECONDS_MAX
 from cli.program import Console
 from proto.deployments.outcomes import DeploymentOutcome, Goal
 from proto.services.applicationwire import PROGRESS_PATH

@@ -28,7 +28,7 @@ class _Progress:
 
     def __init__(self, console: Console, names: Collection[str]) -> None:
         self._console, self._left = console, list(names)
-        self._watches = {name: Convergence(name) for name in names}
+        self._watches = {name: Convergence() for name in names}
         self._display: ProgressDisplay | None = None
 
     def restart(self) -> None:
@@ -112,7 +112,7 @@ def _read_services(
     """Look at those of the stack's services that still exist."""
     services = console.engine.get("/services", stack_filter(stack))
     tasks = console.engine.get("/tasks", stack_filter(stack, **common.UP_TO_DATE))
-    active = common.active_nodes(console)
+    active = common.select_active(console.engine.get("/nodes"))
     by_service: defaultdict[str, list[Any]] = defaultdict(list)
     for task in tasks:
         by_service[task["ServiceID"]].append(task)

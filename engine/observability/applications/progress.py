@@ -15,6 +15,7 @@ from manager.control.stacks.progress import judge_progress
 from manager.control.stacks.verdicts import Progress, Verdict
 from proto.deployments.outcomes import Goal
 from proto.errors import InvalidError
+from proto.ids import ServiceID
 from proto.objects import NANOSECONDS
 from proto.services.applicationwire import WireProgress
 from proto.text import printable
@@ -38,13 +39,16 @@ def _convert_verdict(verdict: Verdict) -> WireProgress:
 
 
 async def list_progress(request: web.Request) -> web.StreamResponse:
-    """Judge the services of a stack that the caller may see."""
+    """Judge the services of a stack, or a single one, that the caller may see."""
     view, now = backend_of(request).control().view(), request.app[CLOCK].wall()
     goal = request.query.get("until", Goal.SETTLED)
     if goal not in set(Goal):
         raise InvalidError(f"invalid until {printable(goal, 40)}: use {', '.join(Goal)}")
     since = parse_moment(request.query.get("since", ""), "since") / NANOSECONDS
-    found = view.services.find("stack", request.query.get("stack", ""))
+    found = list(view.services.find("stack", request.query.get("stack", "")))
+    if "service" in request.query:
+        found = list(filter(None, [view.services.get(ServiceID(request.query["service"]))]))
+        since = since or max((row.updated_at for row in found), default=0.0)
     services = list(visibility_of(request).rows(found, partial(resource_of, "service")))
 
     def judge() -> list[WireProgress]:

@@ -52,6 +52,7 @@ ROUTES = (
             "Say of each service of a stack whether it has come far enough, or has failed to.",
             query={
                 "stack": "The stack's name.",
+                "service": "In place of `stack`: the ID of one service, judged since its change.",
                 "until": "`started`, `serving`, or `settled` (default) after the monitoring time.",
                 "since": "Crashes and rollbacks from before this time do not count.",
             },
