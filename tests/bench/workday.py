@@ -8,6 +8,7 @@ import statistics
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 BIN = Path(sys.executable).parent
@@ -15,7 +16,7 @@ PROJECT = """\
 services:
   web:
     image: probe:1
-    command: [sh, -c, "echo edition $$EDITION; exec idle"]
+    command: [sh, -c, "echo edition $$EDITION | tee /www/index.html; exec idle"]
     environment: {EDITION: "${EDITION}"}
     ports: ["8080:80"]
     depends_on: [db]
@@ -25,6 +26,11 @@ volumes:
   rows:
 """
 COUNT_ROWS = ("exec", "-T", "db", "sh", "-c", "ls /p | wc -l")
+WATCH = """\
+ask='exec 3<>/dev/tcp/$0/8080 && printf "GET / HTTP/1.0\\r\\n\\r\\n" >&3 && grep -q up_answers <&3'
+for _ in {1..1000}; do timeout 0.1 bash -c "$ask" "$0" 2>/dev/null && exit; sleep 0.01; done; exit 1
+"""
+"""Ends when the edition of the step `up_answers` answers at an address."""
 REPEATED = ("up_unchanged", "ps", "logs", "exec", "run")
 
 
@@ -45,6 +51,7 @@ def list_steps(up, down):
         ("start", ("start",), ""),
         ("up_edited", up, ""),
         ("exec_edited", ("exec", "-T", "web", "sh", "-c", "echo $EDITION"), r".+"),
+        ("up_answers", up, ""),
         ("up_detached", (*(word for word in up if word not in {"-d", "--wait"}), "-d"), ""),
         ("exec_detached", ("exec", "-T", "web", "sh", "-c", "echo $EDITION"), r".+"),
         ("down", down, ""),
@@ -56,26 +63,34 @@ def list_steps(up, down):
     )
 
 
-def work_day(client, steps, folder, rounds):
-    """Return each step's median time, and its exit code with its result."""
+def _run(command):
+    return subprocess.run(
+        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False, timeout=180
+    )
+
+
+def work_day(client, watch, steps, folder, rounds):
+    """Return each step's median time, and its exit code with its result.
+
+    The time of `up_answers` ends with the command `watch`, while `up` may still be monitoring.
+    """
     folder.mkdir(parents=True)
     (folder / "compose.yaml").write_text(PROJECT)
     found = {}
     for name, words, pattern in steps:
-        if name in {"up_first", "up_edited", "up_detached"}:
+        if name in {"up_first", "up_edited", "up_answers", "up_detached"}:
             (folder / ".env").write_text(f"EDITION={name}\n")
         times = []
         for _ in range(rounds if name in REPEATED else 1):
             began = time.monotonic()
-            done = subprocess.run(
-                client(folder, words),
-                stdin=subprocess.DEVNULL,
-                capture_output=True,
-                text=True,
-                check=False,
-                timeout=180,
-            )
-            times.append(time.monotonic() - began)
+            with ThreadPoolExecutor() as pool:
+                running = pool.submit(_run, client(folder, words))
+                if name == "up_answers":
+                    assert _run(watch).returncode == 0, running.result()
+                else:
+                    running.result()
+                times.append(time.monotonic() - began)
+            done = running.result()
         assert done.returncode == (3 if name == "run" else 0), done.stdout + done.stderr
         result = sorted(re.findall(pattern, done.stdout)) if pattern else []
         found[name] = statistics.median(times), (done.returncode, result)
@@ -103,9 +118,11 @@ def measure_day(cluster, top, rounds):
 
         import_images([engine.host, cluster.host("m1"), cluster.host("w1")], top / "probe.tar")
         steps = list_steps(("up", "-d", "--wait"), ("down",))
-        theirs = work_day(compose, steps, top / "compose/shop", rounds)
+        watch = engine.host.enter(["bash", "-c", WATCH, "127.0.0.1"])
+        theirs = work_day(compose, watch, steps, top / "compose/shop", rounds)
     steps = list_steps(("up", "--resolve-image", "never"), ("down", "--yes"))
-    ours = work_day(swarm, steps, top / "swarm/shop", rounds)
+    watch = cluster.lab.outside(["bash", "-c", WATCH, cluster.host("m1").address])
+    ours = work_day(swarm, watch, steps, top / "swarm/shop", rounds)
     return {
         name: {
             "swarm": round(seconds, 2),
